@@ -1,4 +1,4 @@
-//! Makes batches: for brokers that write their own logs, for clients, and for tests.
+//! Builds record batches, for a broker's internal logs, for clients and for tests.
 
 use bytes::Bytes;
 
@@ -12,7 +12,7 @@ use crate::header::{
 use crate::varint::{put_varint, varint_length};
 use crate::view::BatchView;
 
-/// Collects records and makes one batch of them.
+/// Collects records and builds one batch from them.
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
     base_offset: i64,
@@ -28,7 +28,7 @@ pub struct BatchBuilder {
     /// Offset delta of the next record.
     next_delta: i32,
     overflow: bool,
-    /// Room for the header, then the records: a batch that is not compressed is finished where it was built.
+    /// Space for the header, followed by the records, so that an uncompressed batch is finished in place.
     bytes: Vec<u8>,
 }
 
@@ -52,7 +52,7 @@ impl BatchBuilder {
         }
     }
 
-    /// Collects the records in this buffer, whatever it has held: one that is large enough need not move while the batch grows.
+    /// Reuses this buffer and discards its content. A buffer that is large enough avoids reallocations.
     pub fn buffer(mut self, mut buffer: Vec<u8>) -> BatchBuilder {
         buffer.clear();
         self.bytes = buffer;
@@ -83,7 +83,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Whose time the records carry. With [`TimestampType::LogAppendTime`], every record has the batch's highest.
+    /// The timestamp type. With [`TimestampType::LogAppendTime`], every record has the batch's maximum timestamp.
     pub fn timestamp_type(mut self, timestamp_type: TimestampType) -> BatchBuilder {
         self.timestamp_type = timestamp_type;
         self
@@ -154,7 +154,7 @@ impl BatchBuilder {
         true
     }
 
-    /// The batch that ends the transaction of this producer in a partition: one marker, not yet with its offset.
+    /// The control batch that ends this producer's transaction in a partition. It has one marker, and no offset yet.
     pub fn end_transaction(
         producer_id: i64,
         producer_epoch: i16,
@@ -190,12 +190,12 @@ impl BatchBuilder {
         varint_length(length as i64) + length
     }
 
-    /// No record yet?
+    /// Whether no record has been added.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// The batch. An error where there is no record, where there is more than a batch can hold, or where the codec fails.
+    /// Builds the batch. Fails if there are no records or too many for one batch, or if compression fails.
     pub fn build(self) -> Result<Bytes, BatchError> {
         if self.count == 0 || self.overflow {
             return Err(BatchError::Build);
@@ -204,7 +204,7 @@ impl BatchBuilder {
         let mut bytes = self.bytes;
         if codec != Codec::None {
             let packed = pack(self.compression, &bytes[HEADER_LENGTH..])?;
-            // A buffer of the packed size: the one that the records were collected in may be many times larger.
+            // Allocate a buffer of the compressed size, because the one with the records may be many times larger.
             let mut compressed = Vec::with_capacity(HEADER_LENGTH + packed.len());
             compressed.resize(HEADER_LENGTH, 0);
             compressed.extend_from_slice(&packed);
@@ -234,8 +234,7 @@ impl BatchBuilder {
     }
 }
 
-/// The same batch, said by another producer, epoch or sequence number: for one that a producer has to send anew under another
-/// identity (KIP-360).
+/// A copy of the batch with another producer id, epoch and base sequence, for a retry after an epoch bump (KIP-360).
 pub fn with_producer(batch: &[u8], id: i64, epoch: i16, base_sequence: i32) -> Result<Bytes, BatchError> {
     let view = BatchView::parse(batch)?;
     let mut header = *view.header();
@@ -246,7 +245,7 @@ pub fn with_producer(batch: &[u8], id: i64, epoch: i16, base_sequence: i32) -> R
     Ok(bytes.into())
 }
 
-/// What follows a record's length.
+/// The size of a record without its length prefix.
 fn record_length<'h>(
     timestamp_delta: i64,
     offset_delta: i32,
@@ -321,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_told_beforehand_are_those_of_the_batch() {
+    fn predicted_sizes_match_the_batch() {
         let mut builder = BatchBuilder::new(0).buffer(vec![9; 4_096]);
         let headers = [(&b"h"[..], Some(&b"x"[..])), (b"", None)];
         for (timestamp, length) in [(1_000, 0usize), (900, 63), (1_000_000, 64), (1_000, 3_000)] {
@@ -337,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_under_another_identity_has_the_same_records() {
+    fn changing_the_producer_keeps_the_records() {
         let mut builder = BatchBuilder::new(0).producer(7, 1, 3);
         builder.append(1000, Some(b"k"), Some(b"v"), &[]);
         let again = with_producer(&builder.clone().build().unwrap(), 8, 2, 0).unwrap();

@@ -1,10 +1,10 @@
 //! Control records: the markers that end transactions, and the KRaft records that are not data.
 //!
-//! The key is `version: int16, type: int16`; what the value holds depends on the type.
+//! The key is `version: int16, type: int16`. The format of the value depends on the type.
 
 use crate::error::BatchError;
 
-/// What a control record is.
+/// The type of a control record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i16)]
 pub enum ControlRecordType {
@@ -51,7 +51,7 @@ impl ControlRecordType {
     }
 }
 
-/// The type in a control record's key: `Ok(None)` for one that a later version invented, an error where the key is none.
+/// Parses the type in a control record's key. Returns `Ok(None)` for an unknown type, and an error for a malformed key.
 pub fn control_record_type(key: Option<&[u8]>) -> Result<Option<ControlRecordType>, BatchError> {
     let Some(&[a, b, c, d, ..]) = key else {
         return Err(BatchError::Control("the key needs a version and a type"));
@@ -65,7 +65,7 @@ pub fn control_record_type(key: Option<&[u8]>) -> Result<Option<ControlRecordTyp
 /// The record that ends a producer's transaction in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndTransactionMarker {
-    /// Committed (true) or aborted?
+    /// True for a commit, false for an abort.
     pub committed: bool,
     /// Epoch of the transaction coordinator that decided.
     pub coordinator_epoch: i32,
@@ -84,7 +84,7 @@ impl EndTransactionMarker {
         [a, b, c, d, e, f]
     }
 
-    /// The marker in a control record; `None` where the record is a control record of another kind.
+    /// Parses the marker in a control record. `None` for a control record of another type.
     pub fn parse(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Option<EndTransactionMarker>, BatchError> {
         let committed = match control_record_type(key)? {
             Some(ControlRecordType::Abort) => false,
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn markers_are_kafkas_bytes_and_come_back() {
+    fn markers_match_kafkas_bytes_and_round_trip() {
         let marker = EndTransactionMarker { committed: true, coordinator_epoch: 0x0102_0304 };
         assert_eq!(marker.key(), [0, 0, 0, 1]);
         assert_eq!(marker.value(), [0, 0, 1, 2, 3, 4]);
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_control_records_are_refused() {
+    fn malformed_control_records_are_rejected() {
         assert!(control_record_type(None).is_err());
         assert!(control_record_type(Some(&[0, 0, 1])).is_err());
         assert!(control_record_type(Some(&[0xff, 0, 0, 1])).is_err());

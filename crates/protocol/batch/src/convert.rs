@@ -1,5 +1,5 @@
-//! Writes a batch anew: when the topic wants another codec than the producer used, or when the producer numbered the
-//! records wrongly (old clients did, and Kafka repairs it, too). Producer id, epoch and sequence stay what they were.
+//! Rebuilds a batch if the topic requires another codec than the producer used, or if the records have wrong offset
+//! deltas. Old clients sent those, and Kafka repairs them too. The producer id, epoch and sequence are preserved.
 
 use std::ops::ControlFlow;
 

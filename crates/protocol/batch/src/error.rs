@@ -1,44 +1,44 @@
-//! Why a batch is refused, and the code that the client gets for it.
+//! The reasons for rejecting a batch, and their error codes.
 
 use types::ErrorCode;
 
 use crate::codec::Codec;
 
-/// One record of a refused batch: its place in the batch, and why.
+/// The error of one record in a rejected batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordError {
-    /// The record's place in the batch, from 0.
+    /// The record's index in the batch, from 0.
     pub batch_index: i32,
-    /// Why it is refused.
+    /// The reason for the rejection.
     pub message: String,
 }
 
-/// Why bytes are not a batch, or not one that may be appended.
+/// The reason why a batch is malformed or may not be appended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The bytes end before the batch does.
     #[error("the batch is truncated: {needed} bytes are needed, {available} are available")]
     Incomplete {
-        /// Bytes of the whole batch (or of its header, where not even that is there).
+        /// The size of the whole batch, or of its header if that is incomplete too.
         needed: usize,
-        /// Bytes that are there.
+        /// The number of bytes available.
         available: usize,
     },
-    /// A length that no batch can have.
+    /// The length field is invalid.
     #[error("the batch length {0} is invalid")]
     Length(i32),
-    /// A format that does not exist.
+    /// The magic byte is unknown.
     #[error("magic {0} is not a known record format")]
     Magic(i8),
     /// Message sets of the formats 0 and 1.
     #[error("record format {0} is not supported, record batches must have magic 2")]
     OldFormat(i8),
-    /// The checksum does not fit the bytes.
+    /// The CRC does not match the content.
     #[error("the batch is corrupt: stored CRC {stored:#010x}, computed {computed:#010x}")]
     Crc {
-        /// In the header.
+        /// The CRC in the header.
         stored: u32,
-        /// Of the bytes.
+        /// The CRC computed from the content.
         computed: u32,
     },
     /// A produce request without a batch for the partition.
@@ -55,41 +55,41 @@ pub enum BatchError {
         /// `max.message.bytes`.
         limit: usize,
     },
-    /// The records unpack to more than a sane batch does.
+    /// The decompressed records exceed the limit.
     #[error("the records of the batch decompress to more than {limit} bytes")]
     UnpacksTooLarge {
-        /// The limit that was passed.
+        /// The limit that was exceeded.
         limit: u64,
     },
     /// Compression 5, 6 or 7.
     #[error("compression type {0} is unknown")]
     UnknownCodec(u8),
-    /// zstd from a client that speaks a Produce version before 7.
+    /// The batch uses zstd in a Produce request before version 7.
     #[error("this version of Produce is not allowed to use zstd")]
     ZstdNotAllowed,
-    /// The compressed records cannot be unpacked.
+    /// The records cannot be decompressed.
     #[error("the {codec} data of the batch is invalid: {reason}")]
     Unpack {
         /// The codec that the batch names.
         codec: Codec,
-        /// What the codec says.
+        /// The codec's error message.
         reason: String,
     },
     /// The records cannot be compressed.
     #[error("cannot compress with {codec}: {reason}")]
     Pack {
-        /// The codec asked for.
+        /// The requested codec.
         codec: Codec,
-        /// What the codec says.
+        /// The codec's error message.
         reason: String,
     },
-    /// Clients count offsets from 0, the leader assigns the real ones.
+    /// The base offset is not 0. Clients must send 0, and the leader assigns the real offset.
     #[error("the base offset of a produced batch must be 0, it is {0}")]
     BaseOffset(i64),
-    /// Count and offsets of a batch do not fit each other.
+    /// The record count does not match the last offset delta.
     #[error("the batch declares {count} records, but its last offset delta is {last_offset_delta}")]
     Count {
-        /// Records that the header announces.
+        /// The record count in the header.
         count: i32,
         /// Delta of the last record.
         last_offset_delta: i32,
@@ -97,10 +97,10 @@ pub enum BatchError {
     /// A control batch from a client.
     #[error("clients are not allowed to write control records")]
     ControlFromClient,
-    /// A transactional batch of nobody.
+    /// A transactional batch has no producer id.
     #[error("a transactional batch needs a producer id")]
     TransactionalWithoutProducer,
-    /// A producer id comes with epoch and sequence.
+    /// A batch with a producer id has a negative epoch or sequence.
     #[error("producer {producer_id} sent epoch {epoch} and sequence {sequence}, both must be at least 0")]
     Sequence {
         /// The producer.
@@ -113,19 +113,19 @@ pub enum BatchError {
     /// A record that does not parse.
     #[error("record {index} of the batch is invalid: {reason}")]
     Record {
-        /// The record's place in the batch, from 0.
+        /// The record's index in the batch, from 0.
         index: i32,
         /// What is wrong.
         reason: &'static str,
     },
-    /// Records that parse and may not be appended.
+    /// Well-formed records that violate the topic's rules.
     #[error("{} of the batch's records are rejected, the first: {}", .errors.len(), .errors.first().map_or("", |e| e.message.as_str()))]
     Records {
-        /// The records and the reasons, the first ones where there are very many.
+        /// The errors of the records, truncated if there are very many.
         errors: Vec<RecordError>,
-        /// Is a timestamp out of range among the reasons?
+        /// Whether any of the errors is a timestamp out of range.
         timestamp: bool,
-        /// How many of them have no key, and are for a compacted topic.
+        /// The number of records that lack the key which a compacted topic requires.
         without_key: u64,
     },
     /// A control record whose key or value does not parse.
@@ -137,7 +137,7 @@ pub enum BatchError {
 }
 
 impl BatchError {
-    /// The code in the answer to the client.
+    /// The error code for the response.
     pub fn code(&self) -> ErrorCode {
         match self {
             BatchError::Length(_) | BatchError::Magic(_) | BatchError::Crc { .. } => ErrorCode::CorruptMessage,
@@ -161,7 +161,7 @@ impl BatchError {
         }
     }
 
-    /// The refused records by index, empty where the batch is refused as a whole.
+    /// The errors of single records. Empty if the batch is rejected as a whole.
     pub fn record_errors(&self) -> &[RecordError] {
         match self {
             BatchError::Records { errors, .. } => errors,

@@ -1,4 +1,4 @@
-//! The 61 bytes before the records: where each field lies, getters, and the patches a leader makes.
+//! The 61-byte batch header: its layout, its getters, and the fields that a leader patches.
 
 use crate::codec::Codec;
 use crate::error::BatchError;
@@ -36,10 +36,10 @@ pub(crate) const TIMESTAMP_TYPE_BIT: i16 = 0x08;
 pub(crate) const TRANSACTIONAL_BIT: i16 = 0x10;
 pub(crate) const CONTROL_BIT: i16 = 0x20;
 pub(crate) const DELETE_HORIZON_BIT: i16 = 0x40;
-/// The bits that have a meaning; Kafka ignores the others on read and drops them when it writes the attributes anew.
+/// The defined attribute bits. Kafka ignores the others on read, and clears them when it rewrites the attributes.
 const KNOWN_BITS: i16 = 0x7f;
 
-/// Who says what time a record has: `message.timestamp.type`.
+/// The source of a record's timestamp (`message.timestamp.type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum TimestampType {
     /// The producer.
@@ -49,12 +49,12 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// The header of a batch, as the bytes it is.
+/// The raw header of a batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Header([u8; HEADER_LENGTH]);
 
 impl Header {
-    /// The header in these bytes; any bytes are one, [`crate::BatchView`] checks.
+    /// Wraps these bytes without validation. [`crate::BatchView`] validates them.
     pub const fn from_bytes(bytes: [u8; HEADER_LENGTH]) -> Header {
         Header(bytes)
     }
@@ -116,13 +116,13 @@ impl Header {
         i64::from_be_bytes(self.get(BASE_OFFSET_AT))
     }
 
-    /// Bytes after the length field, as the header says.
+    /// The length field: the number of bytes that follow it.
     #[inline]
     pub fn length(&self) -> i32 {
         i32::from_be_bytes(self.get(LENGTH_AT))
     }
 
-    /// Bytes of the whole batch, as the header says; 0 where the length is impossible.
+    /// The size of the whole batch according to the length field. 0 if that is negative.
     #[inline]
     pub fn size(&self) -> usize {
         usize::try_from(self.length()).map_or(0, |length| length.saturating_add(LOG_OVERHEAD))
@@ -152,14 +152,14 @@ impl Header {
         i16::from_be_bytes(self.get(ATTRIBUTES_AT))
     }
 
-    /// The codec of the records; `Err` is a number that no codec has.
+    /// The codec of the records. The error is the id of an unknown codec.
     #[inline]
     pub fn codec(&self) -> Result<Codec, u8> {
         let id = (self.attributes() & CODEC_MASK) as u8;
         Codec::from_id(id).ok_or(id)
     }
 
-    /// Whose time the records carry.
+    /// The source of the records' timestamps.
     #[inline]
     pub fn timestamp_type(&self) -> TimestampType {
         match self.attributes() & TIMESTAMP_TYPE_BIT {
@@ -168,13 +168,13 @@ impl Header {
         }
     }
 
-    /// Part of a transaction?
+    /// Whether the batch is part of a transaction.
     #[inline]
     pub fn is_transactional(&self) -> bool {
         self.attributes() & TRANSACTIONAL_BIT != 0
     }
 
-    /// A batch of control records?
+    /// Whether this is a control batch.
     #[inline]
     pub fn is_control(&self) -> bool {
         self.attributes() & CONTROL_BIT != 0
@@ -203,7 +203,7 @@ impl Header {
         self.last_offset().saturating_add(1)
     }
 
-    /// What the records' timestamp deltas are added to.
+    /// The base of the records' timestamp deltas.
     #[inline]
     pub fn base_timestamp(&self) -> i64 {
         i64::from_be_bytes(self.get(BASE_TIMESTAMP_AT))
@@ -215,13 +215,13 @@ impl Header {
         i64::from_be_bytes(self.get(MAX_TIMESTAMP_AT))
     }
 
-    /// The idempotent producer, -1 where there is none.
+    /// The producer id, or -1 if the producer is not idempotent.
     #[inline]
     pub fn producer_id(&self) -> i64 {
         i64::from_be_bytes(self.get(PRODUCER_ID_AT))
     }
 
-    /// From an idempotent producer?
+    /// Whether the batch is from an idempotent producer.
     #[inline]
     pub fn has_producer_id(&self) -> bool {
         self.producer_id() > NO_PRODUCER_ID
@@ -239,7 +239,7 @@ impl Header {
         i32::from_be_bytes(self.get(BASE_SEQUENCE_AT))
     }
 
-    /// Sequence number of the last record; -1 where there are none.
+    /// The sequence number of the last record, or -1 if the batch has no sequence numbers.
     #[inline]
     pub fn last_sequence(&self) -> i32 {
         match self.base_sequence() {
@@ -284,7 +284,7 @@ impl Header {
         self.put(BASE_SEQUENCE_AT, base_sequence.to_be_bytes());
     }
 
-    /// Computes the CRC of this header in front of these records.
+    /// Computes the CRC of a batch with this header and body.
     pub fn compute_crc(&self, body: &[u8]) -> u32 {
         let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
         digest.update(&self.0[ATTRIBUTES_AT..]);
@@ -292,7 +292,7 @@ impl Header {
         digest.finalize() as u32
     }
 
-    /// Stores the CRC of this header in front of these records.
+    /// Computes and stores the CRC of a batch with this header and body.
     pub fn seal(&mut self, body: &[u8]) {
         let crc = self.compute_crc(body);
         self.put(CRC_AT, crc.to_be_bytes());
@@ -332,7 +332,7 @@ impl std::fmt::Debug for Header {
     }
 }
 
-/// What a builder knows when it writes a header.
+/// The fields from which a builder creates a header.
 pub(crate) struct HeaderFields {
     pub base_offset: i64,
     pub length: i32,
@@ -357,7 +357,7 @@ pub fn increment_sequence(sequence: i32, increment: i32) -> i32 {
 /// Assigns the base offset of the batch in these bytes. Not covered by the CRC.
 ///
 /// # Panics
-/// Where the bytes are shorter than a header.
+/// If the slice is shorter than a header.
 pub fn set_base_offset(batch: &mut [u8], offset: i64) {
     batch[BASE_OFFSET_AT..BASE_OFFSET_AT + 8].copy_from_slice(&offset.to_be_bytes());
 }
@@ -365,15 +365,15 @@ pub fn set_base_offset(batch: &mut [u8], offset: i64) {
 /// Assigns the leader epoch of the batch in these bytes. Not covered by the CRC.
 ///
 /// # Panics
-/// Where the bytes are shorter than a header.
+/// If the slice is shorter than a header.
 pub fn set_leader_epoch(batch: &mut [u8], epoch: i32) {
     batch[LEADER_EPOCH_AT..LEADER_EPOCH_AT + 4].copy_from_slice(&epoch.to_be_bytes());
 }
 
-/// Makes the batch in these bytes (exactly one) carry the broker's time, and computes its CRC anew.
+/// Sets the log append time of the batch, which must fill the slice exactly, and recomputes its CRC.
 ///
 /// # Panics
-/// Where the bytes are shorter than a header.
+/// If the slice is shorter than a header.
 pub fn stamp_log_append_time(batch: &mut [u8], now_ms: i64) {
     let (head, body) = batch.split_at_mut(HEADER_LENGTH);
     let mut bytes = [0; HEADER_LENGTH];

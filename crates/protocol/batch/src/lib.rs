@@ -1,15 +1,17 @@
 //! Record batches (magic 2): view, validate, build, compress.
 //!
-//! A batch is the unit of everything in Kafka's log: a 61-byte header, then records that may be compressed as one block.
+//! A batch is the unit of storage and transfer in Kafka's log. It has a 61-byte header, followed by records that may be
+//! compressed as one block.
 //!
 //! ```text
 //! baseOffset 8 | length 4 | leaderEpoch 4 | magic 1 | crc 4 | attributes 2 | lastOffsetDelta 4 | baseTimestamp 8
 //! | maxTimestamp 8 | producerId 8 | producerEpoch 2 | baseSequence 4 | count 4 | records…
 //! ```
 //!
-//! `length` counts what follows it. The CRC-32C covers attributes up to the end, so a leader patches base offset and
-//! leader epoch without touching the records. [`validate_produce`] is the door for what clients send, [`Batches`] walks
-//! stored bytes, [`Records`] reads the records inside, [`BatchBuilder`] makes new batches.
+//! `length` counts the bytes that follow it. The CRC-32C covers everything from the attributes on, so a leader can
+//! patch the base offset and the leader epoch without reading the records. [`validate_produce`] validates the batches
+//! of clients, [`Batches`] iterates over stored bytes, [`Records`] reads the records of a batch, and [`BatchBuilder`]
+//! builds new batches.
 //!
 //! Old segments may contain record formats 0 and 1. [`BatchView::parse_stored`] and [`Batches::stored`] accept them, and
 //! [`BatchView::upgraded`] converts them to format 2.

@@ -4,8 +4,9 @@
 //! length | attributes 1 | timestampDelta | offsetDelta | keyLength key | valueLength value | count (keyLength key valueLength value)…
 //! ```
 //!
-//! Lengths, deltas and counts are zigzag varints, length -1 is null. [`walk_records`] looks at each record without copying
-//! it (compressed batches stream through a small buffer); [`Records`] gives out records that share the batch's buffer.
+//! Lengths, deltas and counts are zigzag varints, and a length of -1 means null. [`walk_records`] visits each record
+//! without copying it, and streams compressed batches through a small buffer. [`Records`] returns records that share
+//! the batch's buffer.
 
 use std::ops::ControlFlow;
 
@@ -33,7 +34,7 @@ pub struct RecordView<'a> {
 }
 
 impl<'a> RecordView<'a> {
-    /// The record in these bytes, which are what follows the record's length.
+    /// Parses a record from the bytes after its length prefix.
     #[inline(always)]
     pub(crate) fn parse(body: &'a [u8]) -> Result<RecordView<'a>, &'static str> {
         let mut rest = body.get(1..).ok_or("it has no attributes")?;
@@ -42,7 +43,7 @@ impl<'a> RecordView<'a> {
         let key = take_bytes(&mut rest).ok_or("the key's length is wrong")?;
         let value = take_bytes(&mut rest).ok_or("the value's length is wrong")?;
         let header_count = take_varint(&mut rest).ok_or("the header count is not a valid varint")?;
-        // A header has two bytes at least: this keeps hostile counts away from the loop.
+        // A header takes at least two bytes, so a malicious count is rejected before the loop.
         if header_count < 0 || header_count as usize > rest.len() / 2 {
             return Err("the header count is invalid");
         }
@@ -71,13 +72,13 @@ impl<'a> RecordView<'a> {
         }
     }
 
-    /// The time that the producer gave it, whatever type of timestamp the header claims.
+    /// The producer's timestamp, regardless of the timestamp type in the header.
     pub(crate) fn create_time(&self, header: &Header) -> i64 {
         header.base_timestamp().wrapping_add(self.timestamp_delta)
     }
 }
 
-/// Takes a length and so many bytes; the inner `None` is null.
+/// Takes a length and that many bytes. The inner `None` is null.
 #[inline]
 fn take_bytes<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let length = take_varint(rest)?;
@@ -89,8 +90,8 @@ fn take_bytes<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     Some(Some(field))
 }
 
-/// Looks at the records of a batch in order, until the visitor breaks off. When it does not, the records must be exactly as
-/// many as the header says. The visitor gets the record's place in the batch and the bytes of its encoding, length included.
+/// Visits the records of a batch in order, until the visitor breaks. If it never does, the number of records must match
+/// the header. The visitor gets each record's index and encoded size, including the length prefix.
 pub fn walk_records(
     batch: &BatchView<'_>,
     limit: DecompressionLimit,
@@ -170,7 +171,7 @@ fn walk<'a>(
     Ok(frames)
 }
 
-/// The first record of a batch that is not compressed, from its header and what follows it: control batches have no other.
+/// The first record of an uncompressed batch, given its header and body. A control batch has only this record.
 pub fn first_record<'a>(header: &Header, body: &'a [u8]) -> Result<RecordView<'a>, BatchError> {
     let invalid = |reason| BatchError::Record { index: 0, reason };
     if header.codec() != Ok(Codec::None) {
@@ -182,13 +183,13 @@ pub fn first_record<'a>(header: &Header, body: &'a [u8]) -> Result<RecordView<'a
     RecordView::parse(record.ok_or_else(|| invalid("its length is wrong"))?).map_err(invalid)
 }
 
-/// Cuts the bytes of a batch into records.
+/// Splits the body of a batch into records.
 enum Frames<'a> {
     Plain(&'a [u8]),
     Packed { unpacker: Unpacker<'a>, buffer: Vec<u8>, start: usize, end: usize },
 }
 
-/// A record's encoding: what follows the length, and the size with it.
+/// An encoded record: the bytes after its length prefix, and its size including the prefix.
 struct Frame<'a> {
     body: &'a [u8],
     size: usize,
@@ -208,7 +209,7 @@ impl<'a> Frames<'a> {
         })
     }
 
-    /// The next record, `None` where no byte is left.
+    /// The next record. `None` at the end of the input.
     #[inline(always)]
     fn next(&mut self, index: i32) -> Result<Option<Frame<'_>>, BatchError> {
         let invalid = |reason| BatchError::Record { index, reason };
@@ -248,7 +249,7 @@ impl<'a> Frames<'a> {
     }
 }
 
-/// Unpacks until `wanted` bytes are there or the stream ends. The buffer grows only as bytes arrive.
+/// Decompresses until `wanted` bytes are available or the stream ends. The buffer grows only as bytes arrive.
 fn fill(
     unpacker: &mut Unpacker<'_>,
     buffer: &mut Vec<u8>,
@@ -299,7 +300,7 @@ pub struct Record {
     pub headers: Vec<RecordHeader>,
 }
 
-/// The records of one batch; a compressed batch is unpacked at once, within the limit.
+/// An iterator over the records of one batch. A compressed batch is decompressed up front, within the limit.
 #[derive(Clone, Debug)]
 pub struct Records {
     header: Header,
@@ -314,7 +315,7 @@ impl Records {
         Records::with_limit(batch, DecompressionLimit::for_stored(batch.len()))
     }
 
-    /// The records of the batch at the beginning of these bytes, unpacked within this limit. Record formats 0 and 1
+    /// The records of the batch at the beginning of these bytes, decompressed within this limit. Record formats 0 and 1
     /// are converted to format 2 first.
     pub fn with_limit(batch: &Bytes, limit: DecompressionLimit) -> Result<Records, BatchError> {
         let view = BatchView::parse_stored(batch)?;
@@ -475,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_lengths_are_refused() {
+    fn invalid_lengths_are_rejected() {
         // attributes, timestamp, offset, key length -2
         assert!(RecordView::parse(&[0, 0, 0, 3, 1, 0]).is_err());
         // key longer than the record

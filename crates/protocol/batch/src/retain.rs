@@ -1,8 +1,8 @@
-//! What compaction does to a batch: looks at the keys, and writes the batch again without the records that are not wanted.
+//! Compaction of one batch: reads its keys, and rewrites it without the obsolete records.
 //!
-//! Base offset, last offset, producer, epoch and sequence stay what they were, so that offsets and the producer's numbering survive.
-//! Records are copied as they are encoded. Only where a delete horizon is set (KIP-534) is each timestamp delta written anew, because
-//! the horizon takes the place of the base timestamp.
+//! The base offset, last offset, producer id, epoch and sequence are preserved, so offsets and sequence numbers stay
+//! valid. Records are copied in their encoded form. Timestamp deltas are rewritten only when a delete horizon is set
+//! (KIP-534), because the horizon replaces the base timestamp.
 
 use crate::codec::{Codec, Compression, DecompressionLimit, UNPACK_CHUNK, Unpacker, pack};
 use crate::error::BatchError;
@@ -13,7 +13,7 @@ use crate::header::{
 use crate::varint::{put_varint, take_varint, take_varlong};
 use crate::view::BatchView;
 
-/// What compaction wants to know of a record.
+/// The fields of a record that compaction needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyedRecord<'a> {
     /// The record's offset in its partition.
@@ -47,12 +47,12 @@ impl<'a> KeyedRecord<'a> {
     }
 }
 
-/// The records of one batch without compression. Reused from batch to batch, so that its memory is.
+/// The decompressed records of one batch. Reuse it across batches to avoid allocations.
 #[derive(Debug, Default)]
 pub struct UnpackedRecords(Vec<u8>);
 
 impl UnpackedRecords {
-    /// The encoded records of the batch, one behind the other.
+    /// The concatenated encoded records of the batch.
     pub fn of<'a>(&'a mut self, batch: &BatchView<'a>, limit: DecompressionLimit) -> Result<&'a [u8], BatchError> {
         batch.check_current_format()?;
         let codec = batch.codec().map_err(BatchError::UnknownCodec)?;
@@ -73,7 +73,7 @@ impl UnpackedRecords {
     }
 }
 
-/// Looks at the keys of a batch in order, in its [`UnpackedRecords`].
+/// Visits the keys of a batch in order, given its [`UnpackedRecords`].
 pub fn walk_keys(
     header: &Header,
     records: &[u8],
@@ -99,14 +99,14 @@ pub fn walk_keys(
     Ok(())
 }
 
-/// The records of a batch that were kept. Reused from batch to batch, so that its memory is.
+/// The retained records of a batch. Reuse it across batches to avoid allocations.
 #[derive(Debug, Default)]
 pub struct Retained {
-    /// Encodings of the kept records, one behind the other; nothing as long as none was dropped.
+    /// The concatenated encodings of the retained records. Empty until a record is dropped.
     records: Vec<u8>,
-    /// How many were kept.
+    /// The number of retained records.
     pub kept: i32,
-    /// How many were not.
+    /// The number of dropped records.
     pub dropped: i32,
     /// A tombstone was kept.
     pub has_tombstones: bool,
@@ -114,7 +114,7 @@ pub struct Retained {
 }
 
 impl Retained {
-    /// Asks for each record of the batch, in its [`UnpackedRecords`], whether it is kept.
+    /// Filters the records of a batch with a predicate, given its [`UnpackedRecords`].
     pub fn filter(
         &mut self,
         header: &Header,
@@ -144,8 +144,9 @@ impl Retained {
         })
     }
 
-    /// Appends the batch with the kept records, of which there is one at least, in the codec that it had. `records` is what [`Retained::filter`] saw. `horizon`: the time from
-    /// which its tombstones and markers may go, where that is decided now; what was decided before stays.
+    /// Appends the batch with its retained records and its original codec. At least one record must be retained, and
+    /// `records` must be the input of [`Retained::filter`]. `horizon` is the new delete horizon for its tombstones and
+    /// markers, if any. An existing horizon is kept.
     pub fn write(
         &self,
         batch: &BatchView<'_>,
@@ -178,7 +179,7 @@ impl Retained {
     }
 }
 
-/// Appends the batch without any record: what it says of its producer and of the last offset remains.
+/// Appends the batch without records. It keeps its producer state and its last offset.
 pub fn write_emptied(batch: &BatchView<'_>, output: &mut Vec<u8>) -> Result<(), BatchError> {
     put(batch, &[], output, |fields| fields.max_timestamp = batch.max_timestamp())
 }
@@ -210,7 +211,7 @@ fn put(
     Ok(())
 }
 
-/// The same records with this added to each timestamp delta.
+/// Re-encodes the records with `added` added to each timestamp delta.
 fn rebase(records: &[u8], added: i64) -> Result<Vec<u8>, BatchError> {
     let invalid = || BatchError::Record { index: 0, reason: "it was read a moment ago" };
     let mut output = Vec::with_capacity(records.len() + records.len() / 8);
@@ -286,7 +287,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn kept_records_are_what_they_were(
+        fn retained_records_are_unchanged(
             kinds in prop::collection::vec((any::<bool>(), any::<bool>()), 1..40),
             codec in 0u8..5,
             horizon in prop::option::of(0i64..1 << 50),
@@ -307,7 +308,7 @@ mod tests {
             expected.retain(|_| { index += 1; kept[index - 1] });
             prop_assert_eq!(Some(after.max_timestamp()), expected.iter().map(|record| record.timestamp).max());
             prop_assert_eq!(records(&output), expected);
-            // What was decided once stays decided.
+            // An existing delete horizon does not change.
             let all = vec![true; kept.iter().filter(|&&kept| kept).count()];
             if !output.is_empty() && all.len() == kept.len() {
                 prop_assert_eq!(rewrite(&output, &all, None), output);

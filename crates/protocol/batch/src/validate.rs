@@ -1,10 +1,10 @@
-//! What a leader checks before it appends a client's batch, and what it changes.
+//! The leader's validation and conversion of a produced batch.
 //!
-//! The order is Kafka's: one batch, format, codec allowed, size, CRC, header, records. An unchanged batch is not copied: the
-//! result shares the request's buffer and carries the 61 bytes of its header apart, where the writer patches base offset and
-//! leader epoch. Three things make a new header (timestamp type, highest timestamp, CRC) or a whole new batch: LogAppendTime,
-//! a header that lies about the highest timestamp, and a `compression.type` other than the producer's.
-//! A batch that some supported client could not decompress is recompressed with the same codec.
+//! The checks run in Kafka's order: batch count, format, codec, size, CRC, header, records. An unchanged batch is not
+//! copied. The result shares the request's buffer and keeps the 61-byte header separately, so that the writer can patch
+//! the base offset and leader epoch. LogAppendTime or a wrong maximum timestamp requires a new header (timestamp type,
+//! maximum timestamp, CRC). A `compression.type` other than the producer's requires a new batch. A batch that some
+//! supported client could not decompress is recompressed with the same codec.
 
 use std::ops::ControlFlow;
 
@@ -17,7 +17,7 @@ use crate::header::{HEADER_LENGTH, Header, TimestampType};
 use crate::record::{RecordView, walk_and_check_portable, walk_directly};
 use crate::view::BatchView;
 
-/// What a topic demands of a produced batch.
+/// A topic's requirements for a produced batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProduceRules {
     /// `max.message.bytes`: bytes of a batch.
@@ -34,9 +34,9 @@ pub struct ProduceRules {
     pub timestamp_after_max_ms: i64,
     /// `compression.type`; `None` keeps the producer's.
     pub compression: Option<Compression>,
-    /// May the client send zstd? Produce versions before 7 may not.
+    /// Whether the client may use zstd, which requires Produce version 7.
     pub allow_zstd: bool,
-    /// Its records may unpack to so many bytes, if [`DecompressionLimit::for_packed`] allows as many.
+    /// The maximum decompressed size of the records. [`DecompressionLimit::for_packed`] also applies.
     pub max_unpacked_bytes: u64,
 }
 
@@ -57,12 +57,12 @@ impl Default for ProduceRules {
     }
 }
 
-/// So many refused records are named one by one; the batch is refused in any case.
+/// The maximum number of record errors that are reported for a rejected batch.
 const MAX_RECORD_ERRORS: usize = 1000;
 /// The default of `max.decompressed.message.bytes`.
 const NO_RECORD_LIMIT: u32 = 2_147_483_639;
 
-/// A batch that may be appended: the header apart, the records shared.
+/// A batch that may be appended. It owns its header, and shares the buffer of its records.
 #[derive(Clone, Debug)]
 pub struct ValidatedBatch {
     header: Header,
@@ -72,7 +72,7 @@ pub struct ValidatedBatch {
 }
 
 impl ValidatedBatch {
-    /// A batch that this process built itself; only its length and format are looked at.
+    /// Wraps a batch that this process built. Only its length and format are checked.
     pub fn trusted(batch: &Bytes) -> Result<ValidatedBatch, BatchError> {
         let view = BatchView::parse(batch)?;
         if view.bytes().len() != batch.len() {
@@ -87,7 +87,7 @@ impl ValidatedBatch {
         &self.header
     }
 
-    /// What follows the header.
+    /// The bytes after the header.
     pub fn body(&self) -> &Bytes {
         &self.body
     }
@@ -97,17 +97,17 @@ impl ValidatedBatch {
         HEADER_LENGTH + self.body.len()
     }
 
-    /// Are the bytes other than those that the client sent?
+    /// Whether the batch differs from the bytes that the client sent.
     pub fn is_rewritten(&self) -> bool {
         self.rewritten
     }
 
-    /// Were the records unpacked and packed anew? That costs much more than another header.
+    /// Whether the records were re-encoded or recompressed, which costs much more than a new header.
     pub fn is_repacked(&self) -> bool {
         self.repacked
     }
 
-    /// The whole batch in one piece, which copies it.
+    /// Copies the whole batch into one buffer.
     pub fn to_bytes(&self) -> Bytes {
         let mut bytes = BytesMut::with_capacity(self.size());
         bytes.extend_from_slice(self.header.as_bytes());
@@ -116,8 +116,8 @@ impl ValidatedBatch {
     }
 }
 
-/// Checks what a client wants appended to one partition, and makes of it what the topic wants to have. `now_ms` is the append
-/// time where the topic uses it.
+/// Validates a client's batch for one partition, and converts it as the topic requires. `now_ms` is the timestamp for
+/// topics with LogAppendTime.
 pub fn validate_produce(records: &Bytes, rules: &ProduceRules, now_ms: i64) -> Result<ValidatedBatch, BatchError> {
     validate_produce_streaming(records, rules, now_ms, rules.max_unpacked_bytes)
 }
@@ -238,7 +238,7 @@ fn check_header(header: &Header) -> Result<(), BatchError> {
     Ok(())
 }
 
-/// What the records say about themselves.
+/// The facts collected from a batch's records.
 #[derive(Debug, PartialEq, Eq)]
 struct Found {
     max_timestamp: i64,
@@ -253,7 +253,8 @@ impl Found {
     /// Returns the record's timestamp.
     #[inline(always)]
     fn add(&mut self, index: i32, record: &RecordView<'_>, header: &Header) -> i64 {
-        // A producer may claim the log's time for its batch; what is stored says who gave the records their time.
+        // Use the producer's timestamp even if it claims LogAppendTime, because the stored batch gets the topic's
+        // timestamp type.
         let timestamp = record.create_time(header);
         self.max_timestamp = self.max_timestamp.max(timestamp);
         self.offsets_in_order &= record.offset_delta == index;
@@ -284,13 +285,13 @@ fn check_records(
 ) -> Result<Found, BatchError> {
     let mut found = Found::EMPTY;
     let mut errors = Vec::new();
-    let (mut timestamp_refused, mut without_key) = (false, 0);
+    let (mut has_timestamp_error, mut without_key) = (false, 0);
     found.is_portable = walk_and_check_portable(batch, limit, |index, record, _| {
         let timestamp = found.add(index, &record, batch);
         if let Some(refusal) = refuse(&record, timestamp, batch, rules, now_ms) {
             match refusal {
-                Refusal::Key => without_key += 1,
-                Refusal::Timestamp(_) => timestamp_refused = true,
+                Violation::Key => without_key += 1,
+                Violation::Timestamp(_) => has_timestamp_error = true,
             }
             if errors.len() < MAX_RECORD_ERRORS {
                 errors.push(RecordError { batch_index: index, message: refusal.to_string() });
@@ -301,12 +302,12 @@ fn check_records(
     if errors.is_empty() {
         return Ok(found);
     }
-    Err(BatchError::Records { errors, timestamp: timestamp_refused, without_key })
+    Err(BatchError::Records { errors, timestamp: has_timestamp_error, without_key })
 }
 
-/// Why one record is refused.
+/// The reason why a record is rejected.
 #[derive(Debug, thiserror::Error)]
-enum Refusal {
+enum Violation {
     #[error("Compacted topic cannot accept message without key")]
     Key,
     #[error("Timestamp {0}")]
@@ -320,22 +321,22 @@ fn refuse(
     header: &Header,
     rules: &ProduceRules,
     now_ms: i64,
-) -> Option<Refusal> {
+) -> Option<Violation> {
     if rules.compacted && record.key.is_none() {
-        return Some(Refusal::Key);
+        return Some(Violation::Key);
     }
     if rules.timestamp_type == TimestampType::CreateTime && timestamp != types::NO_TIMESTAMP {
         let age = i128::from(now_ms) - i128::from(timestamp);
         if age > i128::from(rules.timestamp_before_max_ms) || -age > i128::from(rules.timestamp_after_max_ms) {
             let (before, after) = (rules.timestamp_before_max_ms, rules.timestamp_after_max_ms);
-            return Some(Refusal::Timestamp(format!(
+            return Some(Violation::Timestamp(format!(
                 "{timestamp} is out of range: it must be within [{}, {}]",
                 now_ms.saturating_sub(before),
                 now_ms.saturating_add(after)
             )));
         }
     } else if header.timestamp_type() == TimestampType::LogAppendTime {
-        return Some(Refusal::Timestamp("type LogAppendTime must not be set by producers".to_owned()));
+        return Some(Violation::Timestamp("type LogAppendTime must not be set by producers".to_owned()));
     }
     None
 }

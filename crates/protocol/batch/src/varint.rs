@@ -1,6 +1,6 @@
 //! Zigzag varints as records use them: at most 5 bytes for 32 bits, 10 for 64.
 
-/// Takes a 32-bit varint off the front; `None` where the bytes end or the number is too long.
+/// Takes a 32-bit varint from the front. `None` if it is truncated or too long.
 #[inline]
 pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<i32> {
     // One byte and two are by far the most frequent forms: deltas, and lengths up to 8 KiB.
@@ -27,7 +27,7 @@ pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<i32> {
     None
 }
 
-/// Takes a 64-bit varint off the front; `None` where the bytes end or the number is too long.
+/// Takes a 64-bit varint from the front. `None` if it is truncated or too long.
 #[inline]
 pub(crate) fn take_varlong(bytes: &mut &[u8]) -> Option<i64> {
     // One byte is the most frequent form: a timestamp within 63 ms of the first in its batch.
@@ -75,7 +75,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_survive(value: i64, small: i32) {
+        fn varints_round_trip(value: i64, small: i32) {
             let mut bytes = Vec::new();
             put_varint(&mut bytes, value);
             prop_assert_eq!(bytes.len(), varint_length(value));
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn too_long_and_cut_numbers_are_refused() {
+    fn overlong_and_truncated_varints_are_rejected() {
         assert_eq!(take_varint(&mut &[0xff; 5][..]), None);
         assert_eq!(take_varint(&mut &[0x80][..]), None);
         assert_eq!(take_varint(&mut &[][..]), None);

@@ -1,4 +1,4 @@
-//! Batches in memory that somebody else owns: one, or a sequence of them as they lie in a segment.
+//! Borrowed views of one batch, or of a sequence of batches as in a segment.
 
 use std::ops::Deref;
 
@@ -9,7 +9,7 @@ use crate::error::BatchError;
 use crate::header::{HEADER_LENGTH, Header, LENGTH_AT, LOG_OVERHEAD, MAGIC, MAGIC_AT};
 use crate::legacy;
 
-/// One whole batch: the header's fields through `Deref`, and the bytes. Its length and magic are checked, nothing else.
+/// One complete batch, which dereferences to its header. Only its length and magic have been checked.
 #[derive(Clone, Copy)]
 pub struct BatchView<'a> {
     header: Header,
@@ -70,12 +70,12 @@ impl<'a> BatchView<'a> {
         if self.is_legacy() { self.bytes } else { &self.bytes[HEADER_LENGTH..] }
     }
 
-    /// Does the stored CRC fit the bytes?
+    /// Whether the stored CRC matches the content.
     pub fn crc_is_valid(&self) -> bool {
         self.computed_crc() == self.crc()
     }
 
-    /// Refuses the batch where the stored CRC does not fit the bytes.
+    /// Fails if the stored CRC does not match the content.
     pub fn check_crc(&self) -> Result<(), BatchError> {
         let computed = self.computed_crc();
         let stored = self.crc();
@@ -103,7 +103,7 @@ impl std::fmt::Debug for BatchView<'_> {
     }
 }
 
-/// Bytes of the batch that begins here, from its length field, after a look at the magic.
+/// Checks the magic of the batch that starts here, and returns its size from the length field.
 #[inline]
 fn batch_size(bytes: &[u8]) -> Result<usize, BatchError> {
     let incomplete = || BatchError::Incomplete { needed: HEADER_LENGTH, available: bytes.len() };
@@ -111,7 +111,7 @@ fn batch_size(bytes: &[u8]) -> Result<usize, BatchError> {
         return Err(incomplete());
     };
     let length = i32::from_be_bytes(*length);
-    // 14 is the smallest entry that any format ever had: below it, nothing sensible can follow.
+    // No record format has ever had an entry shorter than 14 bytes.
     if length < 14 {
         return Err(BatchError::Length(length));
     }
@@ -123,8 +123,8 @@ fn batch_size(bytes: &[u8]) -> Result<usize, BatchError> {
     }
 }
 
-/// The batches in these bytes, one after the other. The first error is the last item: where it is
-/// [`BatchError::Incomplete`], the bytes were cut at that point.
+/// An iterator over consecutive batches. It ends after the first error. [`BatchError::Incomplete`] means that the input
+/// is truncated there.
 #[derive(Clone)]
 pub struct Batches<'a> {
     rest: &'a [u8],
@@ -133,7 +133,7 @@ pub struct Batches<'a> {
 }
 
 impl<'a> Batches<'a> {
-    /// The batches that lie in these bytes.
+    /// Iterates over the batches in these bytes.
     pub fn new(bytes: &'a [u8]) -> Batches<'a> {
         Batches { rest: bytes, position: 0, accepts_legacy: false }
     }
@@ -143,7 +143,7 @@ impl<'a> Batches<'a> {
         Batches { rest: bytes, position: 0, accepts_legacy: true }
     }
 
-    /// Bytes of the batches given out so far: where the next one begins.
+    /// The position of the next batch, which is the total size of those returned so far.
     pub fn position(&self) -> usize {
         self.position
     }
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn iteration_stops_where_the_bytes_are_cut() {
+    fn iteration_stops_at_a_truncated_batch() {
         let mut bytes = batch(0);
         let first = bytes.len();
         bytes.extend_from_slice(&batch(1));

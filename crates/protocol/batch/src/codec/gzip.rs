@@ -17,8 +17,8 @@ pub(super) fn unpacker(input: &[u8]) -> Unpacker<'_> {
 }
 
 impl Unpacker<'_> {
-    /// After the last read: was the input exactly one member? librdkafka reads only the first member, and Go's reader
-    /// fails on trailing bytes.
+    /// After the last read: whether the input was exactly one member. librdkafka reads only the first member, and Go's
+    /// reader fails on trailing bytes.
     pub(super) fn is_portable(&self) -> bool {
         self.is_portable
     }

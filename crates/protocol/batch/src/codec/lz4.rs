@@ -1,5 +1,5 @@
-//! LZ4 in its frame format. Written as Kafka writes it: independent blocks of 64 KiB, without content size or checksums of
-//! the content. Read whatever the format allows, as far as the frame's end.
+//! The LZ4 frame format. Frames are written as in Kafka: independent blocks of 64 KiB, without content size or content
+//! checksum. The reader accepts any valid frame, and stops at its end.
 
 use std::borrow::Cow;
 use std::io::{self, Write};
@@ -19,7 +19,7 @@ pub(super) fn unpacker(input: &[u8]) -> Unpacker<'_> {
     FrameDecoder::new(input)
 }
 
-/// Is this one complete frame that Java and liblz4 can read? Java rejects legacy frames and linked blocks, and
+/// Whether this is one complete frame that Java and liblz4 can read. Java rejects legacy frames and linked blocks, and
 /// librdkafka rejects trailing bytes. The checksums are left to the decoder.
 pub(super) fn is_portable(frame: &[u8]) -> bool {
     skip_portable_frame(frame).is_some_and(<[u8]>::is_empty)
@@ -55,7 +55,7 @@ pub(super) const LAST_LITERALS: usize = 5;
 pub(super) const LAST_MATCH_MARGIN: usize = 12;
 pub(super) const MIN_MATCH: usize = 4;
 
-/// Does a compressed block keep [`LAST_LITERALS`] and [`LAST_MATCH_MARGIN`]?
+/// Whether a compressed block respects [`LAST_LITERALS`] and [`LAST_MATCH_MARGIN`].
 fn has_valid_end(block: &[u8]) -> Option<bool> {
     let length = |nibble: u8, at: &mut usize| {
         let (mut length, mut continues) = (usize::from(nibble), nibble == 0x0f);

@@ -1,7 +1,7 @@
-//! The compression codecs of record batches, and the limit on what they may unpack.
+//! The compression codecs of record batches, and the limit on the decompressed size.
 //!
-//! Unpacking always streams and always has a limit ([`DecompressionLimit`]): a kilobyte of a client's bytes can claim to be
-//! gigabytes. No codec here allocates more than its own window beyond what has been unpacked.
+//! Decompression always streams and always has a limit ([`DecompressionLimit`]), because a kilobyte from a client can
+//! expand to gigabytes. Besides the output so far, no codec allocates more than its window.
 
 pub(crate) mod direct;
 mod gzip;
@@ -101,7 +101,7 @@ pub struct Compression {
 }
 
 impl Compression {
-    /// As it is.
+    /// No compression.
     pub const NONE: Compression = Compression::new(Codec::None);
 
     /// This codec at its default level.
@@ -109,11 +109,11 @@ impl Compression {
         Compression { codec, level: None }
     }
 
-    /// This codec at this level, brought into the codec's range: gzip 1 to 9, zstd -131072 to 22. Snappy has no levels, and
-    /// the LZ4 encoder has one only, so that `compression.lz4.level` is accepted and has no effect.
+    /// This codec at this level, clamped to the codec's range: 1 to 9 for gzip, -131072 to 22 for zstd. Snappy has no
+    /// levels. The LZ4 encoder has only one, so `compression.lz4.level` is accepted and has no effect.
     pub fn with_level(codec: Codec, level: i32) -> Compression {
         let level = match codec {
-            // -1 is zlib's word for its default.
+            // -1 selects zlib's default level.
             Codec::Gzip => (level != -1).then(|| level.clamp(1, 9)),
             Codec::Zstd => Some(level.clamp(-131_072, 22)),
             Codec::None | Codec::Snappy | Codec::Lz4 => None,
@@ -127,27 +127,28 @@ impl Compression {
     }
 }
 
-/// How many bytes the records of one batch may unpack to.
+/// The maximum decompressed size of one batch's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DecompressionLimit(u64);
 
 impl DecompressionLimit {
-    /// So much is always allowed.
+    /// The decompressed size that is always allowed.
     pub const ALWAYS_ALLOWED_BYTES: u64 = 64 * 1024 * 1024;
-    /// So many times the packed size is always allowed.
+    /// The compression ratio that is always allowed.
     pub const ALWAYS_ALLOWED_RATIO: u64 = 200;
 
-    /// Exactly so many bytes.
+    /// A limit of exactly this many bytes.
     pub const fn bytes(bytes: u64) -> DecompressionLimit {
         DecompressionLimit(bytes)
     }
 
-    /// The limit for a batch in a log. Compaction may have left little of what was a megabyte when it was let in.
+    /// The limit for a stored batch. It assumes a size of at least 1 MiB, because compaction may have shrunk the batch
+    /// since it was accepted.
     pub fn for_stored(packed: usize) -> DecompressionLimit {
         DecompressionLimit::for_packed(packed.max(1024 * 1024))
     }
 
-    /// The usual limit for so many packed bytes: the larger of 64 MiB and 200 times the packed size.
+    /// The default limit for this compressed size: the larger of 64 MiB and 200 times the compressed size.
     pub const fn for_packed(packed: usize) -> DecompressionLimit {
         let by_ratio = (packed as u64).saturating_mul(DecompressionLimit::ALWAYS_ALLOWED_RATIO);
         if by_ratio > DecompressionLimit::ALWAYS_ALLOWED_BYTES {
@@ -170,14 +171,14 @@ pub(crate) fn pack(compression: Compression, input: &[u8]) -> Result<Vec<u8>, Ba
     packed.map_err(|error| BatchError::Pack { codec: compression.codec, reason: error.to_string() })
 }
 
-/// A stream of a batch's unpacked records that ends with an error where it goes beyond the limit.
+/// A stream of a batch's decompressed records. It fails if they exceed the limit.
 pub(crate) struct Unpacker<'a> {
     codec: Codec,
     input: &'a [u8],
     limit: u64,
     left: u64,
     stream: Stream<'a>,
-    /// What follows the end is not looked at: the LZ4 decoder would go on with another frame.
+    /// The stream has ended. Later bytes are ignored, because the LZ4 decoder would continue with another frame.
     is_over: bool,
 }
 
@@ -190,7 +191,7 @@ enum Stream<'a> {
 }
 
 impl<'a> Unpacker<'a> {
-    /// Begins to unpack.
+    /// Starts decompressing.
     pub(crate) fn new(codec: Codec, input: &'a [u8], limit: DecompressionLimit) -> Result<Unpacker<'a>, BatchError> {
         let stream = match codec {
             Codec::None => Stream::Plain(input),
@@ -202,7 +203,7 @@ impl<'a> Unpacker<'a> {
         Ok(Unpacker { codec, input, limit: limit.0, left: limit.0, stream, is_over: false })
     }
 
-    /// Unpacks into the buffer; 0 is the end.
+    /// Decompresses into the buffer. Returns 0 at the end.
     pub(crate) fn read(&mut self, buffer: &mut [u8]) -> Result<usize, BatchError> {
         if self.is_over {
             return Ok(0);
@@ -232,8 +233,8 @@ impl<'a> Unpacker<'a> {
         Ok(read)
     }
 
-    /// After the last read: can every supported client decompress the input? Each format allows more than some client
-    /// reads, and one such batch would block that client's consumers for good.
+    /// After the last read: whether every supported client can decompress the input. Each format allows more than some
+    /// client reads, and one such batch would block that client's consumers permanently.
     pub(crate) fn is_portable(&self) -> bool {
         match &self.stream {
             Stream::Plain(_) => true,
@@ -244,7 +245,7 @@ impl<'a> Unpacker<'a> {
         }
     }
 
-    /// Unpacks everything.
+    /// Decompresses the rest of the input.
     pub(crate) fn read_to_end(mut self) -> Result<Vec<u8>, BatchError> {
         let mut output = Vec::new();
         let mut filled = 0;
@@ -262,14 +263,14 @@ impl<'a> Unpacker<'a> {
     }
 }
 
-/// Bytes that are unpacked at once.
+/// The number of bytes to decompress in one step.
 pub(crate) const UNPACK_CHUNK: usize = 64 * 1024;
 
 fn unpack_error(codec: Codec, error: &io::Error) -> BatchError {
     BatchError::Unpack { codec, reason: error.to_string() }
 }
 
-/// What a codec says that knows beforehand that it would go beyond the limit.
+/// The error of a codec that knows in advance that its output would exceed the limit.
 #[derive(Debug)]
 pub(crate) struct BeyondLimit;
 
@@ -292,7 +293,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bytes_survive_every_codec(seed in prop::collection::vec(any::<u8>(), 0..400), times in 1usize..600) {
+        fn every_codec_round_trips(seed in prop::collection::vec(any::<u8>(), 0..400), times in 1usize..600) {
             let input = seed.repeat(times);
             for codec in Codec::ALL {
                 let packed = pack(Compression::new(codec), &input).unwrap();
@@ -301,7 +302,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_unpack_without_a_panic(input in prop::collection::vec(any::<u8>(), 0..600), at in 0usize..600, byte: u8) {
+        fn arbitrary_input_does_not_panic_in_decompression(input in prop::collection::vec(any::<u8>(), 0..600), at in 0usize..600, byte: u8) {
             for codec in Codec::ALL {
                 let _ = unpack(codec, &input, 1 << 20);
                 let mut packed = pack(Compression::new(codec), &input).unwrap();
@@ -316,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn bombs_end_at_the_limit() {
+    fn decompression_bombs_stop_at_the_limit() {
         let zeros = vec![0; 8 << 20];
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let packed = pack(Compression::new(codec), &zeros).unwrap();
@@ -326,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_are_brought_into_range() {
+    fn levels_are_clamped() {
         assert_eq!(Compression::with_level(Codec::Gzip, -1), Compression::new(Codec::Gzip));
         let text = b"the same again and again ".repeat(1000);
         for (codec, level) in
@@ -349,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn usual_limit_follows_the_packed_size() {
+    fn default_limit_depends_on_the_compressed_size() {
         assert_eq!(DecompressionLimit::for_packed(10), DecompressionLimit(64 << 20));
         assert_eq!(DecompressionLimit::for_packed(1 << 20), DecompressionLimit(200 << 20));
     }

@@ -1,5 +1,5 @@
-//! Snappy, framed as snappy-java does it: a header of 16 bytes, then blocks, each `length: int32` and a raw block of at most
-//! 32 KiB unpacked. Some clients send one raw block without the framing; both are read.
+//! Snappy in the framing of snappy-java: a header of 16 bytes, then blocks. Each block is `length: int32` and a raw
+//! block that decompresses to at most 32 KiB. Some clients send one raw block without framing, which is also accepted.
 
 use std::io::{self, Read};
 
@@ -9,9 +9,9 @@ const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const VERSION: i32 = 1;
 const LOWEST_READER: i32 = 1;
 const HEADER_LENGTH: usize = 16;
-/// Unpacked bytes of a written block.
+/// The uncompressed size of the blocks that are written.
 const BLOCK: usize = 32 * 1024;
-/// The format cannot unpack a byte to more than this: the best copy makes 64 bytes of 3.
+/// The format's maximum compression ratio: the best copy instruction expands 3 bytes to 64.
 const HIGHEST_RATIO: u64 = 22;
 
 pub(super) fn pack(input: &[u8]) -> io::Result<Vec<u8>> {
@@ -29,8 +29,8 @@ pub(super) fn pack(input: &[u8]) -> io::Result<Vec<u8>> {
     Ok(output)
 }
 
-/// Is this a raw block, or one framed stream with the usual header and no empty block? librdkafka cannot read a second
-/// header, and Java and kafka-python check the versions.
+/// Whether this is a raw block, or one framed stream with the usual header and no empty block. librdkafka cannot read a
+/// second header, and Java and kafka-python check the versions.
 pub(super) fn is_portable(input: &[u8]) -> bool {
     let Some(rest) = input.strip_prefix(&MAGIC) else { return true };
     let blocks = rest.strip_prefix(&VERSION.to_be_bytes()).and_then(|it| it.strip_prefix(&LOWEST_READER.to_be_bytes()));
@@ -67,7 +67,7 @@ impl<'a> Unpacker<'a> {
         Unpacker { rest: input, framed: input.starts_with(&MAGIC), block: Vec::new(), given: 0, left: limit }
     }
 
-    /// The next packed block; `None` at the end.
+    /// The next compressed block. `None` at the end.
     fn next_block(&mut self) -> io::Result<Option<&'a [u8]>> {
         if !self.framed {
             let block = std::mem::take(&mut self.rest);

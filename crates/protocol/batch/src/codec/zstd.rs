@@ -1,4 +1,4 @@
-//! Zstandard. A frame may ask for a window of 128 MiB at most, which is what every ordinary encoder stays below.
+//! Zstandard. A frame's window is limited to 128 MiB, which no ordinary encoder exceeds.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use zstd::zstd_safe::DParameter;
 
 pub(super) type Unpacker<'a> = Decoder<'static, &'a [u8]>;
 
-/// The largest window that a frame may ask for, as a power of two.
+/// The base-2 logarithm of the maximum window size.
 const WINDOW_LOG_MAX: u32 = 27;
 
 pub(super) fn unpacker(input: &[u8]) -> io::Result<Unpacker<'_>> {
@@ -16,7 +16,7 @@ pub(super) fn unpacker(input: &[u8]) -> io::Result<Unpacker<'_>> {
     Ok(decoder)
 }
 
-/// Is this exactly one frame? kafka-python reads only the first frame, even if that is a skippable one.
+/// Whether this is exactly one frame. kafka-python reads only the first frame, even if that is a skippable one.
 pub(super) fn is_portable(input: &[u8]) -> bool {
     zstd::zstd_safe::find_frame_compressed_size(input) == Ok(input.len())
 }
@@ -31,7 +31,7 @@ mod tests {
     use std::io::Read;
 
     #[test]
-    fn frame_with_a_huge_window_is_refused() {
+    fn frame_with_a_huge_window_is_rejected() {
         // Magic, a frame header that is neither single-segment nor has a content size, window descriptor 2^31.
         let frame = [0x28, 0xb5, 0x2f, 0xfd, 0x00, (31 - 10) << 3, 0x01, 0x00, 0x00];
         let mut output = Vec::new();

@@ -1,4 +1,5 @@
-//! The fast path accepts every ordinary batch. Whatever it accepts, the general path accepts with the same bytes.
+//! The fast path accepts every ordinary batch. The general path accepts every batch that the fast path does, with the
+//! same bytes.
 
 use std::io::Write;
 

@@ -1,4 +1,4 @@
-//! One row per refusal, with Kafka's code for it; then what is changed and what is kept.
+//! Each reason for rejecting a batch, with Kafka's error code, and the conversions of accepted batches.
 
 use proptest::prelude::*;
 use types::ErrorCode;
@@ -16,7 +16,7 @@ fn three() -> BatchBuilder {
     builder
 }
 
-/// A good batch, then changed at a place that the CRC covers, then sealed again.
+/// A valid batch with `bytes` written at position `at`, and with its CRC recomputed.
 fn changed(builder: BatchBuilder, at: usize, bytes: &[u8]) -> Bytes {
     let mut batch = builder.build().unwrap().to_vec();
     batch[at..at + bytes.len()].copy_from_slice(bytes);
@@ -29,13 +29,13 @@ fn seal(batch: &mut [u8]) {
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
 }
 
-fn refused(name: &str, records: Bytes, rules: &ProduceRules, code: ErrorCode) {
+fn assert_rejected(name: &str, records: Bytes, rules: &ProduceRules, code: ErrorCode) {
     let error = validate_produce(&records, rules, NOW).expect_err(name);
     assert_eq!(error.code(), code, "{name}: {error}");
 }
 
 #[test]
-fn every_refusal_has_kafkas_code() {
+fn every_rejection_has_kafkas_error_code() {
     use ErrorCode::{CorruptMessage, InvalidRecord, InvalidTimestamp, MessageTooLarge, UnsupportedCompressionType};
     let any = ProduceRules::default();
     let good = || three().build().unwrap();
@@ -45,43 +45,43 @@ fn every_refusal_has_kafkas_code() {
         Bytes::from(batch)
     };
 
-    refused("no batch", Bytes::new(), &any, InvalidRecord);
-    refused("two batches", [good(), good()].concat().into(), &any, InvalidRecord);
-    refused("cut off", good().slice(..good().len() - 1), &any, InvalidRecord);
-    refused("negative length", raw(8, &[0xff; 4]), &any, CorruptMessage);
-    refused("length below a header", raw(8, &48i32.to_be_bytes()), &any, CorruptMessage);
-    refused("length beyond the bytes", raw(8, &i32::MAX.to_be_bytes()), &any, InvalidRecord);
-    refused("garbage after the batch", [&good()[..], &[0xff; 20]].concat().into(), &any, CorruptMessage);
-    refused("magic 0", raw(16, &[0]), &any, InvalidRecord);
-    refused("magic 1", raw(16, &[1]), &any, InvalidRecord);
-    refused("magic 3", raw(16, &[3]), &any, CorruptMessage);
-    refused("magic -1", raw(16, &[0xff]), &any, CorruptMessage);
-    refused("crc", raw(17, &[1, 2, 3, 4]), &any, CorruptMessage);
-    refused("base offset", raw(0, &1i64.to_be_bytes()), &any, InvalidRecord);
-    refused("codec 5", changed(three(), 22, &[5]), &any, UnsupportedCompressionType);
-    refused("codec 7", changed(three(), 22, &[7]), &any, UnsupportedCompressionType);
-    refused("control bit", changed(three(), 22, &[0x20]), &any, InvalidRecord);
-    refused("transaction of nobody", changed(three(), 22, &[0x10]), &any, InvalidRecord);
-    refused("count 0", changed(three(), 57, &0i32.to_be_bytes()), &any, InvalidRecord);
-    refused("count negative", changed(three(), 57, &(-3i32).to_be_bytes()), &any, InvalidRecord);
-    refused("count and delta differ", changed(three(), 57, &4i32.to_be_bytes()), &any, InvalidRecord);
-    refused("delta negative", changed(three(), 23, &(-1i32).to_be_bytes()), &any, InvalidRecord);
-    refused("sequence -1", three().producer(1, 0, -1).build().unwrap(), &any, InvalidRecord);
-    refused("epoch -1", three().producer(1, -1, 0).build().unwrap(), &any, InvalidRecord);
+    assert_rejected("no batch", Bytes::new(), &any, InvalidRecord);
+    assert_rejected("two batches", [good(), good()].concat().into(), &any, InvalidRecord);
+    assert_rejected("cut off", good().slice(..good().len() - 1), &any, InvalidRecord);
+    assert_rejected("negative length", raw(8, &[0xff; 4]), &any, CorruptMessage);
+    assert_rejected("length below a header", raw(8, &48i32.to_be_bytes()), &any, CorruptMessage);
+    assert_rejected("length beyond the bytes", raw(8, &i32::MAX.to_be_bytes()), &any, InvalidRecord);
+    assert_rejected("garbage after the batch", [&good()[..], &[0xff; 20]].concat().into(), &any, CorruptMessage);
+    assert_rejected("magic 0", raw(16, &[0]), &any, InvalidRecord);
+    assert_rejected("magic 1", raw(16, &[1]), &any, InvalidRecord);
+    assert_rejected("magic 3", raw(16, &[3]), &any, CorruptMessage);
+    assert_rejected("magic -1", raw(16, &[0xff]), &any, CorruptMessage);
+    assert_rejected("crc", raw(17, &[1, 2, 3, 4]), &any, CorruptMessage);
+    assert_rejected("base offset", raw(0, &1i64.to_be_bytes()), &any, InvalidRecord);
+    assert_rejected("codec 5", changed(three(), 22, &[5]), &any, UnsupportedCompressionType);
+    assert_rejected("codec 7", changed(three(), 22, &[7]), &any, UnsupportedCompressionType);
+    assert_rejected("control bit", changed(three(), 22, &[0x20]), &any, InvalidRecord);
+    assert_rejected("transaction without a producer id", changed(three(), 22, &[0x10]), &any, InvalidRecord);
+    assert_rejected("count 0", changed(three(), 57, &0i32.to_be_bytes()), &any, InvalidRecord);
+    assert_rejected("count negative", changed(three(), 57, &(-3i32).to_be_bytes()), &any, InvalidRecord);
+    assert_rejected("count and delta differ", changed(three(), 57, &4i32.to_be_bytes()), &any, InvalidRecord);
+    assert_rejected("delta negative", changed(three(), 23, &(-1i32).to_be_bytes()), &any, InvalidRecord);
+    assert_rejected("sequence -1", three().producer(1, 0, -1).build().unwrap(), &any, InvalidRecord);
+    assert_rejected("epoch -1", three().producer(1, -1, 0).build().unwrap(), &any, InvalidRecord);
     for (name, count) in [("fewer records", 4i32), ("more records", 2), ("very many records", i32::MAX)] {
         let mut batch = good().to_vec();
         batch[57..61].copy_from_slice(&count.to_be_bytes());
         batch[23..27].copy_from_slice(&(count - 1).to_be_bytes());
         seal(&mut batch);
-        refused(name, batch.into(), &any, InvalidRecord);
+        assert_rejected(name, batch.into(), &any, InvalidRecord);
     }
-    refused("record length", changed(three(), 61, &[0x7f]), &any, InvalidRecord);
-    refused("packed garbage", changed(three(), 22, &[1]), &any, InvalidRecord);
+    assert_rejected("record length", changed(three(), 61, &[0x7f]), &any, InvalidRecord);
+    assert_rejected("packed garbage", changed(three(), 22, &[1]), &any, InvalidRecord);
 
     let rules = ProduceRules { max_message_bytes: 100, ..any.clone() };
-    refused("size", good(), &rules, MessageTooLarge);
+    assert_rejected("size", good(), &rules, MessageTooLarge);
     let rules = ProduceRules { allow_zstd: false, ..any.clone() };
-    refused(
+    assert_rejected(
         "zstd",
         three().compression(Compression::new(Codec::Zstd)).build().unwrap(),
         &rules,
@@ -89,13 +89,13 @@ fn every_refusal_has_kafkas_code() {
     );
     let mut late = BatchBuilder::new(0);
     late.append(NOW + 3_600_001, None, None, &[]);
-    refused("future", late.build().unwrap(), &any, InvalidTimestamp);
+    assert_rejected("future", late.build().unwrap(), &any, InvalidTimestamp);
     let rules = ProduceRules { timestamp_before_max_ms: 1000, ..any.clone() };
     let mut early = BatchBuilder::new(0);
     early.append(NOW - 1001, None, None, &[]);
-    refused("past", early.build().unwrap(), &rules, InvalidTimestamp);
+    assert_rejected("past", early.build().unwrap(), &rules, InvalidTimestamp);
     let rules = ProduceRules { timestamp_type: TimestampType::LogAppendTime, ..any.clone() };
-    refused("LogAppendTime from a client", changed(three(), 22, &[8]), &rules, InvalidTimestamp);
+    assert_rejected("LogAppendTime from a client", changed(three(), 22, &[8]), &rules, InvalidTimestamp);
 }
 
 #[test]
@@ -141,14 +141,14 @@ fn append_time_is_stamped_without_touching_records() {
 }
 
 #[test]
-fn lying_highest_timestamp_is_corrected() {
+fn wrong_max_timestamp_is_corrected() {
     let records = changed(three(), 35, &i64::MAX.to_be_bytes());
     let batch = validate_produce(&records, &ProduceRules::default(), NOW).unwrap();
     assert_eq!(batch.header().max_timestamp(), NOW + 2);
     assert!(BatchView::parse(&batch.to_bytes()).unwrap().crc_is_valid());
 }
 
-/// The type of a batch's timestamps becomes the topic's, so its records count with the times that the producer gave them.
+/// A batch gets the topic's timestamp type, so its records are validated with the producer's timestamps.
 #[test]
 fn claimed_log_append_time_does_not_hide_the_times_of_records() {
     let mut claims = changed(three(), 35, &7i64.to_be_bytes()).to_vec();
@@ -164,11 +164,11 @@ fn claimed_log_append_time_does_not_hide_the_times_of_records() {
         assert_eq!(times, [NOW, NOW + 1, NOW + 2]);
     }
     let young = ProduceRules { timestamp_after_max_ms: 0, ..ProduceRules::default() };
-    refused("records from the future", claims, &young, ErrorCode::InvalidTimestamp);
+    assert_rejected("records from the future", claims, &young, ErrorCode::InvalidTimestamp);
 }
 
 #[test]
-fn wrong_offsets_inside_are_numbered_again() {
+fn wrong_offset_deltas_are_reassigned() {
     let mut batch = three().build().unwrap().to_vec();
     batch[61 + 3] = 8; // the first record's offset delta: 4
     seal(&mut batch);
@@ -178,12 +178,12 @@ fn wrong_offsets_inside_are_numbered_again() {
 }
 
 #[test]
-fn batch_that_outgrows_the_limit_by_conversion_is_refused() {
+fn batch_that_exceeds_the_limit_after_conversion_is_rejected() {
     let mut builder = BatchBuilder::new(0).compression(Compression::new(Codec::Zstd));
     builder.append(NOW, None, Some(&[1; 5000]), &[]);
     let rules =
         ProduceRules { max_message_bytes: 1000, compression: Some(Compression::NONE), ..ProduceRules::default() };
-    refused("outgrown", builder.build().unwrap(), &rules, ErrorCode::MessageTooLarge);
+    assert_rejected("outgrown", builder.build().unwrap(), &rules, ErrorCode::MessageTooLarge);
 }
 
 #[test]
@@ -196,14 +196,14 @@ fn record_limit_applies_to_the_body_of_compressed_records() {
         };
         let rules = |max_record_bytes| ProduceRules { max_record_bytes, ..ProduceRules::default() };
         assert!(validate_produce(&batch(Codec::Zstd), &rules(body_bytes), NOW).is_ok());
-        refused("too large", batch(Codec::Zstd), &rules(body_bytes - 1), ErrorCode::InvalidRecord);
+        assert_rejected("too large", batch(Codec::Zstd), &rules(body_bytes - 1), ErrorCode::InvalidRecord);
         assert!(validate_produce(&batch(Codec::None), &rules(1), NOW).is_ok());
     }
 }
 
 #[test]
-fn bomb_of_records_is_refused_within_the_limit() {
-    // A hundred million records of seven bytes each would be 700 MB: far above what 64 KiB of packed bytes may become.
+fn decompression_bomb_is_rejected_at_the_limit() {
+    // A hundred million records of seven bytes each would be 700 MB, far above the limit for 64 KiB of compressed data.
     let zeros = vec![0u8; 300 << 20];
     let packed = crate::codec::pack(Compression::new(Codec::Zstd), &zeros).unwrap();
     let mut batch = three().build().unwrap()[..HEADER_LENGTH].to_vec();
@@ -218,9 +218,10 @@ fn bomb_of_records_is_refused_within_the_limit() {
     assert!(validate_produce(&batch.into(), &ProduceRules::default(), NOW).is_err());
 }
 
-/// A validation that went on behind the end of an LZ4 frame let batches in that no reader and no compaction could read.
+/// Validation must stop at the end of an LZ4 frame. Otherwise it would accept batches that consumers and compaction
+/// cannot read.
 #[test]
-fn records_in_two_pieces_are_refused_or_can_be_read() {
+fn records_in_two_frames_are_rejected_or_readable() {
     let whole = three().build().unwrap();
     let (header, records) = whole.split_at(HEADER_LENGTH);
     for codec in Codec::ALL {
