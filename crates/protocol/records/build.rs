@@ -1,4 +1,4 @@
-//! Generates every record from `schema/records.txt`, and one enum for each log over the records that stand in it.
+//! Generates every record from `schema/records.txt`, and for each log an enum of its records.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use schema::{
     protocol_sections,
 };
 
-/// A log, by the word in its section's heading; the kind of message; the enum over these.
+/// Each log's word in its section heading, the kind of message, and the enum to generate.
 const UNIONS: &[(&str, Kind, Union<'_>)] = &[
     ("__cluster_metadata", Kind::Metadata, record("MetadataRecord", "A record of the metadata log.")),
     ("__consumer_offsets", Kind::CoordinatorKey, key("GroupRecordKey", "A key in the log of the group coordinator.")),

@@ -1,9 +1,9 @@
-//! Control records: what stands in control batches, among the data of a partition (transaction markers) and in the log and
-//! the snapshots of the metadata quorum.
+//! Control records: the transaction markers in data partitions, and the KRaft records in the metadata log and its
+//! snapshots.
 //!
-//! The key is two numbers, its version and the type. A transaction marker has its version in front; the others begin
-//! with a field that is their version. What is newer than we know is read as the newest that we know, and bytes beyond it
-//! are left alone, as Kafka does.
+//! The key consists of a version and a type. A transaction marker has a version prefix, and the other values start with
+//! a version field. As in Kafka, an unknown newer version is read as the newest known one, and trailing bytes are
+//! ignored.
 
 use bytes::Bytes;
 use wire::{DecodeError, EncodeError, Message, Reader, Writer};
@@ -14,7 +14,7 @@ pub use wire::{
 /// The version of the key, and of all values that are written.
 pub const WRITTEN_VERSION: i16 = 0;
 
-/// What a control record says.
+/// The type of a control record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ControlRecordType {
     /// The transaction of this producer is aborted.
@@ -104,7 +104,7 @@ pub enum ControlRecord {
 }
 
 impl ControlRecord {
-    /// What the record says.
+    /// The record's type.
     pub const fn record_type(&self) -> ControlRecordType {
         match self {
             ControlRecord::Abort(_) => ControlRecordType::Abort,
@@ -154,7 +154,7 @@ impl ControlRecord {
     }
 }
 
-/// The version to read with: the one that was written, or the newest that we know.
+/// The version to decode with: the written one, capped at the newest known version.
 fn readable<M: Message>(version: i16) -> i16 {
     version.min(*M::VERSIONS.end())
 }

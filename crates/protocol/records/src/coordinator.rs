@@ -1,5 +1,5 @@
-//! Records of the coordinators' logs: a key is an `int16` that says the kind and then the fields; a value is an `int16`
-//! version and then the fields. A key without a value deletes.
+//! Records of the coordinators' logs. A key is an `int16` record type followed by its fields. A value is an `int16`
+//! version followed by its fields. A key without a value is a tombstone.
 
 use bytes::Bytes;
 use wire::{DecodeError, EncodeError, Message, Reader, Writer};
@@ -9,20 +9,20 @@ use crate::{
     ShareRecordValue, TransactionLogValue, TransactionRecordKey, TransactionRecordValue,
 };
 
-/// What a record's buffer begins with; most keys and values fit.
+/// The initial capacity of a record's buffer. Most keys and values fit.
 const TYPICAL_SIZE: usize = 128;
 /// All keys have this version and no other.
 const KEY_VERSION: i16 = 0;
 
 /// The key of a kind of record.
 pub trait CoordinatorKey: Message {
-    /// The number that stands for the kind.
+    /// The record type.
     const NUMBER: i16;
 }
 
 /// The value of a kind of record.
 pub trait CoordinatorValue: Message {
-    /// The number that stands for the kind; it stands in the key.
+    /// The record type, which is stored in the key.
     const NUMBER: i16;
 }
 
@@ -36,7 +36,7 @@ pub fn encode_value<V: CoordinatorValue>(value: &V, version: i16) -> Result<Byte
     numbered(version, |writer| value.encode(writer, version))
 }
 
-/// Reads the value of a kind of record that is known beforehand.
+/// Decodes a value whose record type the caller already knows.
 pub fn decode_value<V: CoordinatorValue>(bytes: Bytes) -> Result<V, DecodeError> {
     let (version, mut reader) = open(bytes)?;
     let value = V::decode(&mut reader, version)?;
@@ -57,7 +57,7 @@ fn open(bytes: Bytes) -> Result<(i16, Reader), DecodeError> {
     Ok((number, reader))
 }
 
-/// Keys and values of one log, told apart by the number in the key.
+/// Implements the codec of one log's keys and values, which the record type in the key distinguishes.
 macro_rules! log {
     ($key:ident, $value:ident) => {
         impl $key {
@@ -99,7 +99,8 @@ log!(TransactionRecordKey, TransactionRecordValue);
 log!(ShareRecordKey, ShareRecordValue);
 
 impl OffsetCommitValue {
-    /// The version that is written: 1 is the only one that can say when the offset expires, all else goes into the newest.
+    /// The version to write: 1 if the offset has an expiry time, which no other version supports, and otherwise the
+    /// newest.
     pub const fn written_version(&self) -> i16 {
         if self.expire_timestamp == -1 { 4 } else { 1 }
     }

@@ -1,7 +1,7 @@
-//! Records read by their table instead of their type: names and values, for people who look into a log.
+//! Decodes records into field names and values, for tools that dump a log.
 //!
-//! The generated structs know how to be used; this knows what they are called. It reads the same table (`schema/records.txt`) at
-//! run time, so a field that is added there shows here as well.
+//! The generated structs do not know their field names. This module reads the same schema (`schema/records.txt`) at run
+//! time, so it shows a new field automatically.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -14,35 +14,35 @@ use wire::{DecodeError, Reader};
 use crate::error::RecordError;
 use crate::frame;
 
-/// A value with the names of what is in it.
+/// A decoded value, with the names of its fields.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Described {
-    /// Nothing.
+    /// Null.
     Null,
-    /// Yes or no.
+    /// A boolean.
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Int(i64),
-    /// A number with a fraction.
+    /// A floating-point number.
     Float(f64),
-    /// A text.
+    /// A string.
     Text(Str),
     /// An id.
     Uuid(Uuid),
     /// Bytes.
     Bytes(Bytes),
-    /// Many of one type.
+    /// An array.
     List(Vec<Described>),
-    /// Fields, in the order of the table; names begin with a small letter, as in Kafka's JSON.
+    /// A struct's fields in schema order. As in Kafka's JSON, names start with a lower-case letter.
     Fields(Vec<(String, Described)>),
 }
 
-/// A record: what it is, the version it was written in, and its fields.
+/// A decoded record with its name and version.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribedRecord {
     /// The name as the table writes it: "TopicRecord", "OffsetCommitKey".
     pub name: String,
-    /// Its number: the type of a metadata record, the kind of a coordinator's.
+    /// The record type.
     pub number: i16,
     /// The version.
     pub version: i16,
@@ -73,7 +73,7 @@ impl CoordinatorLog {
 
 /// The table, read once.
 static SECTIONS: LazyLock<Vec<Section>> = LazyLock::new(|| {
-    // The build has read the same text: it cannot be wrong here.
+    // The build script has parsed the same text, so this cannot fail.
     schema::parse(include_str!("../schema/records.txt")).unwrap_or_default()
 });
 
@@ -105,7 +105,7 @@ pub fn describe_key(log: CoordinatorLog, key: Bytes) -> Result<DescribedRecord, 
     let number = i16::from_be_bytes(reader.fixed()?);
     let message = message(log.topic(), Kind::CoordinatorKey, number);
     let message = message.ok_or(RecordError::UnknownType(u32::from(number as u16)))?;
-    // Keys have one version: the number says what they are.
+    // Keys have only one version, so the record type determines their format.
     described(message, number, message.versions.first, &mut reader)
 }
 
@@ -190,7 +190,7 @@ fn value(
         Type::Array(element) => match reader.length()? {
             None => Described::Null,
             Some(count) => {
-                // Every element takes at least a byte: a count beyond that is wrong.
+                // Every element takes at least one byte, so a larger count is invalid.
                 if count > reader.remaining() {
                     return Err(DecodeError::CountBeyondInput(count));
                 }
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_values_of_coordinators_are_told_apart_by_their_numbers() {
+    fn coordinator_records_are_identified_by_their_type() {
         let key = OffsetCommitKey { group: "g".into(), topic: "t".into(), partition: 2 };
         let described = describe_key(CoordinatorLog::Groups, encode_key(&key).expect("valid")).expect("known");
         assert_eq!(names(&described.fields), ["group", "topic", "partition"]);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_refused() {
+    fn malformed_records_are_rejected() {
         assert!(describe_metadata(Bytes::from_static(&[1, 2, 0])).is_err());
         assert!(describe_metadata(Bytes::from_static(&[1, 200, 1, 0])).is_err());
         assert!(describe_key(CoordinatorLog::Groups, Bytes::from_static(&[0])).is_err());

@@ -1,12 +1,12 @@
-//! Why bytes are no record.
+//! The errors of decoding a record.
 
 use thiserror::Error;
 use wire::DecodeError;
 
-/// The bytes are not the record that they should be.
+/// The reason why a record cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum RecordError {
-    /// The fields are not what the schema says.
+    /// The fields do not match the schema.
     #[error(transparent)]
     Fields(#[from] DecodeError),
     /// A frame of another version than 1, the only one there is.
@@ -15,7 +15,7 @@ pub enum RecordError {
     /// A kind of record that is not known.
     #[error("record type {0} is unknown")]
     UnknownType(u32),
-    /// A version beyond what a record's version can be.
+    /// The version is out of range.
     #[error("{0} is not a valid record version")]
     Version(u32),
 }

@@ -9,10 +9,10 @@ use crate::error::RecordError;
 /// The only frame version there is.
 pub const FRAME_VERSION: u32 = 1;
 
-/// What a record's buffer begins with; most records fit.
+/// The initial capacity of a record's buffer. Most records fit.
 const TYPICAL_SIZE: usize = 128;
 
-/// A record that stands in a frame.
+/// A record that is stored in a frame.
 pub trait Framed: Message {
     /// The record's type.
     const NUMBER: i16;
@@ -32,7 +32,7 @@ pub(crate) fn encode(
     writer.into_bytes()
 }
 
-/// Opens a frame: the type, the version, and a reader at the fields.
+/// Parses a frame's header. Returns the type, the version, and a reader positioned at the fields.
 pub(crate) fn open(bytes: Bytes) -> Result<(i16, i16, Reader), RecordError> {
     let mut reader = Reader::new(bytes);
     let frame_version = reader.unsigned_varint()?;

@@ -1,8 +1,8 @@
 //! The records that brokers and controllers write for themselves.
 //!
-//! The structs are generated from `schema/records.txt`: one module each, their top-level structs re-exported here, and for each
-//! log an enum over what stands in it ([`MetadataRecord`], [`GroupRecordKey`], …). By hand are the frames around them:
-//! [`metadata`], [`remote_log`], [`coordinator`], and the [`control`] records within batches.
+//! The structs are generated from `schema/records.txt`, one module for each record, and the top-level ones are
+//! re-exported here. Each log also has an enum of its records ([`MetadataRecord`], [`GroupRecordKey`], …). The framing
+//! is not generated: see [`metadata`], [`remote_log`], [`coordinator`] and [`control`].
 
 pub mod control;
 pub mod coordinator;

@@ -1,4 +1,4 @@
-//! Control records, against bytes written down by hand.
+//! Control records, compared with literal bytes.
 
 use bytes::Bytes;
 use wire::{DecodeError, Message, leader_change_message};
@@ -36,7 +36,7 @@ fn newer_versions_are_read_as_the_newest_known() {
 }
 
 #[test]
-fn unknown_types_are_told_and_wrong_bytes_refused() {
+fn unknown_types_are_reported_and_malformed_bytes_rejected() {
     let decode = |key: &'static [u8], value: &'static [u8]| {
         ControlRecord::decode(Bytes::from_static(key), Bytes::from_static(value))
     };

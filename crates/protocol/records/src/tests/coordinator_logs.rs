@@ -12,7 +12,7 @@ use crate::{
     TransactionRecordValue,
 };
 
-/// Every key and every value of one log, in every version, there and back.
+/// Round-trips every key and value of one log in every version.
 macro_rules! survives {
     ($key:ident, $value:ident) => {
         for seed in SEEDS {
@@ -32,7 +32,7 @@ macro_rules! survives {
 }
 
 #[test]
-fn every_key_and_value_survives() {
+fn every_key_and_value_round_trips() {
     survives!(GroupRecordKey, GroupRecordValue);
     survives!(TransactionRecordKey, TransactionRecordValue);
     survives!(ShareRecordKey, ShareRecordValue);
@@ -52,7 +52,7 @@ fn an_offset_commit_looks_as_kafka_writes_it() {
 }
 
 #[test]
-fn a_member_that_is_not_classic_says_so() {
+fn non_classic_member_is_encoded_explicitly() {
     use crate::consumer_group_member_metadata_value::{ClassicMemberMetadata, SupportedProtocol};
     let mut value = crate::ConsumerGroupMemberMetadataValue::default();
     let bytes = encode_value(&value, 0).expect("encodes");
@@ -118,7 +118,7 @@ fn a_key_of_an_unknown_kind_is_not_an_error() {
 }
 
 #[test]
-fn keys_and_values_that_are_wrong_are_refused() {
+fn malformed_keys_and_values_are_rejected() {
     assert_eq!(GroupRecordKey::from_bytes(Bytes::from_static(&[0])), Err(DecodeError::Truncated));
     assert_eq!(GroupRecordKey::from_bytes(Bytes::from_static(&[0, 2, 0, 0, 1])), Err(DecodeError::TrailingBytes(1)));
     let value = GroupRecordValue::from_bytes(1, Bytes::from_static(&[0, 9]));

@@ -11,7 +11,7 @@ use crate::{
 };
 
 #[test]
-fn every_record_survives_in_its_frame() {
+fn every_record_round_trips_in_its_frame() {
     for seed in SEEDS {
         for level in [7, 8, 17, 23, 30] {
             let mut sampler = Sampler::new(seed);
@@ -27,7 +27,7 @@ fn every_record_survives_in_its_frame() {
 }
 
 #[test]
-fn every_newest_version_survives_in_its_frame() {
+fn every_newest_version_round_trips_in_its_frame() {
     let samples = MetadataRecord::samples(&mut Sampler::new(5), &|versions| *versions.end());
     assert_eq!(samples.len(), 27);
     for (record, version) in samples {
@@ -47,7 +47,7 @@ fn a_feature_level_looks_as_kafka_writes_it() {
 }
 
 #[test]
-fn unchanged_fields_of_a_partition_change_take_no_room() {
+fn unchanged_fields_of_a_partition_change_are_not_encoded() {
     let record = PartitionChangeRecord { partition_id: 1, leader: 3, ..Default::default() };
     let bytes = encode_one(&record, 2).expect("encodes");
     assert_eq!(bytes[..7], [1, 5, 2, 0, 0, 0, 1]);
@@ -55,7 +55,7 @@ fn unchanged_fields_of_a_partition_change_take_no_room() {
 }
 
 #[test]
-fn frames_that_are_wrong_are_refused() {
+fn malformed_frames_are_rejected() {
     let frame = |bytes: &'static [u8]| decode(Bytes::from_static(bytes)).map(|(record, _)| record.type_id());
     assert_eq!(frame(&[1, 20, 0, 0]), Ok(NoOpRecord::NUMBER));
     assert_eq!(frame(&[0, 20, 0, 0]), Err(RecordError::FrameVersion(0)));

@@ -9,7 +9,7 @@ use wire::{Probe, Sampler};
 
 use crate::probes;
 
-/// So many made-up records of each kind and version.
+/// The seeds of the random records of each type and version.
 const SEEDS: std::ops::Range<u64> = 0..20;
 
 fn everything() -> impl Iterator<Item = (&'static Probe, i16)> {
@@ -17,7 +17,7 @@ fn everything() -> impl Iterator<Item = (&'static Probe, i16)> {
 }
 
 #[test]
-fn every_record_survives_in_every_version() {
+fn every_record_round_trips_in_every_version() {
     for (probe, version) in everything() {
         for seed in SEEDS {
             assert!((probe.survives)(&mut Sampler::new(seed), version), "{} version {version} seed {seed}", probe.name);
