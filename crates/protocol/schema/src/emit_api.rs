@@ -6,7 +6,7 @@ use crate::Target;
 use crate::model::{Kind, Message};
 use crate::naming::snake_case;
 
-/// Source of the enum `Api` and its rows. It stands beside the messages' modules.
+/// The source of the enum `Api` and its rows, to be included next to the messages' modules.
 pub fn emit_api_table(messages: &[Message], target: &Target) -> Result<String, String> {
     let mut out = String::new();
     emit_table(&mut out, &apis(messages)?, target).map_err(|error| error.to_string())?;

@@ -1,4 +1,4 @@
-//! How a struct is read and written: one generic call a field, under the condition that the version carries it.
+//! Generates the code that reads and writes a struct: one generic call for each field that the version has.
 
 use std::fmt::{self, Write};
 
@@ -115,7 +115,7 @@ fn emit_write(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
 
 fn put(member: &Member<'_>, shape: &Shape<'_>) -> String {
     let field = member.field;
-    // What is said to people may repeat what they sent: an answer must not fail for its length.
+    // An error message may quote the client's input. Truncate it, so that its length cannot fail the response.
     let value = match field.name.ends_with("ErrorMessage") && field.is_option() {
         true => format!("g::words(&self.{})", member.name),
         false => format!("self.{}", member.name),

@@ -1,14 +1,15 @@
-//! How the error codes in an answer are found: a walk over the message and the structs in it that carry any.
+//! Generates the code that visits the error codes of a response, including those in nested structs.
 
 use std::fmt::{self, Write};
 
 use crate::emit_message::Shape;
 use crate::model::{Field, Type};
 
-/// What fields with the code of an outcome are called. Codes that only explain why other fields are empty have other names.
+/// The names of the fields that hold a result's error code. Codes that only explain why other fields are empty have
+/// other names.
 const NAMES: [&str; 2] = ["ErrorCode", "PartitionErrorCode"];
 
-/// Is there an error code among these fields, or in a struct below them?
+/// Whether these fields or their nested structs contain an error code.
 pub(crate) fn has_error_codes(fields: &[Field]) -> bool {
     fields.iter().any(|field| is_error_code(field) || has_error_codes(&field.children))
 }
@@ -17,7 +18,7 @@ fn is_error_code(field: &Field) -> bool {
     field.kind == Type::Int16 && NAMES.contains(&field.name.as_str())
 }
 
-/// `see_errors` of one struct; nothing where neither it nor a struct below has an error code.
+/// Generates `see_errors` for one struct, unless neither it nor a nested struct has an error code.
 pub(crate) fn emit_errors(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
     if !shape.fields.iter().any(|member| is_error_code(member.field) || has_error_codes(&member.field.children)) {
         return Ok(());

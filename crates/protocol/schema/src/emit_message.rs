@@ -26,17 +26,17 @@ pub(crate) struct Member<'a> {
     pub field: &'a Field,
     /// The field's name in Rust.
     pub name: String,
-    /// The nested struct's name, where the field holds structs.
+    /// The nested struct's name, if the field holds structs.
     pub holds: String,
 }
 
 impl Shape<'_> {
-    /// Can any version carry tagged fields?
+    /// Whether any version has tagged fields.
     pub fn is_flexible(&self) -> bool {
         !self.message.flexible.is_empty()
     }
 
-    /// The condition under which the version at hand is in the set; `None` where it always is.
+    /// The condition that tests whether the current version is in the set. `None` if it always is.
     pub fn condition(&self, versions: Versions) -> Option<String> {
         let own = self.versions;
         let versions = versions.and(own);
@@ -84,7 +84,7 @@ pub fn emit_probes<'a>(messages: impl IntoIterator<Item = &'a Message>, target: 
     )
 }
 
-/// What the emitted code relies on.
+/// Checks the assumptions of the generated code.
 fn check(message: &Message, fields: &[Field]) -> Result<(), String> {
     for field in fields {
         let place = format!("{}.{}", message.name, field.name);
@@ -136,7 +136,7 @@ fn emit_module(out: &mut String, message: &Message, module: &str, target: &Targe
          const VERSIONS: ::core::ops::RangeInclusive<i16> = {first}..={last};\n\
          const FLEXIBLE_SINCE: Option<i16> = {flexible};"
     )?;
-    // Where a version does not have the field, it is passed over.
+    // Versions that lack the field ignore it.
     if message.fields.iter().any(|field| field.name == "ThrottleTimeMs") {
         writeln!(out, "fn throttle_time_ms(&self) -> i32 {{ self.throttle_time_ms }}")?;
         writeln!(out, "fn set_throttle_time_ms(&mut self, ms: i32) {{ self.throttle_time_ms = ms; }}")?;
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_that_cannot_be_emitted_are_refused() {
+    fn unsupported_schemas_are_rejected() {
         for (fields, reason) in [
             ("  A int8 0+ tag 0 2+\n", "tagged in only some"),
             ("  A []{} 0+\n    B int8 3+\n", "elements that take no bytes"),

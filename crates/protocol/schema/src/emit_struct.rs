@@ -1,4 +1,5 @@
-//! A struct as Rust declares it: fields with their types and words, the schema's defaults, and sample values for tests.
+//! Generates a struct's declaration: its fields with their types and docs, the schema's defaults, and sample values for
+//! tests.
 
 use std::fmt::{self, Write};
 
@@ -116,7 +117,7 @@ fn is_null(default: &str) -> bool {
     default == "null"
 }
 
-/// Is the default what Rust gives by itself?
+/// Whether the schema's default equals Rust's `Default`.
 fn has_natural_default(field: &Field) -> bool {
     matches!(
         default_of(field).as_str(),

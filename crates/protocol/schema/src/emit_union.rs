@@ -6,18 +6,18 @@ use crate::Target;
 use crate::model::Message;
 use crate::naming::snake_case;
 
-/// What the enum is to be.
+/// The description of an enum to generate.
 #[derive(Clone, Debug)]
 pub struct Union<'a> {
     /// The enum's name.
     pub name: &'a str,
     /// Its documentation, one sentence.
     pub words: &'a str,
-    /// The ending of the messages' names that the variants go without.
+    /// The suffix to strip from message names to get the variant names.
     pub suffix: &'a str,
     /// The trait that gives each message its number, as a path.
     pub numbered: &'a str,
-    /// Has it a variant `Unknown` for numbers that the schema does not have?
+    /// Whether it has a variant `Unknown` for numbers that the schema lacks.
     pub with_unknown: bool,
 }
 

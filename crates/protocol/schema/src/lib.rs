@@ -1,8 +1,8 @@
 //! Build-time generator: turns a schema table into Rust structs with their codec.
 //!
-//! `parse` reads the notation into a `model`, `naming` chooses Rust's names, and the `emit_*` files write source: structs,
-//! codec, sample values for tests, the table of APIs, and enums over numbered records. The emitted code is small because
-//! all work is done by generic calls of the crate `wire` ([`Target::runtime`] says where that is found).
+//! `parse` reads the notation into a `model`, and `naming` chooses the Rust names. The `emit_*` files generate the
+//! structs, their codec, sample values for tests, the table of APIs, and the enums of records. The generated code is
+//! small, because it only calls generic functions of the crate `wire`, at the path in [`Target::runtime`].
 
 mod emit_api;
 mod emit_codec;
@@ -26,7 +26,7 @@ pub use parse::{ParseError, parse};
 pub use private_tags::{emit_tags, private_tag_names};
 pub use protocol::{has_api_key, is_in_request_path, protocol, protocol_sections};
 
-/// Where the emitted code will stand.
+/// The crate in which the generated code is included.
 #[derive(Clone, Debug)]
 pub struct Target {
     /// The path of the module with the codec's building blocks, as in `crate::codec`.

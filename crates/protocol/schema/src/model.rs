@@ -1,11 +1,11 @@
-//! What a table says, as data: sections of messages, messages of fields, and the version ranges that everything hangs on.
+//! The parsed schema: sections of messages, their fields, and version ranges.
 
-/// A set of versions: everything from `first` to `last`; empty where `first > last`.
+/// An inclusive range of versions. It is empty if `first > last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
     /// The lowest version in the set.
     pub first: i16,
-    /// The highest version in the set; `i16::MAX` where the table says "and later".
+    /// The highest version in the set, or `i16::MAX` for an open range.
     pub last: i16,
 }
 
@@ -15,23 +15,23 @@ impl Versions {
     /// Every version.
     pub const ALL: Versions = Versions { first: 0, last: i16::MAX };
 
-    /// Is the set empty?
+    /// Whether the set is empty.
     pub fn is_empty(self) -> bool {
         self.first > self.last
     }
 
-    /// Is this version in the set?
+    /// Whether this version is in the set.
     pub fn contains(self, version: i16) -> bool {
         self.first <= version && version <= self.last
     }
 
-    /// The versions that both sets hold.
+    /// The intersection of both sets.
     pub fn and(self, other: Versions) -> Versions {
         let both = Versions { first: self.first.max(other.first), last: self.last.min(other.last) };
         if both.is_empty() { Versions::NONE } else { both }
     }
 
-    /// Does this set hold every version of the other?
+    /// Whether this set contains every version of the other.
     pub fn covers(self, other: Versions) -> bool {
         other.is_empty() || (self.first <= other.first && other.last <= self.last)
     }
@@ -40,7 +40,7 @@ impl Versions {
 /// The types that a value on the wire can have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Type {
-    /// One byte, true where it is not zero.
+    /// One byte. Any value other than zero is true.
     Bool,
     /// Signed, one byte.
     Int8,
@@ -56,17 +56,17 @@ pub enum Type {
     Int64,
     /// IEEE 754, eight bytes.
     Float64,
-    /// UTF-8 with its length in front.
+    /// Length-prefixed UTF-8.
     String,
-    /// Bytes with their length in front.
+    /// Length-prefixed bytes.
     Bytes,
-    /// Record batches with their length in front.
+    /// Length-prefixed record batches.
     Records,
     /// Sixteen bytes.
     Uuid,
     /// A nested struct; its fields are those of [`Field::children`].
     Struct,
-    /// Many of one type, the count in front.
+    /// An array, prefixed with its element count.
     Array(Box<Type>),
 }
 
@@ -85,11 +85,11 @@ pub struct Field {
     pub tag: Option<(u32, Versions)>,
     /// The default as the table writes it.
     pub default: Option<String>,
-    /// May a value be dropped silently where a version lacks the field?
+    /// Whether a value may be dropped silently in a version that lacks the field.
     pub ignorable: bool,
-    /// Is a tagged field written also where it has its default?
+    /// Whether a tagged field is written even if it has its default value.
     pub always: bool,
-    /// Never in compact form, also where the message is flexible.
+    /// The field never uses the compact form, even in a flexible version.
     pub never_compact: bool,
     /// The fields of the nested struct.
     pub children: Vec<Field>,
@@ -98,7 +98,7 @@ pub struct Field {
 }
 
 impl Field {
-    /// Is it a struct, or an array of structs?
+    /// Whether the field is a struct or an array of structs.
     pub fn holds_struct(&self) -> bool {
         match &self.kind {
             Type::Struct => true,
@@ -112,23 +112,23 @@ impl Field {
         self.tag.map_or(Versions::NONE, |(_, versions)| versions)
     }
 
-    /// A tagged struct that may be null: it has another mark in front than one that is not tagged.
+    /// Whether the field is a nullable tagged struct, whose null marker differs from that of an untagged one.
     pub fn is_nullable_tagged_struct(&self) -> bool {
         self.kind == Type::Struct && self.tag.is_some() && !self.nullable.is_empty()
     }
 
-    /// May the field be null in any version? Records always may: they are absent where there are none.
+    /// Whether the field is nullable in any version. Record batches always are, because they may be absent.
     pub fn is_option(&self) -> bool {
         !self.nullable.is_empty() || self.kind == Type::Records
     }
 }
 
-/// What part a message plays.
+/// The role of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A request of the API with the message's number.
     Request,
-    /// The answer to it.
+    /// The response of that API.
     Response,
     /// A request or response header.
     Header,
@@ -149,15 +149,15 @@ pub struct Message {
     pub number: Option<i16>,
     /// The name as the table writes it.
     pub name: String,
-    /// The part it plays.
+    /// The message's role.
     pub kind: Kind,
     /// The versions it has.
     pub versions: Versions,
     /// The versions with compact lengths and tagged fields.
     pub flexible: Versions,
-    /// Who serves the request: "broker", "controller".
+    /// The listener types that serve the request: "broker", "controller".
     pub listeners: Vec<String>,
-    /// Is the newest version not yet stable?
+    /// Whether the newest version is unstable.
     pub latest_unstable: bool,
     /// The fields of the message.
     pub fields: Vec<Field>,
@@ -225,10 +225,10 @@ pub struct Part {
     pub comment: String,
 }
 
-/// Messages that stand under one heading; their numbers are unique among one kind only within it.
+/// The messages under one heading. Their numbers are unique only within one section and kind.
 #[derive(Clone, Debug, Default)]
 pub struct Section {
-    /// The heading; empty for what stands before the first one.
+    /// The heading. Empty for the messages before the first heading.
     pub title: String,
     /// The messages, removed ones left out.
     pub messages: Vec<Message>,

@@ -37,7 +37,7 @@ pub fn pascal_case(name: &str) -> String {
     letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
 }
 
-/// `Topics` → `Topic`, `Entries` → `Entry`; what does not end like a plural stays (`Status`, `PartitionData`).
+/// `Topics` → `Topic`, `Entries` → `Entry`. A name that does not look plural is unchanged (`Status`, `PartitionData`).
 pub fn singular(name: &str) -> String {
     if let Some(stem) = name.strip_suffix("ies") {
         format!("{stem}y")
@@ -48,7 +48,7 @@ pub fn singular(name: &str) -> String {
     }
 }
 
-/// The names of a message's nested structs, in the order in which a walk over its fields meets them.
+/// The names of a message's nested structs, in the order of a traversal of its fields.
 #[derive(Debug)]
 pub struct StructNames {
     names: Vec<String>,
@@ -56,7 +56,7 @@ pub struct StructNames {
 }
 
 impl StructNames {
-    /// Names every nested struct: by its field, and with the parents' names in front where that is not unique.
+    /// Names each nested struct after its field, prefixed with its parents' names if that is not unique.
     pub fn of(message: &Message) -> StructNames {
         let mut paths = Vec::new();
         collect(&message.fields, std::slice::from_ref(&message.name), &mut paths);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_names_get_their_parents_in_front() {
+    fn duplicate_names_are_prefixed_with_their_parents() {
         let table = "9 XResponse versions 0\n  Topics []{} 0\n    Parts []{} 0\n      A int8 0\n  Groups []{} 0\n    Topics []{} 0\n      Parts []{} 0\n        A int8 0\n";
         let sections = parse(table).expect("valid");
         let mut names = StructNames::of(&sections[0].messages[0]);

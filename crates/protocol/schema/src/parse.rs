@@ -1,15 +1,16 @@
-//! Reads the table notation: one line a field, nesting by indentation.
+//! Parses the schema notation, which has one line per field and nests by indentation.
 //!
-//! A heading line starts with `## `, a comment with `#`, a message in the first column, a field with two blanks for each
-//! level. A field's line is name, type, versions, then attributes parted by `;`. A tagged field may leave its versions
-//! out: it has those of its tag. `private_tags.rs` parses the lines of private tagged fields and of `fixed` structs.
+//! A heading starts with `## `, and a comment with `#`. A message starts in the first column, and a field is indented
+//! by two spaces for each level. A field's line has its name, type and versions, then attributes separated by `;`. A
+//! tagged field may omit its versions, and then has those of its tag. `private_tags.rs` parses the lines of private
+//! tagged fields and of `fixed` structs.
 
 use std::fmt;
 
 use crate::model::{Field, Kind, Layout, Message, Section, Type, Versions};
 use crate::private_tags::{parse_part, parse_tag};
 
-/// A line that is not the notation.
+/// A syntax error in the schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseError {
     /// The line's number, from 1.
@@ -66,7 +67,7 @@ pub fn parse(text: &str) -> Result<Vec<Section>, ParseError> {
     Ok(sections)
 }
 
-/// What the indented lines belong to.
+/// The item that the following indented lines belong to.
 enum Item {
     Message(Message),
     Layout(Layout),
@@ -83,7 +84,7 @@ fn finish(sections: &mut [Section], item: Option<Item>) {
     }
 }
 
-/// Narrows every field to the versions that its parent has, so that later stages see what can occur.
+/// Restricts every field to its parent's versions, so that later stages see only versions that can occur.
 fn clip(fields: &mut Vec<Field>, parent: Versions) {
     for field in fields.iter_mut() {
         field.versions = field.versions.and(parent);
@@ -282,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_lines_are_named() {
+    fn errors_name_the_invalid_line() {
         for (text, line) in [
             ("  Name string 0+", 1),
             ("1 XRequest versions 0\n  Name text 0+", 2),

@@ -1,8 +1,8 @@
-//! The fewest bytes that a value takes on the wire: what an announced count of elements is checked against.
+//! The minimum encoded size of a value, which is used to validate the declared length of an array.
 
 use crate::model::{Field, Message, Type, Versions};
 
-/// Runs of versions in which a struct with these fields has one smallest size.
+/// The minimum size of a struct with these fields, for each range of versions in which it is constant.
 pub fn minimum_sizes(message: &Message, fields: &[Field], versions: Versions) -> Vec<(Versions, usize)> {
     let mut runs: Vec<(Versions, usize)> = Vec::new();
     for version in versions.first..=versions.last {
