@@ -1,9 +1,9 @@
-//! Bugs that can be planted, to see that the tests find them: canaries. Without the feature `canaries`, which no release has, there are
-//! none, and nothing is left of the question.
+//! Canaries: deliberate bugs that can be enabled to check that the tests detect them. Without the feature `canaries`,
+//! which no release has, they are compiled out.
 //!
 //! `cli/tests/canaries.rs` lists them, each with the check that must find it.
 
-/// Is this bug planted? It is where the environment variable `VLTAVA_CANARY` has its name.
+/// Whether this bug is enabled, which it is if the environment variable `VLTAVA_CANARY` has its name.
 #[cfg(feature = "canaries")]
 pub fn planted(name: &str) -> bool {
     static PLANTED: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();
@@ -12,7 +12,7 @@ pub fn planted(name: &str) -> bool {
     planted.as_deref() == Some(name)
 }
 
-/// Is this bug planted? Never.
+/// Always false without the feature `canaries`.
 #[cfg(not(feature = "canaries"))]
 #[inline(always)]
 pub const fn planted(_: &str) -> bool {

@@ -1,6 +1,6 @@
-//! Kafka's error codes: the number on the wire, the name that clients print, and whether a client may try again.
+//! Kafka's error codes: the wire code, the name that clients print, and whether the error is retriable.
 
-/// Declares the table once: variant, number, name on the wire, what a client does with it.
+/// Declares each error's variant, wire code, name and retry behaviour.
 macro_rules! error_codes {
     ($($variant:ident = $code:literal $name:literal $retry:ident),* $(,)?) => {
         /// An error code of the Kafka protocol. `None` (0) is success.
@@ -194,17 +194,17 @@ impl ErrorCode {
         self as i16
     }
 
-    /// Success?
+    /// Whether the code means success.
     pub const fn is_none(self) -> bool {
         matches!(self, ErrorCode::None)
     }
 
-    /// May the same request succeed later without anybody changing it?
+    /// Whether the same request may succeed later.
     pub const fn is_retriable(self) -> bool {
         !matches!(self.retry(), Retry::Never)
     }
 
-    /// Does a client fetch metadata again before it retries?
+    /// Whether a client refreshes its metadata before it retries.
     pub const fn refreshes_metadata(self) -> bool {
         matches!(self.retry(), Retry::AfterMetadata)
     }
@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_survives_the_wire() {
+    fn every_code_round_trips() {
         for &code in ErrorCode::ALL {
             assert_eq!(ErrorCode::from_code(code.code()), code);
         }

@@ -1,4 +1,4 @@
-//! The words everything else is written in: ids, offsets, epochs, topic names, error codes, the backoff.
+//! The basic types that all crates share: ids, offsets, epochs, topic names, error codes and the backoff.
 
 mod backoff;
 pub mod canary;
@@ -25,11 +25,11 @@ pub use uuid::{InvalidUuid, Uuid};
 
 /// A node's id: brokers and controllers share one namespace.
 pub type NodeId = i32;
-/// A record's place in its partition, from 0.
+/// A record's position in its partition, from 0.
 pub type Offset = i64;
-/// How often a partition's leader was chosen.
+/// A number that increases with each leader election of a partition.
 pub type LeaderEpoch = i32;
-/// A moment: milliseconds since 1970 UTC.
+/// A timestamp in milliseconds since 1970 UTC.
 pub type TimestampMs = i64;
 
 /// No leader, no node.

@@ -1,9 +1,9 @@
-//! `SharedMap`: an ordered map whose copies share what they have in common.
+//! `SharedMap`: a persistent ordered map, whose clones share their unchanged subtrees.
 //!
-//! A clone costs one reference count; a change copies only the path from the root to the key, and not even that while nobody
-//! else holds the map. So an image can be published after every commit, however large the cluster, and a decision can be tried out on a
-//! copy of a group, however many members it has. Two versions are compared in time proportional to what differs: a subtree that both share
-//! is never entered.
+//! A clone only increments a reference count. A change copies only the path from the root to the key, and copies
+//! nothing if the map has no other owner. So a metadata image can be published after every commit, and a decision can
+//! be tried on a copy of a group, regardless of their size. Comparing two versions takes time proportional to their
+//! differences, because shared subtrees are skipped.
 //!
 //! The tree is an AVL tree. Iteration is in the order of the keys, which keeps everything built on it deterministic.
 
@@ -13,7 +13,7 @@ use std::fmt;
 use std::mem;
 use std::sync::Arc;
 
-/// An ordered map whose copies share what they have in common.
+/// A persistent ordered map, whose clones share their unchanged subtrees.
 #[derive(Clone)]
 pub struct SharedMap<K, V> {
     root: Link<K, V>,
@@ -37,12 +37,12 @@ impl<K, V> SharedMap<K, V> {
         SharedMap { root: None, length: 0 }
     }
 
-    /// How many keys it has.
+    /// The number of entries.
     pub fn len(&self) -> usize {
         self.length
     }
 
-    /// No keys at all?
+    /// Whether the map has no entries.
     pub fn is_empty(&self) -> bool {
         self.length == 0
     }
@@ -74,7 +74,7 @@ impl<K: Ord, V> SharedMap<K, V> {
         self.get_key_value(key).map(|(_, value)| value)
     }
 
-    /// A key as the map has it, and its value.
+    /// The stored key and its value.
     pub fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
     where
         K: Borrow<Q>,
@@ -90,7 +90,7 @@ impl<K: Ord, V> SharedMap<K, V> {
         None
     }
 
-    /// Has it this key?
+    /// Whether the map has this key.
     pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
     where
         K: Borrow<Q>,
@@ -98,7 +98,7 @@ impl<K: Ord, V> SharedMap<K, V> {
         self.get(key).is_some()
     }
 
-    /// Keys and values from this key on, which need not be there.
+    /// The entries whose keys are at least `from`, which need not be in the map.
     pub fn iter_from<Q: Ord + ?Sized>(&self, from: &Q) -> Iter<'_, K, V>
     where
         K: Borrow<Q>,
@@ -175,7 +175,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         replaced
     }
 
-    /// Takes a key out and returns its value.
+    /// Removes a key and returns its value.
     pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
@@ -187,7 +187,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         remove(&mut self.root, key)
     }
 
-    /// The value of a key, to be changed in place; other copies of the map keep theirs.
+    /// A mutable reference to a key's value. Changes do not affect clones of the map.
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -245,7 +245,7 @@ fn remove<K: Ord + Clone + Borrow<Q>, V: Clone, Q: Ord + ?Sized>(link: &mut Link
     removed
 }
 
-/// One tree from two, every key of the first being below every key of the second and their heights at most one apart.
+/// Joins two trees. All keys of `left` must be less than those of `right`, and the heights may differ by at most one.
 fn join<K: Ord + Clone, V: Clone>(left: Link<K, V>, mut right: Link<K, V>) -> Link<K, V> {
     if left.is_none() {
         return right;
@@ -270,7 +270,7 @@ fn take_first<K: Ord + Clone, V: Clone>(link: &mut Link<K, V>) -> Link<K, V> {
     mem::replace(link, rest)
 }
 
-/// Makes the heights below this link differ by one at most, given that they differ by two at most.
+/// Restores the AVL balance of a node whose subtrees differ in height by at most two.
 fn balance<K: Clone, V: Clone>(link: &mut Link<K, V>) {
     let Some(shared) = link else { return };
     let node = Arc::make_mut(shared);
@@ -352,7 +352,7 @@ impl<'m, K, V> Iterator for Iter<'m, K, V> {
     }
 }
 
-/// What a comparison has yet to look at: a subtree not entered, or one entry.
+/// An item that a comparison has yet to visit: an unexpanded subtree, or one entry.
 enum Step<'m, K, V> {
     Tree(&'m Arc<Node<K, V>>),
     Entry(&'m Node<K, V>),

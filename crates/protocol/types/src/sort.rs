@@ -35,7 +35,7 @@ fn permute(mut order: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
     for start in 0..order.len() {
         let mut index = start;
         loop {
-            // An index that names itself has its element.
+            // An index that maps to itself already has its final element.
             let source = std::mem::replace(&mut order[index], index);
             if source == start {
                 break;

@@ -21,7 +21,7 @@ impl Str {
         Str(ByteString::from_static(text))
     }
 
-    /// Text in a shared buffer; an error where the bytes are not UTF-8.
+    /// Wraps a shared buffer. Fails if the bytes are not UTF-8.
     #[inline]
     pub fn from_utf8(bytes: Bytes) -> Result<Str, std::str::Utf8Error> {
         ByteString::try_from(bytes).map(Str)
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_not_utf8() {
+    fn invalid_utf8_is_rejected() {
         assert!(Str::from_utf8(Bytes::from_static(&[0xff, 0xfe])).is_err());
     }
 }

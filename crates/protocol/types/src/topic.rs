@@ -1,4 +1,4 @@
-//! Topic names, what they may be, and the pair that names a partition.
+//! Topic names and their validation, and `TopicPartition`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub fn is_internal(topic: &str) -> bool {
     matches!(topic, CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE | CHANGE_HISTORY)
 }
 
-/// Why a topic name is refused.
+/// The reason why a topic name is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InvalidTopicName {
     /// The empty text.
@@ -56,7 +56,7 @@ impl fmt::Display for InvalidTopicName {
 
 impl std::error::Error for InvalidTopicName {}
 
-/// Is this a name that a topic may have?
+/// Checks that a topic name is valid.
 pub fn validate_topic_name(name: &str) -> Result<(), InvalidTopicName> {
     if name.is_empty() {
         return Err(InvalidTopicName::Empty);
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_kafka_refuses_are_refused() {
+    fn names_that_kafka_rejects_are_rejected() {
         for bad in ["", ".", "..", "a/b", "ä", "a b", "../../etc", &"x".repeat(250)] {
             assert!(validate_topic_name(bad).is_err(), "{bad}");
         }

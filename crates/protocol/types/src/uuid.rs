@@ -42,12 +42,12 @@ impl Uuid {
         Uuid::from_bytes(bytes)
     }
 
-    /// The zero id?
+    /// Whether this is the zero id.
     pub const fn is_zero(self) -> bool {
         self.0 == 0
     }
 
-    /// One of the ids with a meaning of their own?
+    /// Whether this id is reserved for a special meaning.
     pub const fn is_reserved(self) -> bool {
         self.0 < Uuid::RESERVED_BELOW
     }
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn text_and_back() {
+    fn text_form_round_trips() {
         for seed in 0..200u8 {
             let id = Uuid::from_random(std::array::from_fn(|i| seed.wrapping_mul(31).wrapping_add(i as u8 * 17)));
             assert_eq!(id.to_string().parse::<Uuid>(), Ok(id));
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_id() {
+    fn malformed_id_is_rejected() {
         assert!("short".parse::<Uuid>().is_err());
         assert!("AAAAAAAAAAAAAAAAAAAA!Q".parse::<Uuid>().is_err());
     }

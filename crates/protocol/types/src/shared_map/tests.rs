@@ -14,7 +14,7 @@ fn depth_checked<K, V>(link: &Link<K, V>) -> u8 {
     node.height
 }
 
-/// Some key is set (true) or removed (false).
+/// Each edit sets (true) or removes (false) a key.
 fn edits() -> impl Strategy<Value = Vec<(bool, u8, u32)>> {
     proptest::collection::vec((any::<bool>(), any::<u8>(), 0..4u32), 0..200)
 }
@@ -49,7 +49,7 @@ proptest! {
     }
 
     #[test]
-    fn differences_are_exactly_what_differs(before in edits(), after in edits()) {
+    fn differences_reports_exactly_the_changed_keys(before in edits(), after in edits()) {
         let (mut map, mut model) = (SharedMap::new(), BTreeMap::new());
         carry_out(&mut map, &mut model, &before);
         let (older, older_model) = (map.clone(), model.clone());
@@ -65,7 +65,7 @@ proptest! {
 }
 
 #[test]
-fn a_comparison_enters_only_what_is_not_shared() {
+fn comparison_skips_shared_subtrees() {
     let older: SharedMap<u32, u32> = (0..10_000).map(|key| (key, 0)).collect();
     let mut newer = older.clone();
     newer.insert(5_000, 1);
