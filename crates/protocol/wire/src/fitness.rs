@@ -1,5 +1,5 @@
-//! What keeps a node from doing its work. Nodes exchange this in a tagged field of ApiVersions, and tools read it in
-//! the same field of DescribeActivity. Apache Kafka and earlier builds skip the field.
+//! The problems that make a node unfit to do its work. Nodes exchange them in a tagged field of ApiVersions, and tools
+//! read them in the same field of DescribeActivity. Apache Kafka and earlier builds skip the field.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use types::{NodeId, Str, Uuid};
 
 use crate::{FitnessData, fitness_data};
 
-/// The problems of one node that are kept.
+/// The maximum number of problems that are kept for one node.
 pub const MAX_PROBLEMS: usize = 64;
 const MAX_PATH_BYTES: usize = 4_096;
 
@@ -62,16 +62,17 @@ impl Cause {
         }
     }
 
-    /// Does it stop all of the node's replicas? One hung disk does, because fetchers and metadata updates are shared.
+    /// Whether it stops all of the node's replicas. One hung disk does, because fetchers and metadata updates are
+    /// shared.
     pub fn stops_node(self) -> bool {
         matches!(self, Cause::HungDisk | Cause::StaleMetadata)
     }
 }
 
-/// How far a problem has come. The numbers are sent between nodes.
+/// The stage of a problem. The numbers are sent between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// It may still pass. The other nodes test themselves for the same cause.
+    /// It may still be transient. The other nodes test themselves for the same cause.
     Suspected = 0,
     /// The node gives up the work that a fitter one can take.
     Confirmed = 1,
@@ -84,16 +85,16 @@ pub enum Stage {
 pub struct Problem {
     /// Why the node is unfit.
     pub cause: Cause,
-    /// How far it has come.
+    /// The problem's stage.
     pub stage: Stage,
-    /// The id of the affected directory; zero if that has all replicas, or if the cause is no disk.
+    /// The id of the affected directory. Zero if that directory has all replicas, or if the cause is not a disk.
     pub directory: Uuid,
-    /// The path of the affected directory; empty if the cause is no disk.
+    /// The path of the affected directory. Empty if the cause is not a disk.
     pub path: Str,
 }
 
 impl Problem {
-    /// Is it more than a suspicion?
+    /// Whether the problem is more than a suspicion.
     pub fn is_established(&self) -> bool {
         self.stage != Stage::Suspected
     }
@@ -123,7 +124,7 @@ impl Report {
         self.problems.iter().filter(|it| it.is_established())
     }
 
-    /// Has it a problem with this cause, at any stage?
+    /// Whether the node has a problem with this cause, at any stage.
     pub fn has(&self, cause: Cause) -> bool {
         self.problems.iter().any(|it| it.cause == cause)
     }

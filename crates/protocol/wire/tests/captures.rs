@@ -1,4 +1,5 @@
-//! What real clients sent, and what they were answered: each frame is read completely and written back as the same bytes.
+//! Captured requests of real clients, and their responses. Each frame must decode completely and encode as the same
+//! bytes.
 //!
 //! The files are made by `interop/record/record`, one for each client. A line is `request` or `response`, the API's number,
 //! the version of the request, and the frame without its length in hexadecimal.
@@ -11,7 +12,7 @@ use bytes::Bytes;
 use wire::frame::decode_request_header;
 use wire::{ApiKey, DecodeError, Message, Probe, Reader, RequestHeader, ResponseHeader, probes};
 
-/// Clients on librdkafka send bytes behind a Metadata request for all topics; brokers pass over them.
+/// Clients based on librdkafka send trailing bytes after a Metadata request for all topics. Brokers ignore them.
 const LIBRDKAFKA: [&str; 2] = ["confluent-kafka", "rdkafka"];
 
 struct Frame {
@@ -106,7 +107,7 @@ fn every_frame_of_real_clients_is_read_and_written_back_as_it_was() {
 }
 
 #[test]
-fn clients_and_apis_that_matter_are_there() {
+fn captures_cover_the_main_clients_and_apis() {
     let frames = captured();
     let clients: BTreeSet<&str> = frames.iter().map(|frame| frame.client.as_str()).collect();
     let expected =
@@ -122,9 +123,9 @@ fn clients_and_apis_that_matter_are_there() {
     }
 }
 
-/// The recorder overwrites what tells of its machine.
+/// The recorder overwrites data that identifies its machine.
 #[test]
-fn nothing_tells_of_the_machine_that_recorded() {
+fn captures_do_not_identify_the_recording_machine() {
     for frame in captured() {
         let text = String::from_utf8_lossy(&frame.bytes);
         for word in ["/home/", "/root", "/tmp/", "/work", "/Users/"] {

@@ -1,4 +1,5 @@
-//! What happens to a field that a version lacks: dropped where the schema says so, an error elsewhere, the default on reading.
+//! A field that a version lacks is dropped if it is ignorable, and is otherwise an encoding error. Decoding gives its
+//! default.
 
 use crate::{
     DecodeError, EncodeError, FetchRequest, FindCoordinatorRequest, ListGroupsRequest, Message, MetadataRequest,
@@ -43,7 +44,7 @@ fn a_missing_field_is_read_as_the_default_of_the_schema() {
 }
 
 #[test]
-fn null_is_refused_where_the_version_does_not_have_it() {
+fn null_is_rejected_in_a_non_nullable_version() {
     let everything = MetadataRequest { topics: None, ..Default::default() };
     assert_eq!(everything.to_bytes(0), Err(EncodeError::FieldNull { field: "Topics", version: 0 }));
     let bytes = everything.to_bytes(1).expect("encodes");

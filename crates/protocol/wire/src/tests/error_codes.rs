@@ -1,4 +1,4 @@
-//! Error codes are found wherever an answer has them, and nowhere else.
+//! `each_error` finds all error codes of a response, and nothing else.
 
 use crate::{CreateTopicsResponse, FetchResponse, Message, create_topics_response, fetch_response};
 

@@ -1,4 +1,4 @@
-//! Frames and headers, against bytes written down by hand.
+//! Frames and headers, compared with literal bytes.
 
 use bytes::Bytes;
 
@@ -37,7 +37,7 @@ fn a_null_client_id_is_fine() {
 }
 
 #[test]
-fn a_header_is_not_made_of_tags() {
+fn header_with_too_many_tags_is_rejected() {
     // ApiVersions 3 without a client id, and 1,001 tagged fields.
     let mut bytes = vec![0, 18, 0, 3, 0, 0, 0, 1, 0xff, 0xff, 0xe9, 0x07];
     for tag in 0..1_001 {
@@ -65,7 +65,7 @@ fn other_flexible_responses_have_tags_in_their_header() {
 }
 
 #[test]
-fn a_fetch_response_leaves_room_for_its_file_slice() {
+fn fetch_response_has_a_placeholder_for_its_file_slice() {
     let records = Some(Records::Deferred { index: 0, length: 70_000 });
     let partition = fetch_response::Partition { records, ..Default::default() };
     let topic = fetch_response::Response { partitions: vec![partition], ..Default::default() };
@@ -87,7 +87,7 @@ fn a_fetch_response_leaves_room_for_its_file_slice() {
 }
 
 #[test]
-fn frames_that_are_no_requests_are_refused() {
+fn malformed_request_frames_are_rejected() {
     let header = |bytes: &'static [u8]| frame::decode_request_header(Bytes::from_static(bytes)).map(|(api, ..)| api);
     assert_eq!(header(&[0, 3]), Err(DecodeError::Truncated));
     assert_eq!(header(&[0, 3, 0, 1, 0, 0, 0]), Err(DecodeError::Truncated));
@@ -98,7 +98,7 @@ fn frames_that_are_no_requests_are_refused() {
 }
 
 #[test]
-fn the_table_of_apis_knows_who_serves_what() {
+fn api_table_has_the_roles_that_serve_each_api() {
     assert_eq!(ApiKey::from_code(0), Some(ApiKey::Produce));
     assert_eq!(ApiKey::from_code(7), None, "removed");
     assert_eq!(ApiKey::ALL.len(), 90);

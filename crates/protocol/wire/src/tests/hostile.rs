@@ -1,4 +1,4 @@
-//! Bytes that are wrong: cut off, changed, lying about what follows. Always an error or a message, never a panic.
+//! Invalid input: truncated, modified, or with false lengths. Decoding returns an error or a message, and never panics.
 
 use bytes::Bytes;
 
@@ -51,7 +51,7 @@ fn changed_bytes_give_an_error_or_another_message() {
 }
 
 #[test]
-fn junk_is_survived_by_every_request() {
+fn no_request_decoder_panics_on_junk() {
     let mut sampler = Sampler::new(99);
     for &api in ApiKey::ALL {
         for version in api.versions() {
@@ -64,7 +64,7 @@ fn junk_is_survived_by_every_request() {
 }
 
 #[test]
-fn huge_counts_are_refused_before_anything_is_set_aside() {
+fn huge_counts_are_rejected_before_allocation() {
     let compact = Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x0f]);
     assert_eq!(MetadataRequest::from_bytes(compact, 12), Err(DecodeError::CountBeyondInput(u32::MAX as usize - 1)));
     let fixed = Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff]);
@@ -74,8 +74,8 @@ fn huge_counts_are_refused_before_anything_is_set_aside() {
 }
 
 #[test]
-fn words_for_people_are_cut_where_a_text_ends() {
-    // Two bytes a letter: the limit lies in the middle of one.
+fn error_messages_are_truncated_to_the_string_limit() {
+    // Each character has two bytes, so the limit falls inside one.
     let response = FindCoordinatorResponse { error_message: Some("ä".repeat(40_000).into()), ..Default::default() };
     let read = FindCoordinatorResponse::from_bytes(response.to_bytes(3).expect("it can be written"), 3);
     assert_eq!(read.expect("it can be read").error_message, Some("ä".repeat(16_383).into()));
@@ -90,7 +90,7 @@ fn vote(tagged: &[u8]) -> Result<VoteRequest, DecodeError> {
 }
 
 #[test]
-fn tagged_fields_that_lie_are_refused() {
+fn malformed_tagged_fields_are_rejected() {
     assert!(vote(&[0]).is_ok());
     assert!(vote(&[2, 5, 0, 6, 1, 9]).is_ok());
     assert_eq!(vote(&[2, 5, 0, 5, 0]), Err(DecodeError::TagOrder(5)), "twice");
@@ -114,7 +114,7 @@ fn a_known_tag_must_fill_its_size() {
 }
 
 #[test]
-fn empty_texts_by_the_million_are_refused_before_they_take_memory() {
+fn millions_of_empty_strings_are_rejected_before_allocation() {
     let count: u32 = 20_000_000;
     let mut bytes = vec![1u8; count as usize + 6];
     // Version 4 of FindCoordinator: the type of the keys, then how many (one more, as a varint).

@@ -1,5 +1,5 @@
-//! Our bytes against those of another codec that was generated from Kafka's own schema files: what we write it must read,
-//! and what it writes from that must be the same bytes.
+//! Compares this codec with an independent one that was generated from Kafka's schema files. That codec must decode our
+//! output, and encode it again as the same bytes.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{self as theirs, ApiKey as TheirKey, RequestKind, ResponseKind};
@@ -13,8 +13,9 @@ use crate::{ApiKey, Probe, Sampler, probes};
 const BEYOND_THEIRS: [(ApiKey, i16); 3] =
     [(ApiKey::OffsetCommit, 10), (ApiKey::OffsetFetch, 10), (ApiKey::InitProducerId, 6)];
 
-/// Values whose first field is their own version: the other codec reads the rest in that version, so it must be true.
-const SAY_THEIR_VERSION: [&str; 2] = ["LeaderChangeMessage", "VotersRecord"];
+/// Messages whose first field is their own version. The other codec reads the rest in that version, so the field must
+/// be correct.
+const WITH_VERSION_FIELD: [&str; 2] = ["LeaderChangeMessage", "VotersRecord"];
 
 /// Reads with the other codec and writes again.
 fn request(api: TheirKey, bytes: &mut Bytes, version: i16) -> Result<BytesMut, String> {
@@ -46,7 +47,7 @@ impl Tally {
     fn compare(&mut self, probe: &Probe, version: i16, theirs: impl Fn(&mut Bytes) -> Result<BytesMut, String>) {
         for seed in SEEDS {
             let mut bytes = (probe.sample)(&mut Sampler::new(seed), version).expect("encodes");
-            if SAY_THEIR_VERSION.contains(&probe.name) {
+            if WITH_VERSION_FIELD.contains(&probe.name) {
                 bytes = [&version.to_be_bytes(), &bytes[2..]].concat().into();
             }
             let mut unread = bytes.clone();

@@ -9,7 +9,7 @@ mod round_trip;
 
 use crate::{Probe, probes};
 
-/// So many made-up messages of each kind and version.
+/// The seeds of the random messages of each type and version.
 const SEEDS: std::ops::Range<u64> = 0..12;
 
 /// Every message in every version that it has.

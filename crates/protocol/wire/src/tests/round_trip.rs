@@ -1,4 +1,4 @@
-//! What is written is read back: every message, every version, with unknown tagged fields among it.
+//! Round trips of every message in every version, including unknown tagged fields.
 
 use bytes::Bytes;
 
@@ -6,7 +6,7 @@ use super::{SEEDS, everything};
 use crate::{DecodeError, FetchRequest, Message, Records, Sampler, UnknownTags, VoteRequest};
 
 #[test]
-fn every_message_survives_in_every_version() {
+fn every_message_round_trips_in_every_version() {
     for (probe, version) in everything() {
         for seed in SEEDS {
             assert!((probe.survives)(&mut Sampler::new(seed), version), "{} version {version} seed {seed}", probe.name);
@@ -27,7 +27,7 @@ fn every_default_can_be_written_and_read() {
 }
 
 #[test]
-fn versions_outside_the_range_are_refused() {
+fn versions_outside_the_range_are_rejected() {
     for (probe, _) in everything() {
         for version in [probe.first - 1, probe.last + 1] {
             let decoded = (probe.decode)(Bytes::new(), version).map(drop);
@@ -58,7 +58,7 @@ fn unknown_tags_cost_one_pointer() {
 }
 
 #[test]
-fn bytes_after_a_message_are_refused() {
+fn bytes_after_a_message_are_rejected() {
     let mut bytes = FetchRequest::default().to_bytes(12).expect("encodes").to_vec();
     bytes.push(0);
     assert_eq!(FetchRequest::from_bytes(bytes.into(), 12), Err(DecodeError::TrailingBytes(1)));
