@@ -1,4 +1,4 @@
-//! What is known of each API besides its messages: name, versions, who serves it, and which header goes with a version.
+//! The properties of each API: its name, its versions, the roles that serve it, and its header versions.
 
 use std::ops::RangeInclusive;
 
@@ -16,13 +16,13 @@ pub struct ApiRow {
     pub first: i16,
     /// The highest version.
     pub last: i16,
-    /// Is the highest version not yet stable?
+    /// Whether the highest version is unstable.
     pub latest_unstable: bool,
     /// The first flexible version.
     pub flexible_since: Option<i16>,
-    /// Do brokers serve it?
+    /// Whether brokers serve it.
     pub on_broker: bool,
-    /// Do controllers serve it?
+    /// Whether controllers serve it.
     pub on_controller: bool,
 }
 
@@ -92,13 +92,13 @@ macro_rules! api_methods {
                 self.row().first..=self.row().last
             }
 
-            /// The versions that are served unless unstable ones are enabled.
+            /// The versions that are supported unless unstable ones are enabled.
             pub const fn stable_versions(self) -> RangeInclusive<i16> {
                 let row = self.row();
                 row.first..=row.last - row.latest_unstable as i16
             }
 
-            /// Is the newest version unstable, so that it is served only with `unstable.api.versions.enable`?
+            /// Whether the newest version is unstable, and so requires `unstable.api.versions.enable`.
             pub const fn latest_unstable(self) -> bool {
                 self.row().latest_unstable
             }
@@ -108,12 +108,12 @@ macro_rules! api_methods {
                 self.row().flexible_since
             }
 
-            /// Do brokers serve it?
+            /// Whether brokers serve it.
             pub const fn on_broker(self) -> bool {
                 self.row().on_broker
             }
 
-            /// Do controllers serve it?
+            /// Whether controllers serve it.
             pub const fn on_controller(self) -> bool {
                 self.row().on_controller
             }
@@ -127,13 +127,13 @@ macro_rules! api_methods {
                 matches!(self.flexible_since(), Some(since) if version >= since)
             }
 
-            /// The version of the header in front of a request of this version.
+            /// The header version of a request of this version.
             pub const fn request_header_version(self, version: i16) -> i16 {
                 if self.is_flexible(version) { 2 } else { 1 }
             }
 
-            /// The version of the header in front of the response. That of ApiVersions never has tagged
-            /// fields: a client reads it before it knows what the broker speaks.
+            /// The header version of the response. The header of ApiVersions never has tagged fields, because a client
+            /// reads it before it knows the broker's versions.
             pub const fn response_header_version(self, version: i16) -> i16 {
                 if self.is_flexible(version) && !matches!(self, $api::ApiVersions) { 1 } else { 0 }
             }

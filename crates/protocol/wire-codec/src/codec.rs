@@ -1,4 +1,4 @@
-//! What generated code is made of, here and in other crates that generate from a schema; not for use by hand.
+//! The building blocks of generated code, here and in other crates. Do not call them directly.
 
 pub use std::result::Result;
 
@@ -20,7 +20,7 @@ pub use crate::unknown_tags::UnknownTags;
 pub use crate::value::{TaggedStruct, Value, Writable};
 pub use crate::writer::Writer;
 
-/// What the accessors of private tagged fields call.
+/// The functions behind the accessors of private tagged fields.
 pub mod private {
     pub use crate::private_tags::{bytes, data, fixed, set_bytes, set_data, set_fixed, text};
 }
@@ -30,7 +30,7 @@ pub fn absent(is_default: bool, field: &'static str, version: i16) -> Result<(),
     if is_default { Ok(()) } else { Err(EncodeError::FieldAbsent { field, version }) }
 }
 
-/// Words for people, cut off where a text on the wire ends.
+/// Truncates an error message to the maximum length of a string on the wire.
 pub fn words(text: &Option<Str>) -> Option<Str> {
     let cut = |text: &Str| Str::from(&text[..text.floor_char_boundary(MAX_TEXT_LENGTH)]);
     text.as_ref().map(|text| if text.len() > MAX_TEXT_LENGTH { cut(text) } else { text.clone() })

@@ -4,19 +4,19 @@ use bytes::{Bytes, BytesMut};
 
 use crate::error::EncodeError;
 
-/// One stretch of an encoded message.
+/// One part of an encoded message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
-    /// Bytes at hand.
+    /// Bytes in memory.
     Bytes(Bytes),
     /// The file slice with this index goes here.
     Deferred(u32),
 }
 
-/// An encoded message: send its pieces one after the other.
+/// An encoded message, whose pieces must be sent in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Encoded {
-    /// The pieces in their order; none is empty bytes.
+    /// The pieces in order. None of them is an empty buffer.
     pub pieces: Vec<Piece>,
     pub(crate) length: usize,
 }
@@ -27,7 +27,7 @@ impl Encoded {
         self.length
     }
 
-    /// Everything in one buffer; copies where there is more than one piece.
+    /// The message in one buffer. This copies it if it has more than one piece.
     pub fn into_bytes(self) -> Result<Bytes, EncodeError> {
         match self.pieces.as_slice() {
             [] => return Ok(Bytes::new()),

@@ -1,14 +1,14 @@
-//! Why bytes are no message, and why a message cannot become bytes.
+//! The errors of decoding and encoding messages.
 
 use thiserror::Error;
 
-/// The bytes are not what the schema says. None of these is ever a reason to panic or to allocate.
+/// The input does not match the schema. Invalid input never causes a panic or an allocation of the size that it claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DecodeError {
     /// The input ends within a value.
     #[error("the input ends in the middle of a value")]
     Truncated,
-    /// A variable-length integer goes on past the bytes it may have.
+    /// A varint exceeds its maximum length.
     #[error("a variable-length integer is too long")]
     VarintTooLong,
     /// A length below -1.
@@ -17,25 +17,25 @@ pub enum DecodeError {
     /// A text longer than Kafka allows.
     #[error("a string of {0} bytes exceeds the limit of 32767")]
     TextTooLong(usize),
-    /// More elements are announced than the rest of the input can hold.
+    /// An array declares more elements than the rest of the input can hold.
     #[error("an array declares {0} elements, more than the input can hold")]
     CountBeyondInput(usize),
-    /// An array with so many elements would take many times the memory of the input.
+    /// An array of this length would take many times the memory of the input.
     #[error("an array of {0} elements takes too much memory")]
     CountBeyondMemory(usize),
-    /// With so many more elements there would be more than the reader accepts.
+    /// This many further elements would exceed the reader's limit.
     #[error("{0} more elements exceed the limit for this message")]
     TooManyElements(usize),
     /// A text that is not UTF-8.
     #[error("a string is not valid UTF-8")]
     NotUtf8,
-    /// Null where the version does not allow it.
+    /// A field is null in a version that does not allow it.
     #[error("a non-nullable field is null")]
     UnexpectedNull,
     /// A tag that is not greater than the one before it.
     #[error("tag {0} is out of order or occurs twice")]
     TagOrder(u32),
-    /// A known tagged field that does not fill the size announced for it.
+    /// A known tagged field is shorter than its declared size.
     #[error("tagged field {0} is shorter than its declared size")]
     TagSize(u32),
     /// Bytes are left after the end of the message.
@@ -46,7 +46,7 @@ pub enum DecodeError {
     UnsupportedVersion {
         /// The message's name.
         message: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
     /// An API key that is not known.
@@ -54,7 +54,7 @@ pub enum DecodeError {
     UnknownApi(i16),
 }
 
-/// The value cannot be said in this version.
+/// The message cannot be encoded in this version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum EncodeError {
     /// A version that the message does not have.
@@ -62,7 +62,7 @@ pub enum EncodeError {
     UnsupportedVersion {
         /// The message's name.
         message: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
     /// A field is set that the version lacks and that must not be dropped.
@@ -70,18 +70,18 @@ pub enum EncodeError {
     FieldAbsent {
         /// The field's name in the schema.
         field: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// A field is null that may not be in this version.
+    /// A field is null in a version that does not allow it.
     #[error("field {field} is null, which version {version} does not allow")]
     FieldNull {
         /// The field's name in the schema.
         field: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// A text, an array or a frame is longer than its length field can say.
+    /// A string, an array or a frame is too long for its length field.
     #[error("a length of {0} is too large to encode")]
     TooLong(usize),
     /// The message is larger than its writer allows.
@@ -93,7 +93,7 @@ pub enum EncodeError {
     /// An unknown tagged field has the number of a known one, or they are not in order.
     #[error("tag {0} is out of order or occurs twice")]
     TagOrder(u32),
-    /// Records that follow from a file stand where all bytes are needed at once.
+    /// The message has records that are sent from a file, so it cannot be encoded into a single buffer.
     #[error("records that are sent from a file cannot be encoded into a single buffer")]
     Deferred,
 }

@@ -1,4 +1,4 @@
-//! Frames: four bytes of length, a header, a body. What a connection reads and writes.
+//! Request and response frames. Each has a four-byte length, a header and a body.
 
 use bytes::Bytes;
 
@@ -9,28 +9,28 @@ use crate::reader::Reader;
 use crate::writer::Writer;
 use crate::{Api, ApiKey, RequestHeader, ResponseHeader};
 
-/// The bytes of the length in front of a frame.
+/// The size of a frame's length prefix.
 pub const LENGTH_SIZE: usize = 4;
 /// The shortest frame that can hold a request's header: key, version, correlation id, and a null client id.
 pub const MIN_REQUEST_SIZE: usize = 10;
 /// The longest request that is read by default, `socket.request.max.bytes`.
 pub const DEFAULT_MAX_REQUEST_SIZE: usize = 100 * 1024 * 1024;
-/// The longest frame that its length can say.
+/// The maximum value of a frame's length prefix.
 pub const MAX_FRAME_SIZE: usize = i32::MAX as usize;
 
-/// The most tagged fields in a request's header; Kafka has none yet.
-const MOST_HEADER_TAGS: usize = 1_000;
+/// The maximum number of tagged fields in a request header. Kafka defines none yet.
+const MAX_HEADER_TAGS: usize = 1_000;
 
-/// What a frame's buffer begins with; header and body of most answers fit.
+/// The initial capacity of a frame's buffer. Most responses fit.
 const TYPICAL_SIZE: usize = 512;
 
-/// The length in front of a frame; an error where it is negative.
+/// Decodes a frame's length prefix. Fails if it is negative.
 pub fn frame_length(prefix: [u8; LENGTH_SIZE]) -> Result<usize, DecodeError> {
     let length = i32::from_be_bytes(prefix);
     usize::try_from(length).map_err(|_| DecodeError::NegativeLength(length))
 }
 
-/// A whole response, its length in front. `version` is that of the request.
+/// Encodes a response with its length prefix and header. `version` is that of the request.
 pub fn response_frame<M: Message>(
     correlation_id: i32,
     api: impl Into<Api>,
@@ -40,7 +40,7 @@ pub fn response_frame<M: Message>(
     response_frame_within(usize::MAX, correlation_id, api, version, response)
 }
 
-/// The same, or an error where more than about `limit` bytes would be copied.
+/// The same, but fails if more than about `limit` bytes would be copied.
 pub fn response_frame_within<M: Message>(
     limit: usize,
     correlation_id: i32,
@@ -74,7 +74,7 @@ pub fn begin_response(limit: usize, correlation_id: i32, api: Api, version: i16)
     Ok(writer)
 }
 
-/// A whole request, its length in front.
+/// Encodes a request with its length prefix and header.
 pub fn request_frame<R: Request>(
     correlation_id: i32,
     client_id: Option<&str>,
@@ -96,16 +96,16 @@ pub fn request_frame<R: Request>(
     Ok(writer.into_encoded())
 }
 
-/// The header at the beginning of a request's frame (its length already taken off); the reader is left at the body.
+/// Decodes the header of a request frame without its length prefix. The returned reader is positioned at the body.
 ///
-/// The version is not checked: an ApiVersions request of a version to come must still be answered.
+/// The version is not checked, because an ApiVersions request of an unknown version must still get a response.
 pub fn split_request(frame: Bytes) -> Result<(Api, RequestHeader, Reader), DecodeError> {
     let [key @ .., version_high, version_low] = *frame.first_chunk::<4>().ok_or(DecodeError::Truncated)?;
     let code = i16::from_be_bytes(key);
     let version = i16::from_be_bytes([version_high, version_low]);
     let api = Api::from_code(code).ok_or(DecodeError::UnknownApi(code))?;
     let mut reader = Reader::new(frame);
-    reader.limit_elements(MOST_HEADER_TAGS);
+    reader.limit_elements(MAX_HEADER_TAGS);
     let header = RequestHeader::decode(&mut reader, api.request_header_version(version))?;
     reader.limit_elements(usize::MAX);
     Ok((api, header, reader))
@@ -118,7 +118,7 @@ pub fn decode_request_header(frame: Bytes) -> Result<(ApiKey, RequestHeader, Rea
     Ok((key, header, body))
 }
 
-/// The correlation id and the body of a response's frame (its length already taken off).
+/// Decodes the correlation id and the body of a response frame without its length prefix.
 pub fn decode_response<M: Message>(frame: Bytes, api: impl Into<Api>, version: i16) -> Result<(i32, M), DecodeError> {
     let mut reader = Reader::new(frame);
     let header = ResponseHeader::decode(&mut reader, api.into().response_header_version(version))?;

@@ -1,9 +1,9 @@
 //! The part of Kafka's wire protocol that runs for each request: frames, headers, the table of APIs, the codec of all types, and
 //! the messages that carry records, offsets and transactions. Use it through `vltava-wire`, which adds the other messages.
 //!
-//! A message is read by a [`Reader`], which shares the received buffer, and written by a [`Writer`], which hands large records on
-//! in pieces ([`Encoded`]). Wrong input is a [`DecodeError`], never a panic, and no count that the input announces makes us
-//! allocate more than the bytes that are there can fill.
+//! A [`Reader`] decodes a message and shares the received buffer. A [`Writer`] encodes one, and keeps large record
+//! batches as separate pieces ([`Encoded`]). Invalid input gives a [`DecodeError`], never a panic. No declared count
+//! causes a larger allocation than the remaining input can fill.
 
 mod api_key;
 pub mod codec;

@@ -1,4 +1,5 @@
-//! `Message`: what has a name and versions of its own; `Request`: a message that is answered by another.
+//! `Message`: a top-level struct of the schema, with its own name and versions. `Request`: a message that has a
+//! response.
 
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
@@ -11,7 +12,7 @@ use crate::reader::Reader;
 use crate::value::Value;
 use crate::writer::Writer;
 
-/// What a message's buffer begins with; most messages fit.
+/// The initial capacity of a message's buffer. Most messages fit.
 const TYPICAL_SIZE: usize = 256;
 
 /// A message of the schema.
@@ -23,23 +24,23 @@ pub trait Message: Value + Default + Clone + PartialEq + Debug + Send + Sync + '
     /// The first version with compact lengths and tagged fields.
     const FLEXIBLE_SINCE: Option<i16>;
 
-    /// Has this version compact lengths and tagged fields?
+    /// Whether this version has compact lengths and tagged fields.
     fn is_flexible(version: i16) -> bool {
         Self::FLEXIBLE_SINCE.is_some_and(|since| version >= since)
     }
 
-    /// How long the client is told to wait, where the message says so.
+    /// The throttle time, or 0 if the message has no such field.
     fn throttle_time_ms(&self) -> i32 {
         0
     }
 
-    /// Says how long the client has to wait, where the message has a place for it.
+    /// Sets the throttle time, if the message has such a field.
     fn set_throttle_time_ms(&mut self, _ms: i32) {}
 
-    /// Shows every error code of an answer but 0, whatever it speaks of: the request as a whole, a topic, a partition.
+    /// Visits every non-zero error code of a response, at any level: request, topic or partition.
     fn each_error(&self, _see: &mut dyn FnMut(i16)) {}
 
-    /// Reads the message from where the reader stands; what follows it stays.
+    /// Decodes the message at the reader's position, and leaves any following bytes unread.
     fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {
         if !Self::VERSIONS.contains(&version) {
             return Err(DecodeError::UnsupportedVersion { message: Self::NAME, version });
@@ -73,9 +74,9 @@ pub trait Message: Value + Default + Clone + PartialEq + Debug + Send + Sync + '
     }
 }
 
-/// A message that asks, and the type of its answer; both have the same versions.
+/// A request and the type of its response. Both have the same versions.
 pub trait Request: Message {
-    /// The answer.
+    /// The response type.
     type Response: Message;
     /// The API, or a stand-in if `ApiKey` lacks it. [`Api::of`](crate::Api::of) is always exact.
     const API: ApiKey;

@@ -6,7 +6,7 @@ use crate::error::{DecodeError, EncodeError};
 use crate::message::Message;
 use crate::sampler::{Sample, Sampler};
 
-/// What a test can do with a message without knowing its type.
+/// The type-erased operations that tests need on a message.
 #[derive(Clone, Copy, Debug)]
 pub struct Probe {
     /// The message's name.
@@ -17,11 +17,11 @@ pub struct Probe {
     pub last: i16,
     /// The first flexible version.
     pub flexible_since: Option<i16>,
-    /// A made-up message, encoded.
+    /// Encodes a random message.
     pub sample: fn(&mut Sampler, i16) -> Result<Bytes, EncodeError>,
-    /// Decodes, and says what stands there.
+    /// Decodes a message.
     pub decode: fn(Bytes, i16) -> Result<Box<dyn Decoded>, DecodeError>,
-    /// Makes a message up, encodes it, decodes it: is it the same?
+    /// Whether a random message is unchanged after encoding and decoding.
     pub survives: fn(&mut Sampler, i16) -> bool,
     /// The message with nothing set, encoded.
     pub default: fn(i16) -> Result<Bytes, EncodeError>,

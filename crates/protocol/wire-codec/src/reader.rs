@@ -12,7 +12,7 @@ use crate::value::Value;
 /// The longest text that Kafka reads or writes.
 pub const MAX_TEXT_LENGTH: usize = i16::MAX as usize;
 
-/// At most so many bytes are set aside for an array before its elements have been seen; beyond that it grows as they come.
+/// The maximum initial allocation for an array. It grows beyond that only as its elements are decoded.
 const INITIAL_ARRAY_BYTES: usize = 16 * 1024;
 
 /// A position in received bytes.
@@ -22,31 +22,32 @@ pub struct Reader {
     position: usize,
     end: usize,
     flexible: bool,
-    /// Bytes that elements of arrays, and tagged fields that nobody knows, may still take in memory.
-    room: usize,
-    /// How many of them there may still be.
+    /// The remaining memory budget for array elements and unknown tagged fields, in bytes.
+    memory_left: usize,
+    /// The remaining number of such elements that are allowed.
     elements: usize,
 }
 
-/// Elements may take so many times their input's length in memory, and `ROOM_FOR_ANY`: a text of one byte takes 32.
-const ROOM_FACTOR: usize = 4;
-const ROOM_FOR_ANY: usize = 32 * 1024 * 1024;
+/// The memory budget for elements is this many times the input's length, plus `BASE_MEMORY_BYTES`. A string of one byte
+/// takes 32 bytes in memory.
+const MEMORY_FACTOR: usize = 4;
+const BASE_MEMORY_BYTES: usize = 32 * 1024 * 1024;
 
 impl Reader {
     /// A reader at the beginning of these bytes.
     pub fn new(bytes: Bytes) -> Reader {
         let end = bytes.len();
-        let room = ROOM_FOR_ANY.saturating_add(end.saturating_mul(ROOM_FACTOR));
-        Reader { bytes, position: 0, end, flexible: false, room, elements: usize::MAX }
+        let memory_left = BASE_MEMORY_BYTES.saturating_add(end.saturating_mul(MEMORY_FACTOR));
+        Reader { bytes, position: 0, end, flexible: false, memory_left, elements: usize::MAX }
     }
 
-    /// From here on there may be so many elements of arrays and unknown tagged fields, all of them together. Who answers a message has work and
-    /// memory for each, however short it is.
+    /// Limits the total number of further array elements and unknown tagged fields. Each one costs the handler time and
+    /// memory, however short it is.
     pub fn limit_elements(&mut self, most: usize) {
         self.elements = most;
     }
 
-    /// How many elements there may still be.
+    /// The remaining number of elements that are allowed.
     pub fn elements_left(&self) -> usize {
         self.elements
     }
@@ -56,12 +57,12 @@ impl Reader {
         self.end - self.position
     }
 
-    /// Everything that is left, without moving on.
+    /// The remaining bytes. The position does not advance.
     pub fn rest(&self) -> Bytes {
         self.bytes.slice(self.position..self.end)
     }
 
-    /// An error where bytes are left.
+    /// Fails if any bytes remain.
     pub fn finish(&self) -> Result<(), DecodeError> {
         match self.remaining() {
             0 => Ok(()),
@@ -69,7 +70,7 @@ impl Reader {
         }
     }
 
-    /// Are lengths compact, and are there tagged fields?
+    /// Whether the reader uses compact lengths and tagged fields.
     pub fn is_flexible(&self) -> bool {
         self.flexible
     }
@@ -100,7 +101,7 @@ impl Reader {
         Ok(*bytes)
     }
 
-    /// An unsigned integer of one to five bytes, seven bits each; longer than needed is fine.
+    /// An unsigned varint of one to five bytes. Non-minimal encodings are accepted.
     pub fn unsigned_varint(&mut self) -> Result<u32, DecodeError> {
         let mut value = 0;
         for shift in [0, 7, 14, 21, 28] {
@@ -161,7 +162,7 @@ impl Reader {
         if self.unsigned_varint()? == 0 { Ok(None) } else { T::read(self, version).map(Some) }
     }
 
-    /// The length in front of a text; `None` is null.
+    /// The length prefix of a string. `None` is null.
     pub fn text_length(&mut self) -> Result<Option<usize>, DecodeError> {
         let length = if self.flexible {
             self.compact_length()?
@@ -174,7 +175,7 @@ impl Reader {
         }
     }
 
-    /// The length in front of bytes or records, or the count in front of an array; `None` is null.
+    /// The length prefix of bytes, records or an array. `None` is null.
     pub fn length(&mut self) -> Result<Option<usize>, DecodeError> {
         if self.flexible { self.compact_length() } else { fixed_length(i32::from_be_bytes(self.fixed()?)) }
     }
@@ -189,13 +190,14 @@ impl Reader {
         Str::from_utf8(self.take(length)?).map_err(|_| DecodeError::NotUtf8)
     }
 
-    /// So many elements; an error where the rest of the input cannot hold them, or where they would take many times its memory.
+    /// Reads `count` elements. Fails if the remaining input cannot hold them, or if they would take many times its
+    /// memory.
     pub fn elements<T: Value>(&mut self, count: usize, version: i16) -> Result<Vec<T>, DecodeError> {
         let minimum = T::minimum_size(version, self.flexible).max(1);
         if count > self.remaining() / minimum {
             return Err(DecodeError::CountBeyondInput(count));
         }
-        self.take_room::<T>(count)?;
+        self.charge_memory::<T>(count)?;
         let mut elements = Vec::with_capacity(initial_capacity(count, size_of::<T>()));
         for _ in 0..count {
             elements.push(T::read(self, version)?);
@@ -203,19 +205,20 @@ impl Reader {
         Ok(elements)
     }
 
-    fn take_room<T>(&mut self, count: usize) -> Result<(), DecodeError> {
+    fn charge_memory<T>(&mut self, count: usize) -> Result<(), DecodeError> {
         self.elements = self.elements.checked_sub(count).ok_or(DecodeError::TooManyElements(count))?;
         let size = count.saturating_mul(size_of::<T>());
-        self.room = self.room.checked_sub(size).ok_or(DecodeError::CountBeyondMemory(count))?;
+        self.memory_left = self.memory_left.checked_sub(size).ok_or(DecodeError::CountBeyondMemory(count))?;
         Ok(())
     }
 
-    /// The tagged fields of a struct that knows none; nothing at all where the version has no tagged fields.
+    /// Reads the tagged fields of a struct that defines none. Reads nothing in a version without tagged fields.
     pub fn unknown_tags(&mut self) -> Result<UnknownTags, DecodeError> {
         self.tagged_fields(&mut |_, _| Ok(false))
     }
 
-    /// The tagged fields of a struct: `known` reads the value of a tag that it knows and says so; the others are kept.
+    /// Reads the tagged fields of a struct. `known` reads the value of a tag that it recognizes and returns true. The
+    /// other tags are returned.
     #[inline]
     pub fn tagged_fields(
         &mut self,
@@ -250,7 +253,7 @@ impl Reader {
             let (outer, value_end) = (self.end, self.position + size);
             self.end = value_end;
             if !known(tag, self)? {
-                self.take_room::<(u32, Bytes)>(1)?;
+                self.charge_memory::<(u32, Bytes)>(1)?;
                 unknown.push(tag, self.take(size)?);
             }
             if self.position != value_end {
@@ -269,7 +272,7 @@ fn fixed_length(length: i32) -> Result<Option<usize>, DecodeError> {
     }
 }
 
-/// How many elements to make room for at once: an element can be far larger in memory than the few bytes it takes here.
+/// The initial capacity of an array. It is capped, because an element can be far larger in memory than on the wire.
 fn initial_capacity(count: usize, element_size: usize) -> usize {
     count.min(INITIAL_ARRAY_BYTES / element_size.max(1))
 }
@@ -315,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_that_cannot_be_are_refused() {
+    fn invalid_lengths_are_rejected() {
         assert_eq!(reader(&[0xff, 0xfe]).get::<Str>(0), Err(DecodeError::NegativeLength(-2)));
         assert_eq!(reader(&[0xff, 0xff]).get::<Str>(0), Err(DecodeError::UnexpectedNull));
         assert_eq!(reader(&[0xff, 0xff]).get::<Option<Str>>(0), Ok(None));
@@ -340,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_is_bounded_by_the_bytes_that_are_there() {
+    fn count_is_bounded_by_the_remaining_input() {
         assert_eq!(
             reader(&[0x7f, 0xff, 0xff, 0xff, 0, 0]).get::<Vec<i32>>(0),
             Err(DecodeError::CountBeyondInput(0x7fff_ffff))

@@ -1,4 +1,4 @@
-//! `Records`: the record batches that a message carries, as bytes at hand or as a promise to send them from a file.
+//! `Records`: the record batches of a message, either in memory or to be sent from a file.
 
 use bytes::Bytes;
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 pub enum Records {
     /// The batches.
     Bytes(Bytes),
-    /// The batches will be sent from a file, right behind what has been encoded so far.
+    /// The batches will be sent from a file, directly after the bytes encoded so far.
     Deferred {
         /// Which of the sender's file slices it is.
         index: u32,
@@ -25,12 +25,12 @@ impl Records {
         }
     }
 
-    /// No bytes at all?
+    /// Whether it has no bytes.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The batches, where they are at hand.
+    /// The batches, if they are in memory.
     pub fn as_bytes(&self) -> Option<&Bytes> {
         match self {
             Records::Bytes(bytes) => Some(bytes),

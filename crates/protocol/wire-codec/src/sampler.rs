@@ -1,4 +1,4 @@
-//! Made-up messages for tests: the same seed gives the same message, and each field that a version has gets a value.
+//! Random messages for tests. The same seed gives the same message, and each field that a version has gets a value.
 
 use bytes::Bytes;
 use types::{Str, Uuid};
@@ -6,18 +6,18 @@ use types::{Str, Uuid};
 use crate::records::Records;
 use crate::unknown_tags::UnknownTags;
 
-/// The longest made-up array.
+/// The maximum length of a random array.
 const MAX_COUNT: u64 = 3;
-/// Made-up unknown tags begin here; no schema has tags this high.
+/// The first number of random unknown tags. No schema has tags this high.
 const FIRST_UNKNOWN_TAG: u32 = 1000;
 
-/// A type that tests can make up values of.
+/// A type for which tests can generate random values.
 pub trait Sample: Sized {
     /// A value with nothing set that this version of the message lacks.
     fn sample(sampler: &mut Sampler, version: i16) -> Self;
 }
 
-/// A source of made-up values.
+/// A seeded source of random values.
 #[derive(Clone, Debug)]
 pub struct Sampler {
     state: u64,
@@ -49,7 +49,7 @@ impl Sampler {
         self.bits() % bound.max(1)
     }
 
-    /// Yes or no.
+    /// A random boolean.
     pub fn coin(&mut self) -> bool {
         self.bits() & 1 == 1
     }
@@ -59,12 +59,12 @@ impl Sampler {
         T::sample(self, version)
     }
 
-    /// A value, or sometimes null where that is allowed.
+    /// A random value, or sometimes null if that is allowed.
     pub fn nullable<T: Sample>(&mut self, allowed: bool, version: i16) -> Option<T> {
         if allowed && self.below(3) == 0 { None } else { Some(T::sample(self, version)) }
     }
 
-    /// Unknown tagged fields, where the version can have them.
+    /// Random unknown tagged fields, if the version is flexible.
     pub fn unknown_tags(&mut self, flexible: bool) -> UnknownTags {
         let mut tags = UnknownTags::default();
         if flexible && self.with_unknown_tags && self.below(4) == 0 {

@@ -1,4 +1,4 @@
-//! Tagged fields that our schema does not know: kept as they came, in the order of their numbers, and written back.
+//! Tagged fields that the schema does not define. They are kept unchanged, in tag order, and are written back.
 
 use bytes::Bytes;
 
@@ -11,12 +11,12 @@ use bytes::Bytes;
 pub struct UnknownTags(Option<Box<Vec<(u32, Bytes)>>>);
 
 impl UnknownTags {
-    /// None at all?
+    /// Whether there are no unknown tags.
     pub fn is_empty(&self) -> bool {
         self.as_slice().is_empty()
     }
 
-    /// Tag numbers and what stands under them.
+    /// The tag numbers and their values.
     pub fn as_slice(&self) -> &[(u32, Bytes)] {
         self.0.as_deref().map_or(&[], Vec::as_slice)
     }

@@ -1,4 +1,4 @@
-//! `Value`: everything that can stand in a field, and how the schema's own types look on the wire.
+//! `Value`: the types that a field can have, and the wire format of the primitive ones.
 
 use bytes::Bytes;
 use types::{Str, Uuid};
@@ -8,7 +8,7 @@ use crate::reader::Reader;
 use crate::records::Records;
 use crate::writer::Writer;
 
-/// What can be written. `version` is that of the message.
+/// A value that can be encoded. `version` is that of the message.
 pub trait Writable {
     /// Writes the value.
     fn write(&self, writer: &mut Writer, version: i16) -> Result<(), EncodeError>;
@@ -16,13 +16,13 @@ pub trait Writable {
 
 /// A value on the wire: a number, a text, an array, or a struct of the schema.
 pub trait Value: Writable + Sized {
-    /// The fewest bytes that such a value takes.
+    /// The minimum encoded size of a value.
     fn minimum_size(version: i16, flexible: bool) -> usize;
 
     /// Reads the value; null is an error.
     fn read(reader: &mut Reader, version: i16) -> Result<Self, DecodeError>;
 
-    /// Reads a value that may be null: a struct has a byte in front that is negative for null.
+    /// Reads a nullable value. A struct is prefixed with a byte that is negative for null.
     fn read_nullable(reader: &mut Reader, version: i16) -> Result<Option<Self>, DecodeError> {
         let [marker] = reader.fixed()?;
         if (marker as i8) < 0 { Ok(None) } else { Self::read(reader, version).map(Some) }
@@ -93,7 +93,7 @@ impl Value for Uuid {
     }
 }
 
-/// The value types with a length in front: how the length is read and written, and the content behind it.
+/// Implements a length-prefixed type, given the code that reads and writes its length and its content.
 macro_rules! measured {
     (
         [$($generic:ident)?] $value:ty, minimum $minimum:literal,
@@ -174,7 +174,7 @@ impl<T: Value> Value for Option<T> {
     }
 }
 
-/// A tagged struct that may be null: in front stands a varint that is 0 for null, not a byte that is negative.
+/// A nullable tagged struct. Its prefix is a varint that is 0 for null, instead of a negative byte.
 #[derive(Debug)]
 pub struct TaggedStruct<'a, T>(pub &'a Option<T>);
 

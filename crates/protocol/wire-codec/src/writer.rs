@@ -1,8 +1,8 @@
-//! `Writer`: turns values into bytes. Small things go into one buffer; large records stay where they are and become a
-//! piece of their own.
+//! `Writer`: encodes values. Small ones are copied into one buffer, and large record batches become separate pieces
+//! without a copy.
 //!
-//! The buffer is cut into pieces only at the end, so that lengths in front of things can still be filled in: the size of
-//! a tagged field, the length of the whole frame.
+//! The buffer is split into pieces only at the end, so that length prefixes can still be filled in, such as the size of
+//! a tagged field or the length of the frame.
 
 use bytes::Bytes;
 
@@ -19,17 +19,17 @@ pub const COPY_LIMIT: usize = 4 * 1024;
 /// A tagged field that the schema knows: its number, whether it is to be written, its value.
 pub type KnownTag<'a> = (u32, bool, &'a dyn Writable);
 
-/// Where a message is written to.
+/// The output buffer of a message.
 #[derive(Debug, Default)]
 pub struct Writer {
     buffer: Vec<u8>,
-    /// Pieces that belong into the buffer at these positions.
+    /// The pieces to insert at these positions of the buffer.
     inserted: Vec<(usize, Piece)>,
     inserted_length: usize,
     flexible: bool,
-    /// Within a tagged field everything must stay in the buffer, because its size is put in front afterwards.
+    /// Inside a tagged field, all bytes must stay in the buffer, because its size prefix is inserted afterwards.
     in_tag: bool,
-    /// Once the buffer is longer, no further text or list is taken.
+    /// Once the buffer exceeds this size, writing another string or array fails.
     limit: Option<usize>,
 }
 
@@ -39,12 +39,13 @@ impl Writer {
         Writer::default()
     }
 
-    /// An empty writer with room for so many bytes.
+    /// An empty writer with this capacity.
     pub fn with_capacity(capacity: usize) -> Writer {
         Writer { buffer: Vec::with_capacity(capacity), ..Writer::default() }
     }
 
-    /// Gives up when it has copied more than so many bytes: a message that repeats a shared text is small until it is written.
+    /// Makes the writer fail once it has copied more than `bytes`. A message that repeats a shared string is small in
+    /// memory, but can be huge when encoded.
     #[must_use]
     pub fn limited_to(self, bytes: usize) -> Writer {
         Writer { limit: Some(bytes), ..self }
@@ -63,7 +64,7 @@ impl Writer {
         self.buffer.len() + self.inserted_length
     }
 
-    /// Are lengths compact, and are there tagged fields?
+    /// Whether the writer uses compact lengths and tagged fields.
     pub fn is_flexible(&self) -> bool {
         self.flexible
     }
@@ -136,7 +137,7 @@ impl Writer {
         }
     }
 
-    /// The length in front of a text; `None` is null.
+    /// The length prefix of a string. `None` is null.
     pub fn text_length(&mut self, length: Option<usize>) -> Result<(), EncodeError> {
         self.check_limit()?;
         match length {
@@ -148,7 +149,7 @@ impl Writer {
         Ok(())
     }
 
-    /// The length in front of bytes or records, or the count in front of an array; `None` is null.
+    /// The length prefix of bytes, records or an array. `None` is null.
     pub fn length_prefix(&mut self, length: Option<usize>) -> Result<(), EncodeError> {
         self.check_limit()?;
         match length {
@@ -180,8 +181,7 @@ impl Writer {
         self.inserted_length += length;
     }
 
-    /// The tagged fields of a struct in the order of their numbers: `known` must be in that order, the unknown ones are put in
-    /// between.
+    /// Writes the tagged fields of a struct in tag order. `known` must be sorted, and the unknown tags are merged in.
     #[inline(always)]
     pub fn tagged_fields(
         &mut self,
@@ -236,7 +236,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes something and then its size in front of it.
+    /// Writes a value, and then inserts its size as a prefix.
     fn sized(&mut self, write: impl FnOnce(&mut Writer) -> Result<(), EncodeError>) -> Result<(), EncodeError> {
         let outer = std::mem::replace(&mut self.in_tag, true);
         let start = self.buffer.len();
@@ -253,7 +253,7 @@ impl Writer {
         self.raw(&i32::to_be_bytes(0));
     }
 
-    /// Sets the four bytes at the beginning to the length of everything behind them.
+    /// Sets the first four bytes to the length of everything after them.
     pub fn fill_length(&mut self) -> Result<(), EncodeError> {
         let length = self.length().saturating_sub(4);
         let size = i32::try_from(length).map_err(|_| EncodeError::TooLong(length))?;
@@ -263,7 +263,7 @@ impl Writer {
         Ok(())
     }
 
-    /// What has been written, in pieces.
+    /// The output, in pieces.
     pub fn into_encoded(self) -> Encoded {
         let length = self.length();
         let mut buffer = Bytes::from(self.buffer);
@@ -278,12 +278,12 @@ impl Writer {
         Encoded { pieces, length }
     }
 
-    /// Is everything in the writer's own buffer? [`Writer::into_bytes`] then copies nothing.
+    /// Whether all output is in the writer's own buffer, so that [`Writer::into_bytes`] copies nothing.
     pub fn is_contiguous(&self) -> bool {
         self.inserted.is_empty()
     }
 
-    /// What has been written, in one buffer; an error where records follow from a file.
+    /// The output in one buffer. Fails if it includes records that are sent from a file.
     pub fn into_bytes(self) -> Result<Bytes, EncodeError> {
         if self.is_contiguous() { Ok(self.buffer.into()) } else { self.into_encoded().into_bytes() }
     }
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_ends_what_repeats_a_text_and_spares_what_is_not_copied() {
+    fn limit_counts_repeated_strings_but_not_shared_records() {
         let mut writer = Writer::new().limited_to(1_000);
         let records = vec![Records::Bytes(Bytes::from(vec![7; COPY_LIMIT + 1])); 10];
         assert_eq!(writer.put(&records, 0), Ok(()));
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn small_records_join_what_is_around_them() {
+    fn small_records_are_copied_into_the_buffer() {
         let mut writer = Writer::new();
         writer.put(&Records::Bytes(Bytes::from_static(b"abc")), 0).expect("written");
         assert_eq!(writer.into_encoded().pieces, [Piece::Bytes(Bytes::from_static(b"\0\0\0\x03abc"))]);
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tag_that_occurs_twice_is_refused() {
+    fn duplicate_tag_is_rejected() {
         let mut unknown = UnknownTags::default();
         unknown.push(1, Bytes::new());
         let mut writer = Writer::new();
@@ -370,13 +370,13 @@ mod tests {
     }
 
     #[test]
-    fn texts_beyond_the_limit_are_refused() {
+    fn oversized_strings_are_rejected() {
         let text = types::Str::from("x".repeat(MAX_TEXT_LENGTH + 1));
         assert_eq!(Writer::new().put(&text, 0), Err(EncodeError::TooLong(MAX_TEXT_LENGTH + 1)));
     }
 
     #[test]
-    fn varints_are_as_short_as_can_be() {
+    fn varints_have_the_minimal_length() {
         let mut writer = Writer::new();
         writer.unsigned_varint(300);
         writer.varint(-1);
