@@ -33,12 +33,12 @@ const INVALID_CERTIFICATE: &str = "invalid peer certificate";
 const TRUST_REMEDY: &str = "if the provider has a private CA, set the login module's option ssl.truststore.location \
     (oauth.ssl.truststore.location with Strimzi's classes), or -Djavax.net.ssl.trustStore in KAFKA_OPTS";
 
-/// How long a provider may take.
+/// The timeouts of a request to a provider.
 #[derive(Clone, Copy, Debug)]
 pub struct EndpointTimes {
-    /// Until there is a connection, the TLS handshake included.
+    /// The timeout for connecting, including the TLS handshake.
     pub connect: Duration,
-    /// For the response. A request may take `connect` and `read` together.
+    /// The timeout for the response. A request may take `connect` and `read` together.
     pub read: Duration,
 }
 
@@ -82,24 +82,24 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// There is no good answer.
+/// The reason why a request to an endpoint failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EndpointError {
     /// It cannot be reached, or its certificate is not trusted.
     #[error("it cannot be reached: {0}")]
     Unreachable(String),
-    /// It took too long.
+    /// The request timed out.
     #[error("it did not respond within {0:?}")]
     Silent(Duration),
-    /// What it says is no HTTP, or too long.
+    /// The response is not valid HTTP, or is too long.
     #[error("its response cannot be read: {0}")]
     Unreadable(String),
-    /// It refuses.
+    /// The provider responded with an error status.
     #[error("it returned HTTP status {status}{}{reason}", if .reason.is_empty() { "" } else { ": " })]
     Refused {
         /// The HTTP status.
         status: u16,
-        /// What it says about that, if it says it in the words of RFC 6749 §5.2.
+        /// The error code and description, if the response has the format of RFC 6749 §5.2.
         reason: String,
     },
     /// It redirects in a way that is not safe to follow.
@@ -113,7 +113,7 @@ pub enum EndpointError {
 }
 
 impl EndpointError {
-    /// Will the same question be refused again?
+    /// Whether the error is permanent, so that a retry would fail too.
     pub fn is_final(&self) -> bool {
         matches!(self, EndpointError::Refused { status: 300..=499, .. } | EndpointError::Redirect { .. })
             && !matches!(self, EndpointError::Refused { status: 408 | 429, .. })

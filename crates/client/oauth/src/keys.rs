@@ -1,8 +1,9 @@
-//! `Keys`: the keys of an identity provider, read again from time to time, and earlier when a token names one that is not there.
+//! `Keys`: the signing keys of an identity provider. They are refreshed periodically, and early if a token has an
+//! unknown key id.
 //!
-//! Nobody who checks a token waits for the provider: [`Keys::now`] is what was read last. A provider that changes its keys may sign with a new one before
-//! it was read here; [`Keys::hear_of_unknown`] has them read again for that. However many such tokens come, the provider is asked once in
-//! [`LEAST_BETWEEN`]: all of them wait for the same answer.
+//! Validation does not wait for the provider: [`Keys::now`] returns the cached keys. After a key rotation, a token may
+//! be signed with a key that is not cached yet, and [`Keys::hear_of_unknown`] then triggers a refresh. Such tokens
+//! cause at most one request per [`MIN_REFRESH_INTERVAL`], and all of them wait for the same response.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,23 +18,23 @@ use types::Backoff;
 
 use crate::{ReadError, Source};
 
-/// The shortest time from one reading to the next that a token brings about.
-const LEAST_BETWEEN: Duration = Duration::from_secs(10);
-/// How long a token waits for keys to be read.
-const PATIENCE: Duration = Duration::from_secs(15);
-/// The shortest pause, whatever is configured.
-const LEAST_PAUSE: Duration = Duration::from_millis(100);
-/// How often a file is looked at.
+/// The minimum time between a refresh and the next one that a token triggers.
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// How long the validation of a token waits for a refresh.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(15);
+/// The minimum delay between refreshes, regardless of the configuration.
+const MIN_DELAY: Duration = Duration::from_millis(100);
+/// How often a key file is read again.
 const FILE_CHECK: Duration = Duration::from_secs(10);
 
-/// When keys are read again (`sasl.oauthbearer.jwks.endpoint.*`).
+/// The refresh schedule of the keys (`sasl.oauthbearer.jwks.endpoint.*`).
 #[derive(Clone, Copy, Debug)]
 pub struct KeyTimes {
-    /// From one reading to the next.
+    /// The interval between refreshes.
     pub refresh: Duration,
-    /// After the first failure; doubles with each further one.
+    /// The delay after the first failure. It doubles with each further one.
     pub backoff: Duration,
-    /// The longest pause after a failure.
+    /// The maximum delay after a failure.
     pub backoff_max: Duration,
 }
 
@@ -49,10 +50,10 @@ pub struct Keys {
     current: ArcSwap<KeySet>,
     /// Why the last attempt to read them failed.
     failure: ArcSwap<Option<String>>,
-    /// Somebody wants them read before their time.
+    /// Signals that a token needs an early refresh.
     wanted: Notify,
-    /// How often they were read, or could not be.
-    readings: watch::Sender<u64>,
+    /// The number of completed refresh attempts, successful or not.
+    attempts: watch::Sender<u64>,
 }
 
 impl fmt::Debug for Keys {
@@ -62,23 +63,23 @@ impl fmt::Debug for Keys {
 }
 
 impl Keys {
-    /// None yet: [`Keys::keep_current`] reads them.
+    /// Starts without keys. [`Keys::keep_current`] loads them.
     pub fn new(source: Source, times: KeyTimes) -> Keys {
         Keys {
             source,
             times,
-            least_between: LEAST_BETWEEN,
+            least_between: MIN_REFRESH_INTERVAL,
             key_use: KeyUse::default(),
             expiry: None,
             loaded_at: ArcSwap::default(),
             current: ArcSwap::default(),
             failure: ArcSwap::default(),
             wanted: Notify::new(),
-            readings: watch::Sender::new(0),
+            attempts: watch::Sender::new(0),
         }
     }
 
-    /// The same, reading at most once in this time for unknown keys.
+    /// Sets the minimum interval between the refreshes that unknown keys trigger.
     #[must_use]
     pub fn least_between(self, least_between: Duration) -> Keys {
         Keys { least_between, ..self }
@@ -89,7 +90,7 @@ impl Keys {
         &self.source
     }
 
-    /// The keys as they were read last.
+    /// The most recently loaded keys.
     pub fn now(&self) -> Arc<KeySet> {
         self.current.load_full()
     }
@@ -104,13 +105,13 @@ impl Keys {
         Option::clone(&self.failure.load())
     }
 
-    /// A token names a key that is not there. Returns when they have been read once more, or could not be.
+    /// Requests a refresh because a token has an unknown key id. Returns after the next attempt, or after a timeout.
     pub async fn hear_of_unknown(&self) {
-        let mut readings = self.readings.subscribe();
-        let before = *readings.borrow();
+        let mut attempts = self.attempts.subscribe();
+        let before = *attempts.borrow();
         self.wanted.notify_one();
-        // Whoever has waited long enough makes do with the keys there are.
-        let _ = timeout(PATIENCE, readings.wait_for(|count| *count > before)).await;
+        // After the timeout, the caller uses the cached keys.
+        let _ = timeout(REFRESH_TIMEOUT, attempts.wait_for(|count| *count > before)).await;
     }
 
     /// Reads the keys now. A set without a usable key is an error, but still replaces the old keys: the provider has
@@ -135,7 +136,7 @@ impl Keys {
         Ok(())
     }
 
-    /// Reads the keys, and again when it is time; never returns. What cannot be read changes nothing.
+    /// Loads the keys and refreshes them when they are due. Never returns. A failed request keeps the old keys.
     pub async fn keep_current(&self) {
         let mut backoff = Backoff::new(self.times.backoff, self.times.backoff_max);
         let mut last_error = None;
@@ -158,13 +159,13 @@ impl Keys {
                 }
             };
             self.failure.store(Arc::new(last_error.clone()));
-            // This reading is the one that was wanted until now.
+            // This refresh also satisfies any pending request for one.
             tokio::select! {
                 biased;
                 () = self.wanted.notified() => {}
                 () = std::future::ready(()) => {}
             }
-            self.readings.send_modify(|count| *count += 1);
+            self.attempts.send_modify(|count| *count += 1);
             let wanted_again = async {
                 if let Some(last) = last_wanted {
                     sleep_until(last + self.least_between).await;
@@ -172,7 +173,7 @@ impl Keys {
                 self.wanted.notified().await;
             };
             tokio::select! {
-                () = sleep(pause.max(LEAST_PAUSE)) => {}
+                () = sleep(pause.max(MIN_DELAY)) => {}
                 () = wanted_again => last_wanted = Some(Instant::now()),
             }
         }

@@ -1,17 +1,17 @@
-//! What identity providers are asked for: the keys that tokens are signed with, and tokens.
+//! The client of OAuth identity providers. It fetches tokens, and the keys that verify them.
 //!
-//! | question | file |
+//! | topic | file |
 //! |---|---|
-//! | where something is: a file, or an address | `location.rs` |
-//! | how an address is asked | `endpoint.rs`, `proxy.rs` |
-//! | how a node has the newest keys, however many tokens with unknown ones come | `keys.rs` |
-//! | how a client has a token, and a new one before the old one ends | `tokens.rs` |
-//! | what a client posts for a token, and where its secrets come from | `request.rs`, `field.rs` |
-//! | how it signs an assertion | `assertion.rs` |
-//! | which requests the options of Strimzi's classes describe | `strimzi.rs` |
+//! | file and HTTP locations | `location.rs` |
+//! | HTTP requests | `endpoint.rs`, `proxy.rs` |
+//! | a node's cache of signing keys, with rate-limited refreshes | `keys.rs` |
+//! | a client's token and its renewal | `tokens.rs` |
+//! | token requests, and the sources of their secrets | `request.rs`, `field.rs` |
+//! | signed client assertions | `assertion.rs` |
+//! | the requests that Strimzi's options configure | `strimzi.rs` |
 //!
-//! What a token says is judged in the crate `security`. Answers have a limit in length and time, and neither an
-//! error nor `Debug` shows a token or a secret.
+//! The crate `security` validates tokens. Responses have a size limit and a timeout, and neither an error nor `Debug`
+//! shows a token or a secret.
 
 mod assertion;
 mod endpoint;

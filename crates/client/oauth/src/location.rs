@@ -1,4 +1,5 @@
-//! `Location`: where something of an identity provider is, as Kafka's keys with `.url` at the end say it; `Source`: what it is read from.
+//! `Location`: the parsed value of one of Kafka's `*.url` keys for an identity provider. `Source`: the reader of such a
+//! location.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,16 +13,16 @@ use runtime::Disk;
 
 use crate::{Endpoint, EndpointTimes};
 
-/// Where something of an identity provider is.
+/// The location of an identity provider's keys or tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
     /// In a file (`file:///path`).
     File(PathBuf),
-    /// At an address that is asked over HTTP or HTTPS.
+    /// At an HTTP or HTTPS URL.
     Web(Uri),
 }
 
-/// A text that is no location.
+/// The text is not a supported URL.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it is not a valid URL: use https://host/path, http://host/path or file:///path, without a user name")]
 pub struct MalformedLocation;
@@ -37,12 +38,12 @@ impl Location {
         }
         let uri: Uri = text.parse().map_err(|_| MalformedLocation)?;
         let is_web = uri.scheme().is_some_and(|scheme| *scheme == Scheme::HTTPS || *scheme == Scheme::HTTP);
-        // Whoever writes a password there finds it in logs.
+        // Reject credentials in the URL, because they would appear in logs.
         let has_user = uri.authority().is_none_or(|authority| authority.as_str().contains('@'));
         if is_web && !has_user { Ok(Location::Web(uri)) } else { Err(MalformedLocation) }
     }
 
-    /// Does everybody on the way see, and could change, what comes from there?
+    /// Whether the content crosses the network unencrypted, so that others could read or change it.
     pub fn is_open(&self) -> bool {
         match self {
             Location::File(_) => false,
@@ -81,7 +82,7 @@ impl ReadError {
     }
 }
 
-/// What can be read again and again.
+/// A file or an endpoint that can be read repeatedly.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a listener or a client has only one")]
 pub enum Source {
@@ -92,7 +93,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// What is at a location; `options` as in [`Endpoint::new`].
+    /// Creates the source for a location. `options` are as in [`Endpoint::new`].
     pub fn new(
         location: &Location,
         options: &BTreeMap<String, String>,
@@ -105,7 +106,7 @@ impl Source {
         })
     }
 
-    /// What is there now.
+    /// Reads the current content.
     pub(crate) async fn read(&self) -> Result<Bytes, ReadError> {
         match self {
             Source::Endpoint(endpoint) => endpoint.get().await,
@@ -129,7 +130,7 @@ impl fmt::Display for Source {
     }
 }
 
-/// An address as it may be shown: what stands before the host may be a password.
+/// A URL without its user information, which may contain a password.
 pub fn shown(url: &str) -> Cow<'_, str> {
     let Some((scheme, rest)) = url.split_once("://") else { return url.into() };
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
@@ -144,14 +145,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_logs_in_at_an_address_is_not_shown() {
+    fn credentials_in_a_url_are_not_shown() {
         assert_eq!(shown("https://client:s3cret@id.test/token?a=b@c"), "https://…@id.test/token?a=b@c");
         assert_eq!(shown("https://id.test/a@b"), "https://id.test/a@b");
         assert_eq!(shown("nowhere"), "nowhere");
     }
 
     #[test]
-    fn files_and_addresses_are_told_apart() {
+    fn file_and_http_urls_are_distinguished() {
         for file in ["file:///etc/keys.json", "file:/etc/keys.json", "FILE://localhost/etc/keys.json"] {
             assert_eq!(Location::parse(file), Ok(Location::File("/etc/keys.json".into())), "{file}");
         }
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_passes_in_the_clear_to_another_machine_is_open() {
+    fn plain_http_to_another_machine_is_open() {
         let is_open = |text| Location::parse(text).unwrap().is_open();
         assert!(is_open("http://id.test/keys") && is_open("http://10.0.0.1/"));
         assert!(!is_open("https://id.test/keys") && !is_open("http://[::1]:80/") && !is_open("http://localhost/"));

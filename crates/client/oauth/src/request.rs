@@ -54,7 +54,7 @@ impl TokenRequest {
         self
     }
 
-    /// Adds a field that is no secret, if it has a value.
+    /// Adds a field that is not a secret, if it has a value.
     pub(crate) fn text(mut self, name: &'static str, value: Option<&str>) -> TokenRequest {
         self.fields.extend(value.map(|value| (name, Field::Text(value.to_owned()))));
         self

@@ -1,7 +1,8 @@
-//! `Tokens`: the token with which a client logs in, and a new one in time before the old one ends.
+//! `Tokens`: caches the token with which a client authenticates, and renews it before it expires.
 //!
-//! A token is asked for when somebody needs one; one asks, the others wait for its answer. When most of a token's life is over, whoever needs one next
-//! renews it. While that fails the old one is used for as long as it is valid.
+//! Tokens are requested on demand. One caller sends the request, and the others wait for its response. Once most of a
+//! token's lifetime has passed, the next caller renews it. If that fails, the old token is used for as long as it is
+//! valid.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,23 +21,24 @@ use crate::field::{Unavailable, is_one_word};
 use crate::request::Form;
 use crate::{Endpoint, EndpointError, Field, Source, TokenRequest};
 
-/// After a renewal that failed, the old token is used for so long before the next attempt.
-const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(10);
+/// The delay after a failed renewal, during which the old token is used.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// How long a renewal may take while the old token is valid. A connection that re-authenticates waits for it.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a token is used if neither it nor the provider states its lifetime.
 const UNKNOWN_LIFETIME_MS: i64 = 60_000;
 
-/// Who asks for tokens, as providers know it.
+/// The client's credentials at the provider.
 #[derive(Clone)]
 pub struct ClientCredentials {
     /// Its id.
     pub id: String,
     /// Its secret.
     pub secret: String,
-    /// What the tokens shall be good for, if it says so.
+    /// The scope to request, if any.
     pub scope: Option<String>,
-    /// Id and secret are written as in a form before they are sent (RFC 6749 §2.3.1). Many providers do not expect that.
+    /// Whether the id and the secret are form-encoded in the header (RFC 6749 §2.3.1). Many providers do not expect
+    /// that.
     pub encodes_header: bool,
 }
 
@@ -46,17 +48,17 @@ impl fmt::Debug for ClientCredentials {
     }
 }
 
-/// How tokens are come by.
+/// The way in which a client obtains tokens.
 pub enum Grant {
-    /// A provider is asked (RFC 6749 §4.4, `client_credentials`).
+    /// Requests them with a client secret (RFC 6749 §4.4, `client_credentials`).
     Credentials(Endpoint, ClientCredentials),
-    /// A provider is sent any other request, such as one with an assertion.
+    /// Sends any other request, such as one with an assertion.
     Request(Endpoint, TokenRequest),
     /// The token is a configured value, or the content of a file.
     Given(Field),
-    /// Somebody else puts them into a file.
+    /// Reads them from a file that another program writes.
     File(Source),
-    /// They are written here, unsigned, from these options of the login module.
+    /// Creates unsigned tokens from these login module options.
     Unsecured(BTreeMap<String, String>),
 }
 
@@ -72,34 +74,34 @@ impl fmt::Debug for Grant {
     }
 }
 
-/// When tokens are renewed (`sasl.login.refresh.*`), and how often a provider is asked again (`sasl.login.retry.*`).
+/// The schedule for renewing tokens (`sasl.login.refresh.*`) and for retrying requests (`sasl.login.retry.*`).
 #[derive(Clone, Copy, Debug)]
 pub struct RenewalTimes {
-    /// After this part of its life a token is renewed.
+    /// The fraction of its lifetime after which a token is renewed.
     pub window_factor: f64,
-    /// The random part on top.
+    /// The maximum random jitter that is added to that fraction.
     pub window_jitter: f64,
-    /// How long a token is used at least.
+    /// The minimum time for which a token is used.
     pub least_use: Duration,
-    /// So long before its end it is renewed at the latest.
+    /// A token is renewed at least this long before it expires.
     pub buffer: Duration,
-    /// The pause after the first failure; doubles with each further one.
+    /// The delay after the first failure. It doubles with each further one.
     pub backoff: Duration,
-    /// How long is tried in all.
+    /// The time limit for all attempts together.
     pub backoff_max: Duration,
 }
 
-/// There is no token. Says why, without secrets.
+/// The reason why no token could be obtained. It contains no secrets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot get a token from {from}: {reason}")]
 pub struct NoToken {
     from: String,
     reason: String,
-    /// Will trying again not help?
+    /// Whether the error is permanent, so that a retry would fail too.
     pub is_final: bool,
 }
 
-/// The token with which a client logs in.
+/// The cached token with which a client authenticates.
 pub struct Tokens {
     grant: Grant,
     times: RenewalTimes,
@@ -125,14 +127,14 @@ impl fmt::Debug for Tokens {
 }
 
 impl Tokens {
-    /// None yet: one is asked for when it is needed.
+    /// Starts without a token. The first one is requested on demand.
     pub fn new(grant: Grant, times: RenewalTimes, clock: Clock, random: Random) -> Tokens {
         Tokens { grant, times, clock, random, allows_opaque: false, max_lifetime: None, held: Mutex::default() }
     }
 
-    /// A token that is valid.
+    /// Returns a valid token, and renews it first if that is due.
     pub async fn get(&self) -> Result<String, NoToken> {
-        // Held while a provider is asked, so that it is asked once for all who wait.
+        // Hold the lock during the request, so that concurrent callers share one.
         let mut held = self.held.lock().await;
         let now_ms = self.clock.now_ms();
         if let Some(known) = held.as_ref().filter(|known| now_ms < known.renew_ms) {
@@ -152,7 +154,7 @@ impl Tokens {
             Err(error) => match held.as_mut().filter(|known| self.clock.now_ms() < known.end_ms) {
                 Some(known) => {
                     tracing::warn!(%error, "token refresh failed; the current token is still valid");
-                    known.renew_ms = known.end_ms.min(self.clock.now_ms() + PAUSE_AFTER_FAILURE.as_millis() as i64);
+                    known.renew_ms = known.end_ms.min(self.clock.now_ms() + RETRY_DELAY.as_millis() as i64);
                     Ok(known.token.clone())
                 }
                 None => Err(error),
@@ -163,9 +165,9 @@ impl Tokens {
     async fn fetch(&self) -> Result<Held, NoToken> {
         let (token, lifetime_ms) = match &self.grant {
             Grant::Credentials(endpoint, credentials) => {
-                self.ask(endpoint, &TokenRequest::with_secret(credentials)).await?
+                self.request_token(endpoint, &TokenRequest::with_secret(credentials)).await?
             }
-            Grant::Request(endpoint, request) => self.ask(endpoint, request).await?,
+            Grant::Request(endpoint, request) => self.request_token(endpoint, request).await?,
             Grant::Given(field) => (field.value(self.clock.now_ms()).await.map_err(|it| self.unavailable(it))?, None),
             Grant::File(source) => {
                 let bytes = source.read().await.map_err(|error| self.none(error.message, false))?;
@@ -192,7 +194,11 @@ impl Tokens {
     }
 
     /// The provider's token, and the lifetime that the response states.
-    async fn ask(&self, endpoint: &Endpoint, request: &TokenRequest) -> Result<(String, Option<i64>), NoToken> {
+    async fn request_token(
+        &self,
+        endpoint: &Endpoint,
+        request: &TokenRequest,
+    ) -> Result<(String, Option<i64>), NoToken> {
         let until = Instant::now() + self.times.backoff_max;
         // As in Kafka, the maximum limits the time of all attempts together.
         let mut backoff = Backoff::new(self.times.backoff, Duration::MAX);
@@ -200,8 +206,8 @@ impl Tokens {
             // Each attempt has a new assertion, because providers reject a `jti` that they have seen.
             let form = request.form(self.clock.now_ms()).await.map_err(|error| self.unavailable(error))?;
             let error = match endpoint.post(form.authorization.as_deref(), form.body.clone()).await {
-                Ok(answer) => {
-                    let token = token_in(&answer).map(|token| (token, lifetime_in(&answer)));
+                Ok(response) => {
+                    let token = token_in(&response).map(|token| (token, lifetime_in(&response)));
                     return token.ok_or_else(|| self.none("its response contains no token".to_owned(), true));
                 }
                 Err(error) => error,
@@ -230,19 +236,19 @@ impl Tokens {
         }
     }
 
-    /// From 0 to 1.
+    /// A random number from 0 to 1.
     fn chance(&self) -> f64 {
         self.random.next_u64() as f64 / u64::MAX as f64
     }
 }
 
 impl RenewalTimes {
-    /// For how many milliseconds a token is used that lives so many.
+    /// The time in milliseconds after which a token with a lifetime of `life_ms` is renewed.
     fn use_for(&self, life_ms: u64, chance: f64) -> i64 {
         let share = (self.window_factor + self.window_jitter * chance).clamp(0.0, 1.0);
         let wanted = (life_ms as f64 * share) as u64;
         let (least, buffer) = (self.least_use.as_millis() as u64, self.buffer.as_millis() as u64);
-        // A life too short for both has room for neither.
+        // If the lifetime is too short for both the minimum use and the buffer, ignore both.
         let used = if least.saturating_add(buffer) > life_ms { wanted } else { wanted.clamp(least, life_ms - buffer) };
         i64::try_from(used).unwrap_or(i64::MAX / 2)
     }
@@ -266,17 +272,17 @@ fn explained(error: &EndpointError, form: &Form) -> String {
     format!("{}{remedy}", EndpointError::Refused { status: *status, reason })
 }
 
-/// RFC 6749 §5.1; some providers have an `id_token` only.
-fn token_in(answer: &[u8]) -> Option<String> {
-    let answer: serde_json::Value = serde_json::from_slice(answer).ok()?;
-    let text = |name: &str| answer.get(name)?.as_str().map(str::trim).filter(|token| !token.is_empty());
+/// The token in a response (RFC 6749 §5.1). Some providers send only an `id_token`.
+fn token_in(response: &[u8]) -> Option<String> {
+    let response: serde_json::Value = serde_json::from_slice(response).ok()?;
+    let text = |name: &str| response.get(name)?.as_str().map(str::trim).filter(|token| !token.is_empty());
     text("access_token").or_else(|| text("id_token")).map(str::to_owned)
 }
 
 /// `expires_in`, in milliseconds. Some providers send it as a string.
-fn lifetime_in(answer: &[u8]) -> Option<i64> {
-    let answer: serde_json::Value = serde_json::from_slice(answer).ok()?;
-    let seconds = answer.get("expires_in")?;
+fn lifetime_in(response: &[u8]) -> Option<i64> {
+    let response: serde_json::Value = serde_json::from_slice(response).ok()?;
+    let seconds = response.get("expires_in")?;
     seconds.as_i64().or_else(|| seconds.as_str()?.parse().ok())?.checked_mul(1_000)
 }
 
@@ -288,7 +294,7 @@ impl ClientCredentials {
     }
 }
 
-/// A text as it stands in a form (`application/x-www-form-urlencoded`).
+/// Encodes a value for a form (`application/x-www-form-urlencoded`).
 pub(crate) fn in_form(text: &str) -> String {
     let written = text.bytes().map(|byte| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'*' => char::from(byte).to_string(),
@@ -326,7 +332,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn forms_hold_any_text() {
+    async fn forms_encode_any_text() {
         assert_eq!(in_form("read write:*&ä"), "read+write%3A*%26%C3%A4");
         let client = |encodes_header| ClientCredentials {
             id: "a b".to_owned(),
@@ -370,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn the_token_is_found_in_the_answer() {
+    fn token_is_found_in_the_response() {
         assert_eq!(token_in(br#"{"access_token":" a ","id_token":"b"}"#).as_deref(), Some("a"));
         assert_eq!(token_in(br#"{"access_token":"","id_token":"b"}"#).as_deref(), Some("b"));
         assert_eq!(token_in(br#"{"access_token":7}"#), None);

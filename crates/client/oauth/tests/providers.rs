@@ -1,4 +1,4 @@
-//! Against a provider that answers, is silent, talks nonsense, or changes its keys.
+//! Tests with providers that respond normally, time out, send invalid responses or rotate their keys.
 
 #[path = "providers/http.rs"]
 mod http;
@@ -39,7 +39,7 @@ fn trusting(authority: &Authority) -> BTreeMap<String, String> {
 }
 
 #[tokio::test]
-async fn keys_are_read_from_whom_is_trusted() {
+async fn keys_are_read_only_from_a_trusted_provider() {
     let authority = Authority::default();
     let provider = IdentityProvider::encrypted(&authority).await;
     let token = provider.token("alice");
@@ -50,12 +50,12 @@ async fn keys_are_read_from_whom_is_trusted() {
     assert!(known.now().may_lack_key_of(&token), "none yet");
     known.read().await.expect("they are there");
     assert!(!known.now().may_lack_key_of(&token));
-    let stranger = keys(&Authority::default()).read().await.expect_err("not believed");
-    assert!(stranger.contains("certificate"), "{stranger}");
+    let untrusted = keys(&Authority::default()).read().await.expect_err("the CA is not trusted");
+    assert!(untrusted.contains("certificate"), "{untrusted}");
 }
 
 #[tokio::test]
-async fn what_is_no_key_changes_nothing() {
+async fn invalid_response_keeps_the_old_keys() {
     let provider = IdentityProvider::start().await;
     let keys = Keys::new(source(&provider.keys_url(), &BTreeMap::new(), &Disk::memory()), KEY_TIMES);
     keys.read().await.expect("they are there");
@@ -94,9 +94,9 @@ async fn keys_in_a_file_are_read_again() {
     assert!(keys.now().may_lack_key_of(&first.sign("{}")), "it is no longer in the file");
 }
 
-/// A key that is new is found at once; however many tokens name keys that nobody has, the provider has its peace.
+/// A new key is found immediately, but any number of tokens with unknown keys causes only rate-limited requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unknown_keys_are_asked_for_once_in_a_while() {
+async fn refreshes_for_unknown_keys_are_rate_limited() {
     let provider = IdentityProvider::start().await;
     let source = source(&provider.keys_url(), &BTreeMap::new(), &Disk::memory());
     let keys = Arc::new(Keys::new(source, KEY_TIMES).least_between(Duration::from_millis(200)));
@@ -135,7 +135,7 @@ fn tokens_from(url: &str, options: &BTreeMap<String, String>, secret: &str, cloc
 }
 
 #[tokio::test]
-async fn a_token_is_asked_for_once_and_again_before_it_ends() {
+async fn token_is_cached_and_renewed_before_it_expires() {
     let provider = IdentityProvider::start().await;
     let clock = Clock::manual(Clock::system().now_ms());
     let tokens = tokens(&provider, "alice-secret", &clock);
@@ -146,7 +146,7 @@ async fn a_token_is_asked_for_once_and_again_before_it_ends() {
     clock.advance(Duration::from_secs(3_000));
     provider.answer_instead(Some("nonsense"));
     tokens.get().await.expect("the old one is still valid");
-    tokens.get().await.expect("and nobody is asked for a while");
+    tokens.get().await.expect("the old token is used until the next attempt");
     assert_eq!(provider.asked_for_tokens(), 2);
     clock.advance(Duration::from_secs(700));
     tokens.get().await.expect_err("it has expired");
@@ -186,7 +186,7 @@ async fn outage_delays_a_renewal_only_briefly_and_yields_no_expired_token() {
 }
 
 #[tokio::test]
-async fn a_wrong_secret_is_told_without_showing_it() {
+async fn wrong_secret_is_reported_without_showing_it() {
     let provider = IdentityProvider::start().await;
     let refused = tokens(&provider, "guess", &Clock::system()).get().await.expect_err("refused");
     assert!(refused.is_final && refused.to_string().contains("invalid_client"), "{refused}");
