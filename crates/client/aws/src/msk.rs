@@ -184,7 +184,7 @@ impl MskLogin {
         message.contains("too many connects")
     }
 
-    /// Whose IAM policy decides about a login.
+    /// The identity whose IAM policy authorizes the client.
     pub fn identity(&self) -> String {
         match (&self.role, &self.profile) {
             (Some(role), _) => format!("the role {}", role.arn),
