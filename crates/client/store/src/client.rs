@@ -53,7 +53,7 @@ pub(crate) struct Client {
     provider: RwLock<Arc<Provider>>,
     /// As it was at the start.
     pub(crate) config: StoreConfig,
-    /// What precedes each name. It need not end with a slash.
+    /// The prefix of each name. It need not end with a slash.
     prefix: String,
     threads: Handle,
 }
@@ -205,7 +205,8 @@ impl Client {
         let request = async move {
             match objects.head(&path).await {
                 Ok(meta) => Ok(meta.size),
-                // Only the response to a GET has the error code, which tells a missing object from a missing bucket.
+                // Only the response to a GET has the error code, which distinguishes a missing object from a missing
+                // bucket.
                 Err(_) => objects.get(&path).await.map(|response| response.meta.size),
             }
         };

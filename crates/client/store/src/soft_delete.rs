@@ -15,7 +15,7 @@ pub(crate) enum Settings {
     Azure { url: String, account: String, credentials: AzureCredentialProvider },
 }
 
-/// What outlives a deletion.
+/// The data that the bucket keeps after a deletion.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Kept {
     pub(crate) deleted_objects: bool,
