@@ -12,12 +12,12 @@ use crate::format::journal::{Appended, Entry, Frames, SegmentName, parse_marker}
 use crate::format::partition_metadata;
 use crate::names::{self, DirectoryName};
 
-/// One file of a journal.
+/// One file of a journal, as startup finds it. It holds the frames of one pass.
 pub(crate) struct JournalFile {
     pub path: PathBuf,
     /// The path to which the file is renamed if it is corrupt.
     pub corrupt_path: PathBuf,
-    /// An invalid frame precedes valid ones.
+    /// The file has a *hole*: an invalid frame that precedes valid ones.
     pub has_hole: bool,
     /// The file has batches to replay that were neither applied nor copied elsewhere.
     pub has_unapplied_batches: bool,
@@ -26,7 +26,7 @@ pub(crate) struct JournalFile {
     withdrawn: BTreeSet<u64>,
 }
 
-/// A segment for which the journal has batches to replay.
+/// A *target* is a segment for which the journal has batches to replay. Its entries name it by `token`.
 pub(crate) struct Target {
     pub token: u64,
     pub name: SegmentName,
@@ -40,7 +40,10 @@ pub(crate) struct Target {
     pub next_offset: Offset,
 }
 
-/// The journal of a log directory.
+/// The journal of a log directory, as startup finds it.
+///
+/// Each entry names its segment by a *token*. A later entry can *withdraw* a token, and the replay then ignores that
+/// token's batches. [`Journal`](super::Journal) defines both terms.
 pub(crate) struct Contents {
     /// A file that withdraws entries of the other comes last.
     pub files: Vec<JournalFile>,

@@ -1,17 +1,18 @@
 //! The journal of a log directory: one fsync makes the small batches of many logs durable.
 //!
-//! A *round* copies the bytes that each log has appended since it was last durable into one frame, and fsyncs that.
-//! Readers never use the journal. After a power failure, startup writes the entries back into the segments before it
-//! recovers the logs (`directory/journal.rs`).
+//! A *round* copies the bytes that each log has appended since it was last durable into a *frame*, and fsyncs that. A
+//! frame is a checksummed list of *entries* (`format/journal.rs`). Readers never use the journal. After a power
+//! failure, startup writes the entries back into the segments before it recovers the logs (`directory/journal.rs`).
+//! That is the *replay*.
 //!
-//! An entry names its segment by a token, and the batch that it continues. A replay writes it only after that batch,
-//! and never over a different one (`replay`). Before a truncation, a compaction or a move changes a segment, the log
-//! fsyncs the segment and *withdraws* its tokens in a separate frame. So the journal alone determines which entries to
-//! replay, without depending on other files that an operator might remove.
+//! An entry names its segment by a *token* (see [`Journal`]), and the batch that it continues. A replay writes it only
+//! after that batch, and never over a different one (`replay`). Before a truncation, a compaction or a move changes a
+//! segment, the log fsyncs the segment and *withdraws* its tokens in a separate frame. So the journal alone determines
+//! which entries to replay, without depending on other files that an operator might remove.
 //!
-//! The journal has two files. Rounds fill one, while the logs that depend on the other are fsynced, which frees it.
-//! If both are full, the logs are fsynced directly. The older file is always freed or removed first, so a withdrawal
-//! outlives its entries.
+//! The journal has two files. One use of a file, from its start until it is freed, is a *pass* (`pass`). Rounds fill
+//! one file, while the logs that depend on the other are fsynced, which frees it. If both are full, the logs are
+//! fsynced directly. The older file is always freed or removed first, so a withdrawal outlives its entries.
 
 pub(crate) mod contents;
 mod pass;
@@ -51,6 +52,15 @@ const LARGE_PART_BYTES: usize = 32 * 1024;
 const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The journal of one log directory. It is disabled until [`Journal::enable`].
+///
+/// A *token* is a number that stands for one segment of one log in the journal's entries. A log gets a new token each
+/// time that it joins the journal, and leaves the journal when it rolls. To *withdraw* a token is to write an entry
+/// that makes a replay ignore all entries with that token.
+///
+/// A *marker* is an empty file beside the segment that has the token in its name. Format version 1 identifies segments
+/// only by their markers.
+///
+/// To *drain* the journal is to fsync all logs that depend on it, and then remove its files.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     /// Held during a round.
@@ -67,6 +77,12 @@ pub(crate) struct Journal {
     fsyncs: AtomicU64,
 }
 
+/// The two files of an enabled journal. Rounds write to the *current* one. The *spare* one is either free, or waits for
+/// the fsyncs of the logs that depend on it. A *rotation* swaps them.
+///
+/// The *guard* is an empty directory beside the files ([`names::JOURNAL_GUARD`]). Apache Kafka cannot replay the
+/// journal, and the guard keeps it from starting on this log directory. A guard without files shows that they were
+/// removed.
 #[derive(Debug)]
 struct Files {
     disk: Disk,
@@ -85,7 +101,10 @@ struct Files {
     started: Duration,
 }
 
-/// The result of [`sync_through_journal`].
+/// The result of one round of [`sync_through_journal`].
+///
+/// A *round* is a group commit across logs. It takes the *part* of each log that is not yet durable, copies the parts
+/// into one or more frames, and fsyncs each frame once.
 #[derive(Debug)]
 pub struct JournalRound {
     /// For each log, whether it is durable up to the end that it had at the call. The others need [`Log::sync`].
@@ -94,7 +113,7 @@ pub struct JournalRound {
     pub flush: Option<JournalFlush>,
 }
 
-/// Fsyncs the logs that depend on the journal's older file, and frees it.
+/// A *flush* fsyncs the logs that depend on the journal's older file, and frees that file.
 #[derive(Debug)]
 #[must_use]
 pub struct JournalFlush(Arc<Health>);
@@ -443,7 +462,7 @@ impl Files {
     }
 }
 
-/// Removes the guard and then the files, in the given order.
+/// Removes the guard (see [`Files`]) and then the files, in the given order.
 fn remove_durably(disk: &Disk, directory: &Path, [guard, files @ ..]: &[PathBuf; 3]) -> io::Result<()> {
     if disk.exists(guard) {
         disk.remove_dir_all(guard)?;

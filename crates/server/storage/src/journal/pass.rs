@@ -23,6 +23,13 @@ const STEP_BYTES: u64 = 256 * 1024;
 /// A larger frame is not followed by zero padding, because few more frames would fit into it.
 const MAX_PADDED_FRAME: u64 = STEP_BYTES / 4;
 
+/// One file of the journal, with the state of its current pass.
+///
+/// A *pass* fills the file with frames from its start, and ends when the file is freed. Each frame has the pass's
+/// number, so a replay can distinguish it from the frames that an earlier pass has left behind it.
+///
+/// A log is a *dependent* of the pass if the file has records of it. The file can be *freed* for the next pass only
+/// after those records are fsynced in their segments.
 #[derive(Clone, Debug)]
 pub(super) struct Pass {
     path: PathBuf,

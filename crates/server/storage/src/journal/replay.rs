@@ -14,7 +14,7 @@ use types::{Offset, canary};
 use crate::format::journal::{Appended, BatchId};
 use crate::segment::{Headers, Step, WholeBatches};
 
-/// A segment during a replay.
+/// A segment during a *replay*, which writes the journal's entries back into the segments at startup.
 pub(crate) struct Replay {
     pub file: File,
     /// The base offset of the next segment.
