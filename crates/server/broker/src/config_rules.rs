@@ -1,4 +1,4 @@
-//! What the controller must know about configuration keys, from the one table of them.
+//! The config rules that the controller needs, derived from the table of keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +16,9 @@ use security::jaas::LoginModule;
 use security::sasl::Mechanism;
 use types::{CHANGE_HISTORY, ErrorCode, SharedSort, Str};
 
-/// A longer default is not told to who makes a topic: only padding makes one so long, and the answer would repeat it for every topic.
-const LONGEST_DEFAULT: usize = 512;
+/// CreateTopics responses omit longer defaults. Only padding makes a default this long, and the response would repeat
+/// it for every topic.
+const MAX_DEFAULT_LENGTH: usize = 512;
 
 pub(crate) const DISMISSED_LOSSES_KEY: &str = "vltava.lost.records.dismissed.ms";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
@@ -33,7 +34,8 @@ impl KeyTable {
         KeyTable { settings }
     }
 
-    /// Whoever is told that a mechanism is gone must not find that it still lets people in.
+    /// Rejects a change of the mechanisms. An operator would otherwise believe that a mechanism is disabled while
+    /// clients can still use it.
     fn check_mechanisms(&self, changed: &Settings) -> Result<(), Refusal> {
         let mut with_sasl = self.settings.listeners().all.iter().filter(|it| it.security_protocol.has_sasl());
         let differs = |name: &str| {
@@ -48,7 +50,7 @@ impl KeyTable {
         Err(Refusal::new(ErrorCode::InvalidConfig, message))
     }
 
-    /// The rules between the keys of one resource. Each value fits its key.
+    /// Checks the rules between the keys of one resource. Each value is already valid by itself.
     fn check_together(&self, scope: Scope, configs: &BTreeMap<String, String>) -> Result<(), ConfigError> {
         match scope {
             // Otherwise the node would ignore some of them.
@@ -79,27 +81,28 @@ fn plain(configs: &Configs) -> BTreeMap<String, String> {
     configs.iter().map(|(name, value)| (String::from(name.clone()), String::from(value.clone()))).collect()
 }
 
-/// A login module must be Kafka's own: that of the mechanism in the key, or of any that is served where the key names none. With others, whoever
-/// could change settings had Kafka's nodes fetch code and run it (CVE-2025-27819). The refusal shows no option: there are passwords among them.
+/// Accepts only Kafka's own login module for the mechanism in the key, or for any supported mechanism if the key names
+/// none. With other modules, a principal that could alter configs made Kafka's nodes download and run code
+/// (CVE-2025-27819). The error omits the options, because they include passwords.
 fn check_login(name: &str, value: &str) -> Result<(), Refusal> {
     let Some(before) = name.strip_suffix("sasl.jaas.config").filter(|it| it.is_empty() || it.ends_with('.')) else {
         return Ok(());
     };
     let of_key = before.split('.').rev().nth(1).and_then(|name| Mechanism::parse(&name.to_uppercase()));
-    let refused = |reason: String| Refusal::new(ErrorCode::InvalidConfig, format!("{name}: {reason}"));
+    let rejected = |reason: String| Refusal::new(ErrorCode::InvalidConfig, format!("{name}: {reason}"));
     if config::has_variable(value) {
-        return Err(refused(
+        return Err(rejected(
             "config provider variables are resolved only in the node's configuration file: use the literal value"
                 .to_owned(),
         ));
     }
-    let modules = LoginModule::parse(value).map_err(|error| refused(error.to_string()))?;
+    let modules = LoginModule::parse(value).map_err(|error| rejected(error.to_string()))?;
     let is_served = |module: &LoginModule| {
         let mut meant = Mechanism::ALL.iter().filter(|it| of_key.is_none_or(|mechanism| mechanism == **it));
         meant.any(|it| it.login_module() == module.class)
     };
     match modules.iter().find(|module| !is_served(module)) {
-        Some(module) => Err(refused(format!("the login module {} is not supported for this key", module.class))),
+        Some(module) => Err(rejected(format!("the login module {} is not supported for this key", module.class))),
         None => Ok(()),
     }
 }
@@ -109,8 +112,8 @@ fn check_name_rules(name: &str, value: &str) -> Result<(), Refusal> {
         return Ok(());
     }
     let rules: Vec<&str> = value.split(',').map(str::trim).filter(|rule| !rule.is_empty()).collect();
-    let refused = |error| Refusal::new(ErrorCode::InvalidConfig, format!("{name}: {error}"));
-    kerberos::NameRules::parse(&rules).map(drop).map_err(refused)
+    let rejected = |error| Refusal::new(ErrorCode::InvalidConfig, format!("{name}: {error}"));
+    kerberos::NameRules::parse(&rules).map(drop).map_err(rejected)
 }
 
 /// The time of a dismissal. One near the largest number is ignored, because no later loss could follow it.
@@ -245,7 +248,8 @@ impl ConfigRules for KeyTable {
         Ok(topic_rules::implied(&plain(present), &plain(configs), |name| self.default_of(name)))
     }
 
-    /// Not with only a plug-in's keys: Apache Kafka's brokers may still be there, and cannot lead a compacted tiered topic.
+    /// Not with only a plug-in's keys: Apache Kafka's brokers may still be there, and cannot lead a compacted tiered
+    /// topic.
     fn has_backup(&self) -> bool {
         let has_url = self.settings.explicit("vltava.store.url").is_some();
         self.settings.has_store() && has_url && self.settings.get_bool("vltava.backup.enable")
@@ -283,7 +287,7 @@ impl ConfigRules for KeyTable {
             .map(|resolved| EffectiveConfig {
                 value: resolved
                     .value
-                    .filter(|value| value.len() <= LONGEST_DEFAULT || set.contains_key(&resolved.name[..]))
+                    .filter(|value| value.len() <= MAX_DEFAULT_LENGTH || set.contains_key(&resolved.name[..]))
                     .map(Str::from),
                 name: Str::from(resolved.name),
                 read_only: resolved.read_only,
@@ -341,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kafka_3_stored_blocks_no_change_and_hides_no_error() {
+    fn configs_stored_by_kafka_3_block_no_change_and_hide_no_error() {
         let rules = KeyTable::new(Arc::new(Settings::zero_configuration()));
         let topic = (ConfigResource::topic("t"), "retention.ms=1", "remote.storage.enable=true local.retention.ms=-1");
         let broker = (ConfigResource::broker(1), "max.connections=7", "max.connections.per.ip=0");
@@ -373,19 +377,19 @@ mod tests {
     }
 
     #[test]
-    fn settings_of_a_node_fit_together() {
+    fn conflicting_node_settings_are_rejected() {
         let rules = KeyTable::new(Arc::new(Settings::zero_configuration()));
         let check = |pairs: &[(&str, &str)]| {
             let configs = pairs.iter().map(|(name, value)| (Str::from(*name), Str::from(*value))).collect();
             rules.check(&ConfigResource::cluster(), &configs).map_err(|refusal| refusal.code)
         };
-        let nobody = ("max.connections.per.ip", "0");
-        assert_eq!(check(&[nobody]), Err(ErrorCode::InvalidConfig), "it would turn everybody away");
-        assert_eq!(check(&[nobody, ("max.connections.per.ip.overrides", "127.0.0.1:5")]), Ok(()));
+        let zero_per_ip = ("max.connections.per.ip", "0");
+        assert_eq!(check(&[zero_per_ip]), Err(ErrorCode::InvalidConfig), "it would reject every connection");
+        assert_eq!(check(&[zero_per_ip, ("max.connections.per.ip.overrides", "127.0.0.1:5")]), Ok(()));
     }
 
     #[test]
-    fn the_mechanisms_of_a_listener_stay_what_they_are() {
+    fn listener_mechanisms_cannot_change_dynamically() {
         let mut pairs = Settings::zero_configuration_properties();
         let own = [
             ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
@@ -404,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_module_is_one_of_kafkas_for_what_is_served() {
+    fn login_module_must_be_kafkas_for_a_supported_mechanism() {
         let rules = KeyTable::new(Arc::new(Settings::zero_configuration()));
         let check = |name: &str, value: &str| {
             rules.check(&ConfigResource::broker(1), &Configs::from([(Str::from(name), Str::from(value))]))
@@ -421,9 +425,9 @@ mod tests {
             (key, own.replace(';', "")),
             (key, own.replace("a-secret", "${env:PASSWORD}")),
         ] {
-            let refused = check(name, &value).expect_err("it is refused");
-            assert_eq!(refused.code, ErrorCode::InvalidConfig);
-            assert!(refused.message.contains(name) && !refused.message.contains("a-secret"), "{}", refused.message);
+            let rejected = check(name, &value).expect_err("it is rejected");
+            assert_eq!(rejected.code, ErrorCode::InvalidConfig);
+            assert!(rejected.message.contains(name) && !rejected.message.contains("a-secret"), "{}", rejected.message);
         }
     }
 }

@@ -28,9 +28,10 @@ use wire::fitness::Cause;
 /// Prometheus' text format.
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Each connection may hold a page. For one more the oldest is closed: who connects and says nothing keeps nobody out.
+/// The maximum number of connections, each of which may hold a page. A further one closes the oldest, so idle
+/// connections cannot lock out a scraper.
 const CONNECTIONS: usize = 8;
-/// The longest head of a request.
+/// The size limit of a request's head.
 const BUFFER_BYTES: usize = 16 * 1024;
 
 /// What the HTTP handlers know of the node.

@@ -5,7 +5,7 @@
 //!                               └──────────────▶ kraft ─▶ metadata (ledger) ─▶ metadata log
 //! ```
 //!
-//! [`Server::start`] brings a node up in the order that `lifecycle` describes, [`Server::stop`] takes it down cleanly.
+//! [`Server::start`] starts a node in the order that `lifecycle` describes, and [`Server::stop`] shuts it down cleanly.
 
 mod api;
 mod config_rules;

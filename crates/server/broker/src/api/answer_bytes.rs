@@ -1,5 +1,6 @@
-//! How much memory an answer may take beyond what its request suggests: some tell of all that the node remembers of a kind, as a response and
-//! then encoded. A guess that is too high only makes the request wait for its turn, so the two that every client sends are looked into.
+//! Estimates how much memory a response needs beyond what its request suggests. Some responses list a whole collection,
+//! which is in memory twice: as a struct and encoded. An estimate that is too high only makes the request queue with
+//! other large work, so the two requests that every client sends get a closer estimate.
 
 use std::any::Any;
 
@@ -10,15 +11,15 @@ use wire::{Api, MetadataRequest, OffsetFetchRequest, metadata_request};
 
 use super::cluster::describe_activity;
 
-/// About what it takes to tell all settings of one topic or group.
+/// The approximate memory needed to describe all configs of one topic or group.
 const SETTINGS_BYTES: usize = 32 * 1024;
 
-/// For a request of this API that names so many things.
+/// Returns the estimate for a request of this API that has `named` elements.
 pub(super) fn answer_bytes(node: &Node, api: Api, request: &dyn Any, named: usize) -> usize {
     use Api::*;
     let groups = || node.broker().groups.usage();
     match api {
-        Metadata => partitions_told(&node.cluster.image(), request.downcast_ref()) * ELEMENT_BYTES,
+        Metadata => listed_partitions(&node.cluster.image(), request.downcast_ref()) * ELEMENT_BYTES,
         DescribeLogDirs | ElectLeaders => node.cluster.image().partition_count() * ELEMENT_BYTES,
         DescribeConfigs | CreateTopics => named * SETTINGS_BYTES,
         OffsetFetch if request.downcast_ref().is_some_and(names_its_partitions) => {
@@ -45,7 +46,7 @@ pub(super) fn answer_bytes(node: &Node, api: Api, request: &dyn Any, named: usiz
     }
 }
 
-fn partitions_told(image: &ClusterImage, request: Option<&MetadataRequest>) -> usize {
+fn listed_partitions(image: &ClusterImage, request: Option<&MetadataRequest>) -> usize {
     let partitions = |asked: &metadata_request::Topic| {
         let topic = image.topic_by_id(asked.topic_id).or_else(|| image.topic(asked.name.as_deref()?));
         topic.map_or(0, |topic| topic.partitions.len())

@@ -1,5 +1,5 @@
-//! The table of APIs: one row each, one file each. What has no row is not served and not advertised. The rows of Produce, Fetch,
-//! offset commits and the other APIs of a steady load are in `request-path/api/mod.rs`.
+//! The table of APIs. Each API has one row and one file. An API without a row is neither supported nor advertised. The
+//! rows of Produce, Fetch, offset commits and the other APIs of a steady load are in `request-path/api/mod.rs`.
 //!
 //! A handler is `async fn handle(context: Context, request: XRequest) -> XResponse`. Each begins with authorization.
 //!
@@ -183,7 +183,7 @@ fn row(api: Api, for_controllers: bool) -> Option<&'static Row> {
     of_request_path.or_else(|| own_row(api)).filter(|_| api.on_broker())
 }
 
-/// The rows that a listener supports, in the order of their keys. Each new connection asks for them, and the search for
+/// The rows that a listener supports, in the order of their keys. Each new connection requests them, and the search for
 /// all rows would be half of that request's work.
 fn supported_rows(for_controllers: bool) -> &'static [&'static Row] {
     fn search(for_controllers: bool) -> Vec<&'static Row> {

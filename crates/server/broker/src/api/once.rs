@@ -1,15 +1,17 @@
-//! What a request names more than once is described once: with a few bytes somebody could ask a million times for the same long answer.
+//! Removes duplicates from a request. Otherwise a client could request the same long description a million times, at a
+//! few bytes each.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 
-/// Each of these when it is named first, in their order. `name` says what makes it the same.
+/// Yields the first occurrence of each item, in order. Items are equal if `name` returns the same key.
 pub(crate) fn once<'a, T, K: Eq + Hash>(named: &'a [T], name: impl Fn(&'a T) -> K) -> Vec<&'a T> {
     let mut seen = HashSet::new();
     named.iter().filter(|&it| seen.insert(name(it))).collect()
 }
 
-/// The partitions that a request has named so far, by topic: a name may be 32 KB long, and is not to be looked up for each of them.
+/// The partitions that a request has named so far. They are grouped by topic, because a name can have 32 KB and must
+/// not be looked up for each partition.
 #[derive(Default)]
 pub(crate) struct Seen<T>(HashMap<T, HashSet<i32>>);
 
@@ -24,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_of_a_name_stays_where_it_is() {
+    fn first_occurrence_keeps_its_position() {
         assert_eq!(once(&["b", "a", "b", "c", "a"], |name| *name), [&"b", &"a", &"c"]);
         assert!(once(&[0; 0], |number| *number).is_empty());
     }

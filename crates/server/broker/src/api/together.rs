@@ -1,11 +1,12 @@
-//! A request that names many things has a question for each. All are asked before any answer is waited for: what a log must make safe for
-//! the answers it makes safe once, not once for each.
+//! Runs the operations of a batched request concurrently. All start before the first is awaited, so a log commits their
+//! records together instead of one at a time.
 
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 
-/// So many are asked at once: each takes a kilobyte or two while it waits, and a request may name hundreds of thousands.
+/// The maximum number of concurrent operations. Each takes 1 to 2 KB while it waits, and a request may have hundreds of
+/// thousands.
 pub(crate) const AT_ONCE: usize = 1_000;
 
 enum Begun<F: Future> {
@@ -13,7 +14,7 @@ enum Begun<F: Future> {
     Over(F::Output),
 }
 
-/// Begins each of these before it waits for one. The results are in their order.
+/// Starts all futures before it awaits any. The results are in the order of the futures.
 pub(crate) async fn together<F: Future>(each: Vec<F>) -> Vec<F::Output> {
     let mut begun = Vec::with_capacity(each.len());
     for future in each {
@@ -49,7 +50,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn all_are_begun_before_one_is_waited_for() {
+    async fn all_futures_start_before_any_is_awaited() {
         let barrier = Barrier::new(3);
         let all = (1..=3).map(|number| meet(&barrier, number)).collect();
         let met = timeout(Duration::from_secs(1), together(all)).await;

@@ -1,4 +1,4 @@
-//! Memory that clients make the node take, and how much of it there may be.
+//! The gauges of the memory that clients make the node use, and of its limits.
 
 use broker_state::node::Node;
 use observe::Page;

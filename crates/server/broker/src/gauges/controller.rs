@@ -1,4 +1,4 @@
-//! The cluster as the controller sees it, and how the metadata log and its quorum fare.
+//! The gauges of the controller's view of the cluster, and of the metadata log and its quorum.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use broker_state::node::Node;
 use observe::{Page, Recent};
 use quorum::RoleName;
 
-/// States of a broker as Kafka counts them.
+/// Kafka's numbers for broker states.
 const RECOVERY: f64 = 2.0;
 const RUNNING: f64 = 3.0;
 
-/// How fast things went lately.
+/// The recent rates of the controller's counters.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     idle: Recent,
@@ -19,7 +19,7 @@ pub(super) struct Pace {
     commits: Recent,
 }
 
-/// What the metadata says.
+/// Prints the gauges that come from the metadata image.
 pub(super) fn cluster(node: &Node, page: &mut Page) {
     let image = node.cluster.image();
     let active = image.brokers().values().filter(|broker| broker.is_active()).count();
@@ -78,7 +78,7 @@ fn registration_state(fenced: bool, leaving: bool) -> f64 {
 }
 
 impl Pace {
-    /// How the thread of the metadata log fares: for the quorum, the controller, and the broker that reads the log.
+    /// Prints the metrics of the metadata log's thread, which serves the quorum, the controller and the broker.
     pub(super) fn print(&self, node: &Node, page: &mut Page) {
         let (status, now) = (node.kraft.status(), node.clock.monotonic());
         let idle = self.idle.ratio(now, status.idle().as_secs_f64(), now.as_secs_f64()).clamp(0.0, 1.0);
@@ -154,13 +154,13 @@ fn heartbeats(node: &Node, now: Duration, page: &mut Page) {
     page.gauge("kafka_controller_kafkacontroller_timedoutbrokerheartbeatcount", &[], lost);
 }
 
-/// How the node takes in what is committed.
+/// Prints the metrics of how the node applies committed metadata.
 fn loader(node: &Node, page: &mut Page) {
     let status = node.kraft.status();
     let snapshots = status.report().snapshots_read as f64;
     page.gauge("kafka_server_metadataloader_handleloadsnapshotcount", &[], snapshots);
     page.sizes("kafka_server_brokermetadatalistener_metadatabatchsizes", &[], &status.batches);
-    // The only times that Kafka tells in microseconds.
+    // These are the only times that Kafka reports in microseconds.
     page.sizes("kafka_server_brokermetadatalistener_metadatabatchprocessingtimeus", &[], &status.applications);
     let ignores_voters = node.cluster.kraft_version() > 0 && !node.settings.quorum_voters().is_empty();
     let ignores_voters = f64::from(u8::from(ignores_voters));
@@ -185,7 +185,7 @@ fn controller(node: &Node, page: &mut Page) {
     };
     metadata("last_applied_record_offset", published);
     metadata("last_applied_record_timestamp", report.applied_ms as f64);
-    // The broker acts on a record before it counts as committed, and a record that it cannot apply ends the node.
+    // The broker acts on a record before it counts as committed, and a record that it cannot apply stops the node.
     metadata("last_applied_record_lag_ms", 0.0);
     metadata("metadata_load_error_count", 0.0);
     metadata("metadata_apply_error_count", 0.0);

@@ -1,4 +1,4 @@
-//! Groups and transactions, as the coordinators of this node have them.
+//! The gauges of this node's group and transaction coordinators.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use wire::Api;
 
 use super::rates::Rates;
 
-/// What members of groups ask for, and what they commit.
+/// The APIs of group membership and offset commits.
 const OF_GROUPS: [Api; 9] = [
     Api::JoinGroup,
     Api::SyncGroup,
@@ -26,7 +26,7 @@ const OF_GROUPS: [Api; 9] = [
 pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page) {
     const GROUP: &str = "kafka_server_group_coordinator_metrics";
     let census = node.broker().groups.census();
-    // Kafka's older names speak of groups of the classic protocol only.
+    // Kafka's older metric names cover only classic groups.
     let mut classic = |name: &str, count: usize| {
         page.gauge(&format!("kafka_coordinator_group_groupmetadatamanager_num{name}"), &[], count as f64);
     };
@@ -76,7 +76,7 @@ pub(super) fn groups(node: &Node, rates: &Rates, now: Duration, page: &mut Page)
         rates.print(&format!("{GROUP}_{name}_rate"), &[], now, count, page);
     }
     load_times(GROUP, &counted.loads, page);
-    // A coordinator decides on the thread that has read the request.
+    // A coordinator handles a request on the thread that read it, so there is no queue.
     page.gauge(&format!("{GROUP}_event_queue_size"), &[], 0.0);
     percentiles(&format!("{GROUP}_event_queue_time_ms"), &Summary::default(), page);
     percentiles(&format!("{GROUP}_event_processing_time_ms"), &node.metrics.requests.work_on(&OF_GROUPS), page);
@@ -94,7 +94,7 @@ pub(super) fn share_state(node: &Node, rates: &Rates, now: Duration, page: &mut 
     load_times(GROUP, &coordinators.counted().loads, page);
 }
 
-/// Prints times as Kafka's coordinators do: each measure is a name.
+/// Prints times as Kafka's coordinators do: each statistic has its own metric name.
 fn percentiles(name: &str, times: &Summary, page: &mut Page) {
     let quantiles = [("p50", 0.5), ("p95", 0.95), ("p99", 0.99), ("p999", 0.999)];
     let measures = quantiles.map(|(measure, quantile)| (measure, times.quantile(quantile)));

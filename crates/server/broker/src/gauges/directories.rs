@@ -1,4 +1,4 @@
-//! Log directories: whether they can be written to, their room, and what moves between them.
+//! The gauges of log directories: their health, their free space, and the moves between them.
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page)
     moving(node, partitions, page);
 }
 
-/// What moves between directories, and what the controller has yet to hear of that.
+/// Prints the moves between directories, and the assignments that are not yet reported to the controller.
 fn moving(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
     page.gauge("vltava_log_directory_moves", &[], node.broker().moves.count() as f64);
     page.gauge("vltava_log_directory_moves_failed", &[], node.broker().moves.failed() as f64);
@@ -58,7 +58,7 @@ fn moving(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
     };
     gauge("maxlag", partitions.iter().filter_map(lag).max().unwrap_or(0) as f64);
     gauge("failedpartitionscount", failed.count() as f64);
-    // Files are copied: nothing is fetched, and no thread is there that could die.
+    // Moves copy files, so there are no fetches and no fetcher threads that could die.
     gauge("minfetchrate", 0.0);
     gauge("deadthreadcount", 0.0);
 }

@@ -1,4 +1,4 @@
-//! Numbers that are looked up when metrics are printed.
+//! Gauges, which are computed when the metrics are printed.
 
 mod budgets;
 mod controller;
@@ -25,17 +25,17 @@ use controller::Pace;
 use process::Threads;
 use rates::Rates;
 
-/// What the printer remembers between two pages.
+/// The state that is kept between two scrapes.
 struct Printer {
     started_ms: TimestampMs,
     threads: Threads,
     pace: Pace,
     rates: Rates,
-    /// How long logs were synced, in microseconds.
+    /// The durations of log fsyncs, in microseconds.
     syncs: Arc<Summary>,
 }
 
-/// Registers what is known where it arises. Must be called on the node's runtime.
+/// Registers the metrics that other parts of the node collect. Must be called on the node's runtime.
 pub fn register(node: &Arc<Node>) {
     let syncs = Arc::new(Summary::default());
     for directory in node.directories.with_metadata() {
@@ -123,14 +123,14 @@ impl Printer {
     }
 }
 
-/// What happens between the sockets and the handlers.
+/// Prints the metrics of request handling between the sockets and the handlers.
 fn requests(node: &Node, page: &mut Page) {
     let metrics = &node.metrics;
     metrics.requests.print(page);
     metrics.conversions.print(page);
     metrics.fetches.print("Fetch", page);
     metrics.produces.print("Produce", page);
-    // Nobody else has to follow before these are answered.
+    // These two purgatories are always reported as empty.
     for operation in ["AlterAcls", "DeleteRecords"] {
         Delayed::default().print(operation, page);
     }
@@ -141,7 +141,7 @@ fn requests(node: &Node, page: &mut Page) {
         page.counter("kafka_server_delayedfetchmetrics_expires_total", &[("fetcherType", kind)], expired);
     }
     page.counter("kafka_server_delayedproducemetrics_expires_total", &[], metrics.produces.expired());
-    // A request is worked on where it was read: no queue stands in between.
+    // A request is handled on the thread that read it, so there is no request queue.
     page.gauge("kafka_network_requestchannel_requestqueuesize", &[], 0.0);
     page.gauge("kafka_network_requestchannel_responsequeuesize", &[], 0.0);
 }

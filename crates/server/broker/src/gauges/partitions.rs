@@ -1,4 +1,4 @@
-//! Topics and partitions: what the node holds, how the replicas are, and what passes through.
+//! The gauges of topics and partitions: the local replicas, their replication state and their traffic.
 
 use std::sync::Arc;
 
@@ -61,7 +61,8 @@ pub(super) fn lacks_replica(image: &ClusterImage, partition: &Partition) -> bool
     registered.is_none_or(|it| it.adding_replicas.is_empty() || is_under_replicated(it))
 }
 
-/// Replicas that this node should have and could not open, apart from damaged ones: their directory has failed or is missing.
+/// Replicas that this node should have and could not open, apart from corrupt ones: their directory has failed or is
+/// missing.
 fn missing(node: &Node) -> usize {
     let image = node.cluster.image();
     let of_topic = |topic: &Arc<Topic>| {
@@ -95,7 +96,7 @@ pub(super) fn one(node: &Node, partition: &Partition, page: &mut Page) {
     gauge("laststableoffsetlag", lag.max(0) as f64);
 }
 
-/// What was written, read and refused: of all topics together, and of each that was used.
+/// Prints the produced, fetched and rejected traffic, in total and for each topic that was used.
 pub(super) fn topics(node: &Node, page: &mut Page) {
     let all: TopicCounts = node.broker().partitions.counts_of_all();
     all.print(&[], page);
@@ -117,7 +118,8 @@ pub(super) fn topics(node: &Node, page: &mut Page) {
     }
 }
 
-/// A transaction that has written nothing since then is late: it should have been aborted long ago. Kafka allows five minutes.
+/// Returns the time before which a transaction's last write counts as late: it should have been aborted by now. Kafka
+/// allows five extra minutes.
 fn late_before(node: &Node) -> TimestampMs {
     const ALLOWANCE_MS: TimestampMs = 5 * 60_000;
     let longest = TimestampMs::from(node.settings.get_int("transaction.max.timeout.ms"));

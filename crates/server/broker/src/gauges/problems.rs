@@ -1,5 +1,5 @@
-//! What this node knows to be wrong with the cluster, apart from its own conditions. The judgement takes both, so it can
-//! tell the alert rules which of this node's series are effects. These findings need no texts.
+//! The cluster problems that this node knows of, apart from its own conditions. Both are evaluated together, so that
+//! alert rules can see which of this node's series are only effects. These findings need no messages.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ fn disks(node: &Node) -> Vec<Finding> {
     found
 }
 
-/// The partitions that have one kind of damage, and the brokers whose replicas they lack.
+/// The partitions that have one kind of problem, and the brokers whose replicas they lack.
 #[derive(Default)]
 struct Damaged {
     partitions: Vec<TopicPartition>,

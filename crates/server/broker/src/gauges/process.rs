@@ -14,7 +14,7 @@ pub(super) struct Threads {
 
 struct Worker {
     runtime: RuntimeMetrics,
-    /// Within its runtime.
+    /// The thread's index in its runtime.
     index: usize,
     busy: Recent,
 }
@@ -31,7 +31,8 @@ impl Threads {
         Threads { workers }
     }
 
-    /// Prints how much of their time they had nothing to do. The same threads read requests and work on them, those to coordinators included.
+    /// Prints the idle fraction of the threads. The same threads read and handle requests, including those to
+    /// coordinators.
     pub(super) fn print(&self, now: Duration, page: &mut Page) {
         let mut all = 0.0;
         for (number, worker) in self.workers.iter().enumerate() {
@@ -51,7 +52,7 @@ impl Threads {
     }
 }
 
-/// What the process is, what it takes of the machine, and since when.
+/// Prints the identity of the process, its resource use and its start time.
 pub(super) fn print(node: &Node, started_ms: TimestampMs, page: &mut Page) {
     let cluster = [("clusterId", node.cluster_id.as_str())];
     page.gauge("kafka_server_kafkaserver_clusterid", &cluster, 1.0);

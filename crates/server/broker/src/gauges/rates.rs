@@ -1,4 +1,5 @@
-//! `Rates`: how fast counts grow, for dashboards that ask for Kafka's rates and not for those that Prometheus works out.
+//! `Rates`: per-second rates of counters, for dashboards that query Kafka's rates instead of computing them in
+//! Prometheus.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -6,12 +7,12 @@ use std::time::Duration;
 use observe::{Page, Recent};
 use parking_lot::Mutex;
 
-/// What counts were when they were printed before.
+/// The earlier values of each counter, from previous scrapes.
 #[derive(Debug, Default)]
 pub(super) struct Rates(Mutex<HashMap<String, Recent>>);
 
 impl Rates {
-    /// Prints by how much a count has grown a second lately.
+    /// Prints the recent per-second rate of a counter.
     pub(super) fn print(&self, name: &str, labels: &[(&str, &str)], now: Duration, count: u64, page: &mut Page) {
         let key = labels.iter().fold(name.to_owned(), |key, &(_, value)| key + "," + value);
         let mut counts = self.0.lock();

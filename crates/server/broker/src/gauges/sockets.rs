@@ -1,4 +1,4 @@
-//! Listeners and their connections: who is there, how much passes through, who has logged in.
+//! The gauges of listeners: their connections, traffic and authentications.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub(super) fn print(node: &Node, rates: &Rates, now: Duration, page: &mut Page) 
         for (name, bytes) in [("incoming", traffic.incoming), ("outgoing", traffic.outgoing)] {
             rates.print(&format!("{GROUP}_{name}_byte_rate"), &labels, now, bytes.value(), page);
         }
-        // Who accepts connections hands them to nobody, and so waits for nobody.
+        // The acceptor hands no connections to processor threads, so it never blocks.
         page.gauge("kafka_network_acceptor_acceptorblocked_percent", &labels, 0.0);
     }
     let expired = metrics.expired_sessions.value() as f64;

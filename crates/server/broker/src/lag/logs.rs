@@ -1,7 +1,8 @@
 //! Queries the leaders of partitions for the bounds of their logs, and for the first unread record behind offsets.
 //!
-//! An item is a partition, an int32 count and that many int64 offsets. Its result is the byte 0 if the broker is not the
-//! leader. Otherwise it is the byte 1, the three [`Bounds`], and for each offset an offset and a timestamp, all as int64.
+//! An item is a partition, an int32 count and that many int64 offsets. Its result is the byte 0 if the broker is not
+//! the leader. Otherwise it is the byte 1, the three [`Bounds`], and for each offset an offset and a timestamp, all as
+//! int64.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,7 +2,8 @@
 //! each group.
 //!
 //! An item is a partition, an int32 length and the group id. Its result is the byte 0 if the broker is not the loaded
-//! coordinator. Otherwise it is the byte 1, the start offset as an int64, and the finished records behind it as an int32.
+//! coordinator. Otherwise it is the byte 1, the start offset as an int64, and the finished records behind it as an
+//! int32.
 
 use std::sync::Arc;
 
@@ -15,8 +16,8 @@ use types::{NO_OFFSET, Offset, SHARE_GROUP_STATE, Str};
 
 use super::{Kind, Queries, get_partition};
 
-/// The start offset and the number of finished records behind it, in the order of the keys. `None` where the coordinator
-/// does not respond.
+/// The start offset and the number of finished records behind it, in the order of the keys. `None` where the
+/// coordinator does not respond.
 pub(crate) async fn query(node: &Arc<Node>, group: &Group, keys: Vec<ShareKey>) -> Vec<Option<(Offset, i32)>> {
     let mut found = vec![None; keys.len()];
     let reader = node.clone();

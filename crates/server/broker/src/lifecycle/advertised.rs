@@ -1,4 +1,4 @@
-//! What a node tells clients about where it is, and whether a client would find it there.
+//! The addresses that a node advertises, and a check that their host names resolve.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,18 +11,19 @@ use super::start::StartError;
 
 const VERIFY: &str = "vltava.advertised.listeners.verify";
 
-/// A name server that does not answer keeps nobody waiting for longer.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The timeout of a lookup, so that a silent name server cannot block the start.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a listener tells others: the host as advertised, the port as it was opened.
+/// Returns each listener's advertised host, with the port that was actually bound.
 pub(super) fn advertised(settings: &Settings, addresses: &[(String, SocketAddr)]) -> Vec<(Listener, Str, u16)> {
-    let told = settings.listeners().advertised.iter();
-    told.map(|listener| {
-        let opened = addresses.iter().find(|(name, _)| *name == listener.name).map(|(_, address)| address);
-        let port = if listener.port == 0 { opened.map_or(0, SocketAddr::port) } else { listener.port };
-        (listener.clone(), Str::from(host(listener)), port)
-    })
-    .collect()
+    let announced = settings.listeners().advertised.iter();
+    announced
+        .map(|listener| {
+            let opened = addresses.iter().find(|(name, _)| *name == listener.name).map(|(_, address)| address);
+            let port = if listener.port == 0 { opened.map_or(0, SocketAddr::port) } else { listener.port };
+            (listener.clone(), Str::from(host(listener)), port)
+        })
+        .collect()
 }
 
 /// Returns warnings about advertised names that do not resolve here, which is normal in containers. With
@@ -34,28 +35,28 @@ pub(super) async fn verify(settings: &Settings) -> Result<Vec<String>, StartErro
     }
     for listener in &settings.listeners().advertised {
         let host = host(listener);
-        warnings.extend(judge(&listener.name, &host, runtime::look_up(&host, PATIENCE).await, is_strict)?);
+        warnings.extend(judge(&listener.name, &host, runtime::look_up(&host, LOOKUP_TIMEOUT).await, is_strict)?);
     }
     Ok(warnings)
 }
 
 fn judge(listener: &str, host: &str, found: HostName, is_strict: bool) -> Result<Option<String>, StartError> {
-    let told = format!("listener {listener} advertises the host {host}");
+    let intro = format!("listener {listener} advertises the host {host}");
     match found {
         HostName::Known => Ok(None),
-        HostName::LookupFailed => Ok(Some(format!("{told}, and the DNS lookup of that name got no response"))),
+        HostName::LookupFailed => Ok(Some(format!("{intro}, and the DNS lookup of that name got no response"))),
         HostName::Unknown if !is_strict => Ok(Some(format!(
-            "{told}, and that name does not resolve on this machine; correct advertised.listeners unless clients can \
+            "{intro}, and that name does not resolve on this machine; correct advertised.listeners unless clients can \
              resolve it"
         ))),
         HostName::Unknown => Err(StartError::Configuration(format!(
-            "{told}, and that name does not resolve; correct advertised.listeners, or set {VERIFY}=false if only \
+            "{intro}, and that name does not resolve; correct advertised.listeners, or set {VERIFY}=false if only \
              clients can resolve it"
         ))),
     }
 }
 
-/// The host that clients are told: the machine's own name where none is set.
+/// The advertised host, which defaults to the machine's name.
 fn host(listener: &Listener) -> String {
     match listener.host.as_str() {
         "" => runtime::host_name().unwrap_or_else(|| "localhost".to_owned()),
@@ -74,11 +75,11 @@ mod tests {
     }
 
     #[test]
-    fn the_port_is_the_one_that_was_opened_where_any_was_asked_for() {
+    fn port_zero_is_advertised_as_the_bound_port() {
         let opened = [("PLAINTEXT".to_owned(), SocketAddr::from(([0, 0, 0, 0], 4711)))];
-        let told = |text| advertised(&settings(text), &opened).remove(0);
-        assert_eq!((told("PLAINTEXT://a:0").1.as_str(), told("PLAINTEXT://a:0").2), ("a", 4711));
-        assert_eq!(told("PLAINTEXT://a:9092").2, 9092);
+        let announced = |text| advertised(&settings(text), &opened).remove(0);
+        assert_eq!((announced("PLAINTEXT://a:0").1.as_str(), announced("PLAINTEXT://a:0").2), ("a", 4711));
+        assert_eq!(announced("PLAINTEXT://a:9092").2, 9092);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Putting a node together: its directories are read, the metadata log is replayed, and every part knows the others. It serves nobody yet.
+//! Assembles a node: reads its directories, replays the metadata log and connects its parts. The node serves no
+//! requests yet.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
@@ -56,7 +57,7 @@ use super::{identity, open, preflight};
 use crate::config_rules::KeyTable;
 use crate::publish::{MirrorGuard, Publisher, ReplicaPublisher};
 
-/// A node that is put together, and the parts that its start sets running.
+/// An assembled node, and the parts that its start runs.
 pub struct Assembled {
     /// The node.
     pub node: Arc<Node>,
@@ -64,11 +65,11 @@ pub struct Assembled {
     pub(super) publisher: Publisher,
     pub(super) background: Group,
     pub(super) isr_changes: UnboundedReceiver<Arc<Partition>>,
-    /// The session of the broker that stopped here cleanly; -1 where the last stop was not clean.
+    /// The broker epoch of the last clean shutdown; -1 if the last shutdown was not clean.
     pub(super) clean_broker_epoch: i64,
 }
 
-/// Puts a node together. Waits for the disk.
+/// Assembles a node. Blocks on disk I/O.
 pub fn assemble(
     mut options: ServerOptions,
     settings: Arc<Settings>,
@@ -195,7 +196,7 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) 
         cluster.clone(),
         brokers,
     ));
-    // The level of the feature follows when the metadata log is read.
+    // The feature level is set later, when the metadata log is read.
     let transactions =
         TransactionCoordinators::new(transaction_options(settings, 0), markers.clone(), clock.clone(), commit_timeout);
     let logs = LogManager {
@@ -367,7 +368,7 @@ fn publisher(
     }
 }
 
-/// As many as there are directories, where nothing else is set.
+/// The number of concurrent moves, which defaults to the number of log directories.
 fn moves_at_a_time(settings: &Settings) -> usize {
     let set = settings.get_optional_long(key!("num.replica.alter.log.dirs.threads"));
     set.and_then(|threads| usize::try_from(threads).ok()).unwrap_or_else(|| settings.log_dirs().len())

@@ -1,4 +1,4 @@
-//! What runs beside the requests: the services of the cluster, and periodic work such as retention and checkpoints.
+//! Background work: the services of the cluster, and periodic work such as retention and checkpoints.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
@@ -22,16 +22,16 @@ use types::CLUSTER_METADATA;
 use super::{history, log_memory, room};
 use crate::survey::Survey;
 
-/// How often the memory of producers is looked at.
+/// The interval between checks of the producer state's memory.
 const MEMORY_CHECK: Duration = Duration::from_secs(30);
 
-/// How often logs with `flush.ms` or with padding are looked at, and the memory of indexes.
+/// The interval between checks of logs with `flush.ms` or padding, and of the index memory.
 const FLUSH_CHECK: Duration = Duration::from_secs(1);
 
-/// So many idle logs are closed in a round: each takes a few syncs, and a stop waits for the round.
-const RESTING_AT_ONCE: u64 = 500;
+/// The maximum number of idle logs that one round closes. Each takes a few fsyncs, and a shutdown waits for the round.
+const MAX_CLOSED_PER_ROUND: u64 = 500;
 
-/// How often the files of key stores and trust stores are looked at.
+/// The interval between checks of the key store and trust store files.
 const STORES_CHECK: Duration = Duration::from_secs(10);
 
 /// Starts what must run before the node joins the cluster.
@@ -167,7 +167,8 @@ fn repeat_blocking(node: &Arc<Node>, group: &Group, every: Duration, work: impl 
     });
 }
 
-/// All logs by their directory. One that is offline takes nothing any more, and has said so when it failed.
+/// Returns the logs of each online directory. An offline directory accepts no writes, and has already reported its
+/// failure.
 fn usable(node: &Node) -> impl Iterator<Item = (Arc<LogDirectory>, Vec<Arc<Log>>)> {
     let grouped = node.directories.grouped(&node.all_partitions());
     grouped.into_iter().filter(|(directory, _)| directory.failure().is_none())
@@ -179,7 +180,7 @@ pub fn retain(node: &Node) {
     let starts: Vec<_> = node.all_partitions().into_iter().map(|it| (it.log_start(), it)).collect();
     for log in usable(node).flat_map(|(_, logs)| logs) {
         node.directories.retain(&log, now_ms);
-        // Whoever read an old segment has opened its file, and nobody else closes it.
+        // Reading an old segment opens its file, and nothing else closes it.
         log.release_files();
     }
     let moved: Vec<_> = starts.into_iter().filter(|(start, it)| it.log_start() != *start).map(|(_, it)| it).collect();
@@ -195,7 +196,7 @@ pub fn retain(node: &Node) {
     moved.iter().for_each(|partition| partition.announce_log_start());
 }
 
-/// Where logs are refused for want of descriptors, closes the files that can be, and some idle logs.
+/// If logs cannot be opened for lack of file descriptors, closes unused files and some idle logs.
 fn spare_descriptors(node: &Node) {
     if Descriptors::now() < Descriptors::Few {
         return;
@@ -203,13 +204,14 @@ fn spare_descriptors(node: &Node) {
     let logs: Vec<Arc<Log>> = usable(node).flat_map(|(_, logs)| logs).collect();
     logs.iter().for_each(|log| log.release_files());
     let limit = runtime::open_file_limit();
-    // A log that fails here has said so; the metadata log is never idle for long.
+    // A log that fails here has reported that. The metadata log is never idle for long.
     let closed =
         logs.iter().filter(|log| &*log.partition().topic != CLUSTER_METADATA && log.close_if_idle().unwrap_or(false));
-    closed.take((limit / 16).min(RESTING_AT_ONCE) as usize).for_each(drop);
+    closed.take((limit / 16).min(MAX_CLOSED_PER_ROUND) as usize).for_each(drop);
 }
 
-/// `written` is a digest of those in the files: a node at rest does not put the same lines together again and again.
+/// Checkpoints the high watermarks. `written` is a digest of those in the files, so that an idle node does not format
+/// the same lines repeatedly.
 fn high_watermarks(node: &Node, written: &AtomicU64) {
     let has_moved = node.broker.as_ref().is_some_and(|broker| broker.partitions.activity().high_watermarks.take());
     if !has_moved && written.load(Ordering::Relaxed) != 0 {
@@ -254,7 +256,7 @@ fn flush(node: &Node) {
 }
 
 fn trim(node: &Node) {
-    // Counted, so that the note of every directory is taken.
+    // Use `count` instead of `any`, so that the flag of every directory is reset.
     if node.directories.with_metadata().filter(|directory| directory.take_padding_flag()).count() == 0 {
         return;
     }

@@ -1,8 +1,8 @@
-//! What strangers can do who reach a listener, or hear what passes.
+//! Warnings about what an attacker can do by connecting to a listener or by reading its traffic.
 
 use config::{Listener, SecurityProtocol, Settings};
 
-/// What they can do, and what helps. None: nothing that the listener's protocol does not say by itself.
+/// Returns the risk and its remedy; `None` if there is no risk beyond what the listener's protocol implies.
 pub(super) fn of(settings: &Settings, listener: &Listener) -> Option<&'static str> {
     let has_authorizer = !settings.get_str("authorizer.class.name").is_empty();
     let value = |key: &str| settings.listener_value(&listener.name, None, key);
@@ -36,7 +36,7 @@ pub(super) fn of(settings: &Settings, listener: &Listener) -> Option<&'static st
 mod tests {
     use super::*;
 
-    fn told(protocol: &str, set: &[(&str, &str)]) -> &'static str {
+    fn warning_for(protocol: &str, set: &[(&str, &str)]) -> &'static str {
         let mut pairs = Settings::zero_configuration_properties();
         let map = format!("OUTSIDE:{protocol},CONTROLLER:PLAINTEXT");
         let own = [
@@ -50,22 +50,22 @@ mod tests {
     }
 
     #[test]
-    fn every_open_door_is_named_with_a_remedy() {
+    fn every_insecure_listener_gets_a_warning_with_a_remedy() {
         let authorizer = ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
         let certificates = ("listener.name.outside.ssl.client.auth", "required");
         assert!(
-            told("PLAINTEXT", &[])
+            warning_for("PLAINTEXT", &[])
                 .starts_with("any client that can connect can consume and produce without authentication, and")
         );
-        assert!(told("PLAINTEXT", &[authorizer]).starts_with("traffic is not encrypted"));
-        assert!(told("SSL", &[]).contains("ssl.client.auth=required"));
-        assert!(told("SSL", &[authorizer]).is_empty() && told("SSL", &[certificates]).is_empty());
+        assert!(warning_for("PLAINTEXT", &[authorizer]).starts_with("traffic is not encrypted"));
+        assert!(warning_for("SSL", &[]).contains("ssl.client.auth=required"));
+        assert!(warning_for("SSL", &[authorizer]).is_empty() && warning_for("SSL", &[certificates]).is_empty());
         for open in [("allow.everyone.if.no.acl.found", "true"), ("super.users", "User:a; User:ANONYMOUS")] {
-            assert!(told("SSL", &[authorizer, open]).contains("ssl.client.auth=required"), "{open:?}");
+            assert!(warning_for("SSL", &[authorizer, open]).contains("ssl.client.auth=required"), "{open:?}");
         }
-        assert!(told("SASL_PLAINTEXT", &[("sasl.enabled.mechanisms", "PLAIN")]).starts_with("passwords"));
-        assert!(told("SASL_PLAINTEXT", &[("sasl.enabled.mechanisms", "OAUTHBEARER")]).starts_with("tokens"));
-        assert!(told("SASL_PLAINTEXT", &[("sasl.enabled.mechanisms", "SCRAM-SHA-512")]).starts_with("records"));
-        assert!(told("SASL_SSL", &[]).is_empty());
+        assert!(warning_for("SASL_PLAINTEXT", &[("sasl.enabled.mechanisms", "PLAIN")]).starts_with("passwords"));
+        assert!(warning_for("SASL_PLAINTEXT", &[("sasl.enabled.mechanisms", "OAUTHBEARER")]).starts_with("tokens"));
+        assert!(warning_for("SASL_PLAINTEXT", &[("sasl.enabled.mechanisms", "SCRAM-SHA-512")]).starts_with("records"));
+        assert!(warning_for("SASL_SSL", &[]).is_empty());
     }
 }

@@ -1,5 +1,5 @@
-//! Log directories that cannot be used when a node starts: it goes on without them, as Kafka does, unless one of them holds the cluster's
-//! metadata or none is left for topics.
+//! Log directories that are unusable at startup. As in Kafka, the node continues without them, unless one holds the
+//! metadata log or none remains for topics.
 
 use std::path::{Path, PathBuf};
 
@@ -9,12 +9,12 @@ use storage::DirectoryError;
 /// Directories that have failed so far.
 pub(super) struct Failures {
     metadata: PathBuf,
-    /// Those of `log.dirs` that are well.
+    /// The directories of `log.dirs` that have not failed.
     left: Vec<PathBuf>,
 }
 
 impl Failures {
-    /// None of these settings' directories has failed.
+    /// Starts without any failed directory.
     pub(super) fn none(settings: &Settings) -> Failures {
         Failures {
             metadata: PathBuf::from(settings.metadata_log_dir()),
@@ -22,8 +22,8 @@ impl Failures {
         }
     }
 
-    /// This directory has failed, for the reason that is given back. An error: the node cannot go on without it, or what is wrong is no
-    /// failure of the directory and wants to be set right.
+    /// Records a directory's failure and returns its reason. Fails if the node cannot continue without the directory,
+    /// or if the error is not a disk failure and an operator must correct it.
     pub(super) fn take(&mut self, path: &Path, error: DirectoryError) -> Result<DirectoryError, DirectoryError> {
         self.left.retain(|other| other != path);
         if error.is_failure() && path != self.metadata && !self.left.is_empty() { Ok(error) } else { Err(error) }
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_goes_on_without_what_it_can_spare() {
+    fn node_starts_without_failed_directories_that_it_does_not_need() {
         let mut pairs = Settings::zero_configuration_properties();
         pairs.retain(|(key, _)| key != "log.dirs");
         pairs.push(("log.dirs".to_owned(), "/a,/b,/c".to_owned()));
@@ -46,7 +46,10 @@ mod tests {
         assert!(failures.take(Path::new("/m"), broken("/m")).is_err(), "the metadata");
         assert!(failures.take(Path::new("/a"), broken("/a")).is_ok());
         assert!(failures.take(Path::new("/a"), broken("/a")).is_ok(), "the same again");
-        assert!(failures.take(Path::new("/b"), DirectoryError::Locked("/b".into())).is_err(), "somebody has it");
+        assert!(
+            failures.take(Path::new("/b"), DirectoryError::Locked("/b".into())).is_err(),
+            "another process holds the lock"
+        );
         let mut failures = Failures::none(&settings);
         assert!(
             failures.take(Path::new("/a"), broken("/a")).is_ok()

@@ -2,7 +2,7 @@
 //!
 //! The file `vltava-history` has what the node's next process must write, one change on each line. While a node runs,
 //! that is a gap, because a crash loses the queue. A clean stop replaces it with the rest of the queue, and with the
-//! running services that no other broker has heard. Otherwise a restart of all brokers would hide a service's crash.
+//! running services that no other broker knows of. Otherwise a restart of all brokers would hide a service's crash.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -90,7 +90,7 @@ pub(super) async fn write(node: Arc<Node>, group: Group) {
                 }
             }
             Err(cause) if is_enabled(&node) => tasks::sleep(retry.passing(HISTORY_STALLED.because(cause))).await,
-            // The history has been turned off. The changes wait in case it returns, and need nobody's attention.
+            // The history has been turned off. The changes wait in case it returns, and need no operator's attention.
             Err(_) => {
                 retry.succeeded();
                 tasks::sleep(TIMEOUT).await;

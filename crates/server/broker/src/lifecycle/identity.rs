@@ -12,7 +12,7 @@ use types::{CLUSTER_METADATA, TopicPartition, Uuid};
 use super::failures::Failures;
 use super::{ServerOptions, StartError};
 
-/// What the directories say.
+/// The identity that is stored in the directories.
 pub(super) struct Identity {
     pub(super) cluster_id: String,
     pub(super) paths: Vec<PathBuf>,
@@ -20,7 +20,8 @@ pub(super) struct Identity {
     pub(super) has_lost_metadata: bool,
 }
 
-/// Reads the directories' identity. Where all are empty and the settings allow it, they are formatted for a new cluster of one.
+/// Reads the directories' identity. Where all are empty and the settings allow it, they are formatted for a new cluster
+/// of one.
 pub(super) fn establish(options: &ServerOptions, settings: &Settings) -> Result<Identity, StartError> {
     let ServerOptions { disk, clock, formats_itself, initial_format, .. } = options;
     let paths = directories(settings);
@@ -47,18 +48,18 @@ pub(super) fn establish(options: &ServerOptions, settings: &Settings) -> Result<
     Ok(Identity { cluster_id: survey.cluster_id.ok_or_else(nothing)?, paths, has_lost_metadata })
 }
 
-/// The directories of a node, as they are found.
+/// The state of a node's directories before the start.
 pub(super) struct Survey {
     /// The cluster that they belong to; `None`: none of them is formatted.
     pub(super) cluster_id: Option<String>,
-    /// One that is not formatted.
+    /// An unformatted directory, if there is one.
     unformatted: Option<PathBuf>,
     has_lost_metadata: bool,
     /// Those that the node would start without, and why.
     pub(super) failed: Vec<(PathBuf, DirectoryError)>,
 }
 
-/// Asks every directory for its cluster, by `look`. An error: a node cannot start with them.
+/// Reads each directory's cluster id with `look`. Fails if a node cannot start with these directories.
 pub(super) fn survey(
     disk: &Disk,
     settings: &Settings,
@@ -100,7 +101,8 @@ pub(super) fn survey(
 }
 
 impl Survey {
-    /// Would a start format the directories for a new cluster? An error names one that somebody must format.
+    /// Returns true if a start would format the directories for a new cluster. An error names a directory that the
+    /// operator must format.
     pub(super) fn would_be_formatted(&self, formats_itself: bool) -> Result<bool, StartError> {
         match &self.unformatted {
             None => Ok(false),
@@ -110,8 +112,9 @@ impl Survey {
     }
 }
 
-/// Can this controller replace a missing metadata log with a copy from other voters? Not if its formatting lists voters,
-/// because it could then start a second cluster, and not if the log is only in another directory than the settings say.
+/// Can this controller replace a missing metadata log with a copy from other voters? Not if its formatting lists
+/// voters, because it could then start a second cluster, and not if the log is only in another directory than the
+/// settings say.
 fn can_fetch_metadata(disk: &Disk, settings: &Settings, paths: &[PathBuf]) -> bool {
     let (metadata, name) =
         (Path::new(settings.metadata_log_dir()), TopicPartition::new(CLUSTER_METADATA, 0).to_string());
@@ -124,8 +127,8 @@ fn can_fetch_metadata(disk: &Disk, settings: &Settings, paths: &[PathBuf]) -> bo
     has_other_voters && !lists_voters && !is_elsewhere
 }
 
-/// Without the metadata log every topic would count as deleted, and its records would be removed. The same with one that was only formatted, in
-/// the place of a disk that was lost.
+/// Without the metadata log every topic would count as deleted, and its records would be removed. The same applies to a
+/// freshly formatted metadata log that replaces a lost disk.
 fn check_metadata(disk: &Disk, metadata: &Path, paths: &[PathBuf]) -> Result<(), StartError> {
     let log = metadata.join(TopicPartition::new(CLUSTER_METADATA, 0).to_string());
     // While a voter replaces its log with the leader's snapshot, it has no segment for a moment.
@@ -156,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_need_the_metadata_that_names_them() {
+    fn partitions_without_their_metadata_log_are_rejected() {
         let mut pairs = Settings::zero_configuration_properties();
         pairs.push(("log.dirs".to_owned(), "/a,/b".to_owned()));
         let (settings, _) = Settings::from_properties(&pairs).unwrap();
@@ -170,7 +173,10 @@ mod tests {
         format.run(&disk, &settings, &Clock::manual(0)).unwrap();
         assert_eq!(refusal(), None);
         disk.create_dir_all(Path::new("/b/t-0")).unwrap();
-        assert!(refusal().is_some_and(|told| told.contains("/b holds partitions")), "the disk at /a is a new one");
+        assert!(
+            refusal().is_some_and(|message| message.contains("/b holds partitions")),
+            "the disk at /a is a new one"
+        );
         let snapshot = Path::new("/a/__cluster_metadata-0/00000000000000000040-0000000002.checkpoint");
         disk.write_durably(snapshot, b"").unwrap();
         assert_eq!(refusal(), None, "the install of a snapshot was interrupted");

@@ -1,4 +1,4 @@
-//! Takes memory back from logs: producers that have fallen silent are forgotten early, and large indexes move to their files.
+//! Reclaims memory from logs: idle producers expire early, and large indexes move to their files.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use broker_state::node::Node;
 use replicas::partition::Partition;
 use storage::{Log, LogAccounts, ProducerPressure, StorageError};
 
-/// Clients give a batch up after two to five minutes by default. One that is sent again after more than this would be written twice.
+/// By default, clients give up on a batch after two to five minutes. A batch that is retried after more than this time
+/// would be written twice.
 const SILENT_MS: i64 = 60 * 60 * 1000;
 
 /// Expires idle producers early where memory gets short, so that new ones need not be rejected.

@@ -156,7 +156,7 @@ pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) 
     }
 }
 
-/// Submits a command until a controller answers.
+/// Submits a command until a controller responds.
 async fn submit(node: &Node, command: &Command) -> Result<Answer, String> {
     let mut backoff = Backoff::constant(RETRY_INTERVAL);
     loop {
@@ -259,7 +259,7 @@ async fn recover(node: &Node, code: ErrorCode, raiser: &Raiser) -> Result<(), St
     }
 }
 
-/// Asks the controller to move this broker's leaderships and to fence it. The next process on these directories can
+/// Requests the controller to move this broker's leaderships and to fence it. The next process on these directories can
 /// then register at once.
 pub(super) async fn controlled_shutdown(node: &Node) {
     // Another broker that is frozen delays the end until its own session expires.

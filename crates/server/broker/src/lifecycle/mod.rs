@@ -1,4 +1,4 @@
-//! A node's life.
+//! The startup and shutdown of a node.
 //!
 //! ```text
 //!  start:  ports ─▶ directories (identity, lock) ─▶ logs ─▶ metadata log ─▶ controller listeners ─▶ quorum
@@ -7,7 +7,7 @@
 //!          ─▶ fsync and close the logs ─▶ mark the directories clean
 //! ```
 //!
-//! Ports are opened first and directories touched last: a start that fails for a reason that can be known beforehand changes
+//! Ports are opened first and directories are written last, so a start that fails for a predictable reason changes
 //! nothing on disk.
 
 mod advertised;

@@ -1,4 +1,4 @@
-//! Opening the log directories of a node that starts: their locks, the logs in them, and what stays out of use.
+//! Opens the log directories at startup: locks them, loads their logs, and finds the logs that stay offline.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use super::failures::Failures;
 use super::identity::Identity;
 use super::start::{ServerOptions, StartError};
 
-/// The directories of a node that is starting, and what was found in them.
+/// The directories of a starting node, and the logs that were found in them.
 pub(super) struct Opened {
     /// Those of `log.dirs`, in their order; some may be offline.
     pub(super) for_topics: Vec<Arc<LogDirectory>>,
@@ -21,13 +21,13 @@ pub(super) struct Opened {
     pub(super) metadata_log: Arc<Log>,
     /// The logs of topics, each with the index of its directory.
     pub(super) logs: HashMap<TopicPartition, (Arc<Log>, usize)>,
-    /// Those that cannot be used, with the same.
+    /// The corrupt logs, each with the index of its directory.
     pub(super) damaged: HashMap<TopicPartition, usize>,
-    /// The session of the broker that stopped here cleanly; -1 where the last stop was not clean, or nobody can tell.
+    /// The broker epoch of the last clean shutdown; -1 if the last shutdown was not clean, or if that is unknown.
     pub(super) clean_broker_epoch: i64,
 }
 
-/// Opens the directories and loads what is in them.
+/// Opens the directories and loads their logs.
 pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Identity) -> Result<Opened, StartError> {
     let mut failures = Failures::none(settings);
     let mut all = Vec::with_capacity(identity.paths.len());
@@ -58,7 +58,7 @@ pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Iden
     for (directory, loaded) in found {
         let index = for_topics.iter().position(|other| Arc::ptr_eq(other, &directory));
         for failed in loaded.failed {
-            // Nothing is wrong with such a log: it only could not be brought into order.
+            // Such a log is not corrupt. Its recovery only lacked disk space.
             if let StorageError::DiskFull { path } = &failed.error {
                 return Err(StartError::NoSpace(path.clone()));
             }
@@ -89,7 +89,7 @@ pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Iden
     Ok(Opened { for_topics, metadata_directory, metadata_log, logs, damaged, clean_broker_epoch })
 }
 
-/// Loads what is in the directories that are well. One that fails now is offline from now on.
+/// Loads the logs of the online directories. A directory that fails now goes offline.
 fn load(
     all: &[Arc<LogDirectory>],
     settings: &Settings,
@@ -118,7 +118,8 @@ fn load(
     Ok(found)
 }
 
-/// The session in which all directories were closed; none where one of them cannot be read, or was not there at the last stop: it may lack records.
+/// Returns the broker epoch in which all directories were closed. There is none if a directory is unreadable or was
+/// missing at the last shutdown, because it may lack records.
 fn common_epoch(marks: &[Option<i64>], directories: usize) -> i64 {
     let first = marks.first().copied().flatten().unwrap_or(-1);
     let is_common = marks.len() == directories && marks.iter().all(|mark| *mark == Some(first));
@@ -143,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stop_was_clean_if_every_directory_says_so_of_the_same_session() {
+    fn shutdown_was_clean_if_all_directories_have_the_same_epoch() {
         assert_eq!(common_epoch(&[Some(7), Some(7)], 2), 7);
         assert_eq!(common_epoch(&[Some(7)], 2), -1, "one has failed");
         assert_eq!(common_epoch(&[Some(7), None], 2), -1, "one was not closed");

@@ -1,4 +1,4 @@
-//! The ports of a node: opened before anything else is touched, so that a port that is taken changes nothing.
+//! Opens a node's ports. That happens first, so a start that finds a port in use changes nothing.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use types::TimestampMs;
 use super::exposure;
 use super::start::{ServerOptions, StartError};
 
-/// Those who collect metrics are few.
+/// Few clients scrape the metrics.
 const METRICS_BACKLOG: u32 = 128;
 
 /// Opens every port, or none.
@@ -35,7 +35,7 @@ fn host_to_bind<'a>(settings: &Settings, host: &'a str, port: u16) -> &'a str {
     if is_shared && host == "0.0.0.0" { Port::IPV4_ONLY } else { host }
 }
 
-/// What to do about a port that cannot be opened.
+/// The remedy for a port that cannot be opened.
 pub(super) fn remedy(error: &ListenerError) -> &'static str {
     match error.source.kind() {
         ErrorKind::AddrInUse => "choose another port in `listeners`, or stop the process that uses this one",
@@ -53,14 +53,14 @@ pub(super) fn remedy(error: &ListenerError) -> &'static str {
     }
 }
 
-/// What each listener asks of those who connect, in the order of the listeners.
+/// The security settings of each listener, in the order of the listeners.
 pub fn listener_security(settings: &Arc<Settings>, disk: &Disk) -> Result<Arc<[Arc<ListenerSecurity>]>, StartError> {
     let all = settings.listeners().all.iter();
     all.map(|listener| ListenerSecurity::of(settings, listener, disk).map(Arc::new).map_err(StartError::Configuration))
         .collect()
 }
 
-/// What to say of certificates that have expired, or will soon.
+/// The warnings about certificates that have expired, or will soon.
 pub(super) fn ending_certificates(listener_security: &[Arc<ListenerSecurity>], now_ms: TimestampMs) -> Vec<String> {
     listener_security
         .iter()
@@ -83,7 +83,7 @@ fn limits(settings: &Settings, memory: &Memory) -> Limits {
         outbox_bytes: count(key!("vltava.connection.answer.bytes")),
         idle: u64::try_from(idle).ok().map(Duration::from_millis),
         backlog: settings.get_int(key!("socket.listen.backlog.size")).max(1) as u32,
-        // The system adjusts its buffers by itself; Kafka's default of 100 KiB would hold it back.
+        // The kernel tunes its buffers automatically, and Kafka's default of 100 KiB would limit that.
         send_buffer: settings
             .explicit(key!("socket.send.buffer.bytes"))
             .and_then(|_| buffer(key!("socket.send.buffer.bytes"))),
@@ -145,13 +145,13 @@ pub(super) async fn try_listeners(
     Ok(tried)
 }
 
-/// What strangers can do at the ports that other machines reach: a line for each.
+/// Returns a warning for each insecure port that other machines can reach.
 pub(super) fn exposures(settings: &Settings, addresses: &[(String, SocketAddr)]) -> Vec<String> {
     let all = settings.listeners().all.iter().zip(addresses);
     let reached = all.filter(|(_, (_, address))| !address.ip().to_canonical().is_loopback());
-    let told = reached.filter_map(|(listener, (name, address))| {
+    let lines = reached.filter_map(|(listener, (name, address))| {
         let exposure = exposure::of(settings, listener)?;
         Some(format!("listener {name} on {address}: {exposure}; see docs/how-to/security.md"))
     });
-    told.collect()
+    lines.collect()
 }

@@ -1,4 +1,4 @@
-//! What a start with a configuration would do, without doing it: ports are tried and given back, directories are looked at.
+//! A dry run of a start: it binds and releases the ports, and inspects the directories.
 
 use std::cell::RefCell;
 use std::io::ErrorKind;
@@ -31,7 +31,7 @@ pub struct Preview {
     pub metrics: Option<SocketAddr>,
     /// The log directories.
     pub directories: Vec<(PathBuf, DirectoryPreview)>,
-    /// What does not keep the node from starting, but somebody should know.
+    /// Problems that do not prevent the start, but that the operator should know of.
     pub warnings: Vec<String>,
     /// The security settings of each listener. Nothing has been requested from an identity provider or a KDC.
     pub security: Arc<[Arc<ListenerSecurity>]>,
@@ -41,18 +41,18 @@ pub struct Preview {
     pub to_brokers: Option<ClientConfig>,
 }
 
-/// What a start would find in the place of a log directory.
+/// What a start would find at the path of a log directory.
 #[derive(Clone, Debug)]
 pub enum DirectoryPreview {
-    /// A directory with so much room on its file system, as far as that can be told.
+    /// An existing directory, with the space of its file system if that is known.
     There(Option<Space>),
-    /// Nothing: it would be made.
+    /// The directory does not exist, and would be created.
     Missing,
-    /// A directory that cannot be used, and why. The node would go on without it.
+    /// A directory that cannot be used, and why. The node would start without it.
     Offline(String),
 }
 
-/// Says what a start would do, or why it would fail. Nothing is changed.
+/// Reports what a start would do, or why it would fail. Nothing is changed.
 pub async fn preview(options: &ServerOptions) -> Result<Preview, StartError> {
     let mut in_use = Vec::new();
     let preview = preview_beside(options, &mut in_use).await;

@@ -1,4 +1,5 @@
-//! Reports whom a node without a quorum waits for, and ends a start that a wrong setting makes hopeless.
+//! Reports which voters a node without a quorum is waiting for, and fails a start that a wrong setting makes
+//! impossible.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +53,7 @@ pub(super) async fn watch(node: &Node) -> String {
 pub(super) async fn warn_without_quorum(node: Arc<Node>) {
     loop {
         tasks::sleep(REPORT_INTERVAL).await;
-        // An ordinary election is over by the second look.
+        // An ordinary election is over by the second check.
         if !node.kraft.reaches_controller() {
             tasks::sleep(FIRST_REPORT).await;
             if !node.kraft.reaches_controller() {

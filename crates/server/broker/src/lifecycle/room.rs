@@ -11,17 +11,17 @@ use storage::{SpaceLevel, SpaceThresholds};
 use tasks::Group;
 use wire::fitness::Cause;
 
-/// How often a disk with enough room is looked at.
-const CALM: Duration = Duration::from_secs(1);
+/// The polling interval of a disk with enough free space.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The same in a cluster, where another broker can take over.
-const CALM_IN_CLUSTER: Duration = Duration::from_millis(500);
-/// How often one that is filling up is.
-const WATCHFUL: Duration = Duration::from_millis(100);
+const CLUSTER_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The polling interval of a disk that is filling up.
+const FILLING_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often retention runs while a disk of the cluster is full, whatever `log.retention.check.interval.ms` is.
 const URGENT_RETENTION: Duration = Duration::from_secs(5);
 
-/// Looks until it is dropped. Each look is on a thread that may wait: a network's file system can take its time.
+/// Polls the disks until it is dropped. Each poll runs on a blocking thread, because a network file system can be slow.
 pub(super) async fn watch(node: Arc<Node>, group: Group) {
     let marks = marks(&node.settings);
     let mut next_retention = tasks::now();
@@ -31,7 +31,7 @@ pub(super) async fn watch(node: Arc<Node>, group: Group) {
             node.fail("all log directories are offline".to_owned());
             return;
         }
-        let least = group.blocking(move || look(&looking, &marks)).await.unwrap_or_default();
+        let least = group.blocking(move || poll_disks(&looking, &marks)).await.unwrap_or_default();
         let is_time = tasks::now() >= next_retention;
         if is_time {
             next_retention = tasks::now() + URGENT_RETENTION;
@@ -43,9 +43,11 @@ pub(super) async fn watch(node: Arc<Node>, group: Group) {
             let _ = group.blocking(move || free_space(&freeing, least, is_retention_due)).await;
         }
         let period = match least {
-            SpaceLevel::Enough if node.broker.is_some() && node.cluster.image().brokers().len() > 1 => CALM_IN_CLUSTER,
-            SpaceLevel::Enough => CALM,
-            _ => WATCHFUL,
+            SpaceLevel::Enough if node.broker.is_some() && node.cluster.image().brokers().len() > 1 => {
+                CLUSTER_POLL_INTERVAL
+            }
+            SpaceLevel::Enough => POLL_INTERVAL,
+            _ => FILLING_POLL_INTERVAL,
         };
         tasks::sleep(tasks::until_multiple(node.clock.now_ms(), period)).await;
     }
@@ -78,8 +80,8 @@ fn free_space(node: &Node, room: SpaceLevel, applies_retention: bool) {
     }
 }
 
-/// The least room that a directory has.
-fn look(node: &Node, marks: &SpaceThresholds) -> SpaceLevel {
+/// Returns the space level of the fullest directory.
+fn poll_disks(node: &Node, marks: &SpaceThresholds) -> SpaceLevel {
     let looked = node.directories.with_metadata().map(|directory| {
         directory.update_space_level(marks).unwrap_or_else(|error| {
             tracing::debug!(directory = %directory.path().display(), %error, "cannot read the free disk space");

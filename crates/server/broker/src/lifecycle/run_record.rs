@@ -20,7 +20,8 @@ fn log_directories(node: &Node) -> impl Iterator<Item = &Arc<LogDirectory>> {
     (0..).map_while(|index| node.directories.at(index))
 }
 
-/// What the logs are worth if this process replaces `predecessor`. The files of any older process are a restored copy.
+/// Determines how complete the logs are if this process replaces `predecessor`. The files of any older process are a
+/// restored copy.
 pub(crate) fn inherited(node: &Node, registration: &RegisterBroker, predecessor: Option<&Broker>) -> Inherited {
     let mut inherited = Inherited {
         completeness: Completeness::Doubtful,

@@ -1,4 +1,4 @@
-//! Bringing a node up.
+//! The startup of a node.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -26,13 +26,13 @@ use super::sockets::Sockets;
 use crate::gauges;
 use crate::http;
 
-/// The memory of a machine that does not tell, in bytes.
+/// The assumed memory of a machine whose size is unknown, in bytes.
 const ASSUMED_MEMORY: u64 = 8 << 30;
 
 /// Why a node does not start. Nothing on disk was changed, unless the message says so.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The configuration asks for what cannot be done.
+    /// The configuration is invalid or not supported.
     #[error("{0}")]
     Configuration(String),
     /// A port cannot be opened.
@@ -44,7 +44,7 @@ pub enum StartError {
     /// Formatting failed.
     #[error(transparent)]
     Format(#[from] FormatError),
-    /// Logs could not be recovered for want of space.
+    /// Logs could not be recovered for lack of disk space.
     #[error(
         "no space is left on the disk of {}, so logs cannot be recovered: no data is lost; free some space and start \
          again",
@@ -56,17 +56,17 @@ pub enum StartError {
     Metadata(String),
 }
 
-/// What a node is started with.
+/// The options with which a node starts.
 pub struct ServerOptions {
     /// The checked configuration.
     pub settings: Settings,
-    /// Where its files are.
+    /// The file system that holds the node's files.
     pub disk: Disk,
     /// Its clock.
     pub clock: Clock,
     /// Its source of randomness.
     pub random: Random,
-    /// What is logged, and how much.
+    /// The log levels.
     pub loggers: Loggers,
     /// Empty directories are formatted for a new cluster of this node alone.
     pub formats_itself: bool,
@@ -147,7 +147,7 @@ impl Server {
         warnings.extend(exposures(&settings, &addresses));
         warnings.extend(ending_certificates(&listener_security, options.clock.now_ms()));
         warnings.extend(advertised::verify(&settings).await?);
-        warnings.iter().for_each(|told| tracing::warn!("{told}"));
+        warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         let sockets = Box::new(Sockets::new(listeners, &listener_security));
         let transport = Arc::new(Tcp::new(settings.clone()));
         let metrics_address = metrics_port.as_ref().and_then(|port| port.address().ok());
@@ -182,7 +182,8 @@ impl Server {
     }
 
     /// Stops cleanly: leaderships move to other brokers, requests in progress finish, the logs are fsynced and closed,
-    /// and the directories are marked as clean. An error means that a log could not be closed; the next start recovers it.
+    /// and the directories are marked as clean. An error means that a log could not be closed; the next start recovers
+    /// it.
     pub async fn stop(self) -> Result<(), String> {
         self.stop_boxed().await
     }
@@ -213,12 +214,12 @@ impl Server {
         self.addresses.iter().find(|(name, _)| !listeners.is_controller(name)).map(|(_, address)| *address)
     }
 
-    /// What clients are told to connect to, as `host:port`, on the listener of [`Server::address`]; `None` where it is not advertised.
+    /// The advertised `host:port` of the listener of [`Server::address`]; `None` if that is not advertised.
     pub fn advertised_address(&self) -> Option<String> {
         let listeners = self.node.settings.listeners();
         let (name, _) = self.addresses.iter().find(|(name, _)| !listeners.is_controller(name))?;
-        let mut told = advertised(&self.node.settings, &self.addresses).into_iter();
-        let (_, host, port) = told.find(|(listener, ..)| listener.name == *name)?;
+        let mut endpoints = advertised(&self.node.settings, &self.addresses).into_iter();
+        let (_, host, port) = endpoints.find(|(listener, ..)| listener.name == *name)?;
         Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
     }
 
@@ -227,7 +228,7 @@ impl Server {
         self.metrics_address
     }
 
-    /// The metrics as they are now, in Prometheus' text format.
+    /// The current metrics, in Prometheus' text format.
     pub fn metrics(&self) -> String {
         crate::metric_names::print(&self.node)
     }
@@ -253,7 +254,7 @@ impl Server {
         all.filter_map(|directory| Some((directory.path().to_owned(), directory.failure()?))).collect()
     }
 
-    /// Says whether the node may repair what it finds, now and later.
+    /// Returns a function that reports whether automatic repairs are enabled at the time of its call.
     pub fn repair_switch(&self) -> impl Fn() -> bool + Send + use<> {
         let node = Arc::downgrade(&self.node);
         move || node.upgrade().is_some_and(|node| node.may_repair())
@@ -272,13 +273,13 @@ impl Server {
         unsupported.map(|(name, level)| format!("{name}={level}")).collect()
     }
 
-    /// Returns when the node cannot go on, with the reason.
+    /// Returns when the node cannot continue, with the reason.
     pub async fn failed(&self) -> String {
         self.node.failure().await
     }
 }
 
-/// What the configuration asks for must be served; what is not is said before anything is touched.
+/// Rejects a configuration that needs an unsupported feature, before anything is changed.
 pub(super) fn check_served(settings: &Settings) -> Result<(), StartError> {
     Authorization::of(settings).map_err(StartError::Configuration)?;
     check_own_voter_entry(settings)

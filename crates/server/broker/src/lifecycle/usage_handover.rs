@@ -1,5 +1,5 @@
-//! Gives the other brokers the last use of each topic when this one stops. They can then tell that a topic is unused,
-//! also if this broker never starts again.
+//! Gives the other brokers the last use of each topic when this one stops. They can then determine that a topic is
+//! unused, also if this broker never starts again.
 
 use std::time::Duration;
 

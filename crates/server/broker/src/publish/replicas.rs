@@ -107,11 +107,12 @@ impl ReplicaPublisher {
             self.context.activity.directories.notify_one();
         }
         // From here on, no offset commit for a deleted topic passes its checks.
-        self.tell_groups(changes, before, image);
+        self.notify_groups(changes, before, image);
     }
 
-    /// Groups hear of topics that have changed, once the image is published. The offsets committed for deleted ones go.
-    fn tell_groups(&self, changes: &Changes, before: &ClusterImage, image: &ClusterImage) {
+    /// Notifies the group coordinators of changed topics after the image is published. They delete the offsets of
+    /// deleted topics.
+    fn notify_groups(&self, changes: &Changes, before: &ClusterImage, image: &ClusterImage) {
         let changed = changes.topics.iter().filter(|change| concerns_groups(change, before, image));
         let changed: Vec<types::Str> = changed.map(|change| change.name.clone()).collect();
         if !changed.is_empty() {
@@ -178,7 +179,7 @@ impl ReplicaPublisher {
         self.follow(partition, NO_NODE, partition.leader_epoch());
     }
 
-    /// Returns true if the controller must be told the log directory of one of the replicas.
+    /// Returns true if the log directory of one of the replicas must be reported to the controller.
     fn update_topic(
         &self,
         image: &ClusterImage,
@@ -385,7 +386,7 @@ impl ReplicaPublisher {
         brokers_changed
     }
 
-    /// Topics follow their own settings, and all of them the broker's.
+    /// Updates each topic whose own configs have changed, or all topics if the broker's have.
     fn update_topic_configs(&self, changes: &Changes, all: bool, image: &ClusterImage, live: &LiveConfig) {
         // Retention also depends on the state of a mirrored topic, and on the settings of its mirror.
         use metadata::image::mirror::{RESOURCE_TYPE, settings_resource};
@@ -413,7 +414,7 @@ impl ReplicaPublisher {
     }
 }
 
-/// Has the topic other partitions, or have these other replicas? New leaders are nothing to groups.
+/// Returns true if the topic's partitions or their replicas have changed. Leader changes do not affect groups.
 fn concerns_groups(change: &TopicChange, before: &ClusterImage, image: &ClusterImage) -> bool {
     let (Some(old), Some(new)) = (before.topic_by_id(change.id), image.topic_by_id(change.id)) else { return true };
     let replicas = |topic: &TopicImage, number: &i32| topic.partitions.get(number).map(|it| it.replicas.clone());

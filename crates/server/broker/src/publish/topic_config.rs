@@ -66,7 +66,7 @@ impl TopicConfig {
             catalog_topic::override_configs(&mut set, settings);
         }
         let options = TopicOptions::resolve(&set, |name| layers.value(name));
-        // As the table of keys has checked them.
+        // Normalize the values in the same way as the table of keys did when it validated them.
         let plain = |name| layers.value(name).map(|value| value.trim().to_ascii_lowercase());
         let producers = ProducerRules {
             expiration_ms: plain(key!("producer.id.expiration.ms")).and_then(|value| value.parse().ok()),
@@ -100,8 +100,8 @@ impl TopicConfig {
     }
 }
 
-/// A compacted state topic that sets a local retention of -2 keeps all its records on the disks. Its `retention.*`, which
-/// a mirror copies from the source, deletes nothing, so it must not make reads depend on the store either.
+/// A compacted state topic that sets a local retention of -2 keeps all its records on the disks. Its `retention.*`,
+/// which a mirror copies from the source, deletes nothing, so it must not make reads depend on the store either.
 fn tier_rules(
     topic: &str,
     set: &BTreeMap<String, String>,
@@ -118,7 +118,7 @@ fn tier_rules(
     rules
 }
 
-/// What broker keys that change at run time say about producers; `None` for what the table of keys would not let through.
+/// The producer rules from dynamic broker configs. A value that the table of keys would reject is `None`.
 struct ProducerRules {
     expiration_ms: Option<i64>,
     verifies: Option<bool>,
@@ -130,7 +130,8 @@ fn log_options(
     settings: &Settings,
     memory: &LogAccounts,
 ) -> LogOptions {
-    // Only what is in a closed segment is compacted: the active one is closed before its records have waited for too long.
+    // Only closed segments are compacted, so the active one must roll before its records exceed the maximum compaction
+    // lag.
     let segment_ms = match options.cleanup_policy.compact {
         true if options.max_compaction_lag_ms > 0 => options.segment_ms.min(options.max_compaction_lag_ms),
         _ => options.segment_ms,

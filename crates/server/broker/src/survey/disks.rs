@@ -1,8 +1,8 @@
 //! Measures what the broker can free in each log directory, predicts when it will be full, and raises `disk-low` six
 //! hours before.
 //!
-//! Retention and uploads make the used space a sawtooth, so the rate comes from its low points. Segments that the object
-//! store has too are no growth, because the broker evicts them when it needs their space. Neither are the
+//! Retention and uploads make the used space a sawtooth, so the rate comes from its low points. Segments that the
+//! object store has too are no growth, because the broker evicts them when it needs their space. Neither are the
 //! balancer's copies, which it limits itself.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -20,7 +20,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
 const HISTORY: Duration = MINUTE.saturating_mul(60);
 /// Each half of this covers two runs of retention.
 const TREND: Duration = MINUTE.saturating_mul(20);
-/// A rate over this time can be one tooth. So it counts only if it would fill the disk within `URGENT`.
+/// A rate over this time can be one rise of the sawtooth. So it counts only if it would fill the disk within `URGENT`.
 const BURST: Duration = MINUTE.saturating_mul(2);
 const URGENT: Duration = MINUTE.saturating_mul(30);
 /// The alert rule has the same limit.

@@ -21,7 +21,7 @@ const REPLACED: &str = "it lacked segments, and is deleted once the replica has 
 
 const RESTART_ALL: &str = "stop the brokers of all replicas, and then start them";
 
-/// Which offsets an incomplete log has, and the way on if no replica has a whole one.
+/// Which offsets an incomplete log has, and the remedy if no replica has a whole one.
 fn incomplete_cause(node: &Node, name: &TopicPartition, remains: &Remains) -> String {
     const MAX_HOLES: usize = 4;
     let Remains { end, holes } = remains;
@@ -43,7 +43,7 @@ fn incomplete_cause(node: &Node, name: &TopicPartition, remains: &Remains) -> St
     )
 }
 
-/// `vltava log verify` cannot see that segments are missing, so the cause names the way on.
+/// `vltava log verify` cannot see that segments are missing, so the cause names the remedy.
 fn corruption_cause(log: &Log) -> String {
     let TopicPartition { topic, partition } = log.partition();
     let Some(end) = log.missing_start_end() else {
@@ -84,7 +84,8 @@ fn about(kind: &'static Kind, name: &TopicPartition, cause: &str) -> Condition {
     kind.because(cause).partition(&name.topic, name.partition)
 }
 
-/// The logs, truncated records and journals that were set aside. Lists the directories, and returns `None` if that fails.
+/// The logs, truncated records and journals that were set aside. Lists the directories, and returns `None` if that
+/// fails.
 pub(crate) fn strays(node: &Node) -> Option<Vec<Condition>> {
     let online = node.directories.with_metadata().filter(|directory| directory.failure().is_none());
     let (listings, journals): (Vec<_>, Vec<_>) =

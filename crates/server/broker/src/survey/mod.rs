@@ -26,7 +26,7 @@ use broker_state::node::Node;
 /// A survey visits each partition, so it does not run every second.
 const INTERVAL: Duration = Duration::from_secs(4);
 
-/// What one survey keeps for the next.
+/// The state of the survey: a periodic inspection of the node's state that raises conditions.
 pub(crate) struct Survey {
     due: Duration,
     raiser: Raiser,

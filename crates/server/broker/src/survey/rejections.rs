@@ -14,7 +14,7 @@ use metadata_link::live_config::{LiveConfig, set_for};
 
 use super::limits::{higher_value, restart_flags};
 
-/// How long a rejection is reported. It is shorter than an alert's wait, so a single one pages nobody.
+/// How long a rejection is reported. It is shorter than an alert's wait, so a single one triggers no alert.
 const REPORTED_FOR: Duration = Duration::from_secs(60);
 
 /// The recent rejections by limit, each with the time of the last one.

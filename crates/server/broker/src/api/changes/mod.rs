@@ -1,4 +1,4 @@
-//! What each administrative request changes, for the history.
+//! Describes the changes of each administrative request for the history.
 //!
 //! The values before a change are those in this node's metadata when the request arrives, and the values after it are
 //! the request's. So a denied attempt shows what it wanted. The metadata may be out of date, so a value is recorded
@@ -24,7 +24,7 @@ pub(super) trait Administrative: wire::Request {
     /// Adds the changes that the request wants. A request that only validates has none.
     fn describe(&self, context: &Context, pending: &mut PendingChanges);
 
-    /// Settles each change with its error code.
+    /// Records the outcome of each change, given its error code in the response.
     fn settle(response: &Self::Response, pending: &mut PendingChanges);
 }
 

@@ -227,7 +227,8 @@ impl Administrative for AlterReplicaLogDirsRequest {
     }
 }
 
-/// One change for the request, because it need not name partitions. Its values are the elected partitions of each topic.
+/// One change for the request, because it need not name partitions. Its values are the elected partitions of each
+/// topic.
 impl Administrative for ElectLeadersRequest {
     fn describe(&self, _: &Context, pending: &mut PendingChanges) {
         let action = if self.election_type == UNCLEAN_ELECTION { "elect-unclean" } else { "elect-preferred" };

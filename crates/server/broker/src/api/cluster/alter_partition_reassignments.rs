@@ -1,6 +1,7 @@
-//! AlterPartitionReassignments (45), versions 0–1: moves replicas to other nodes, or takes that back (KIP-455).
+//! AlterPartitionReassignments (45), versions 0–1: moves replicas to other brokers, or cancels a reassignment
+//! (KIP-455).
 //!
-//! Version notes: 1+ says whether the number of replicas may change. Authorization: Alter on the cluster.
+//! Version notes: 1+ specifies whether the number of replicas may change. Authorization: Alter on the cluster.
 
 use metadata::controller::{AlterPartitionReassignments, PartitionReassignment, TopicReassignment};
 use metadata::{Answer, Command};
@@ -16,7 +17,7 @@ pub(crate) async fn handle(
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
-        return refused(&request.topics, ErrorCode::ClusterAuthorizationFailed);
+        return rejected(&request.topics, ErrorCode::ClusterAuthorizationFailed);
     }
     let asked = request.topics.clone();
     let allow_replication_factor_change = request.allow_replication_factor_change;
@@ -54,13 +55,13 @@ pub(crate) async fn handle(
                 ..AlterPartitionReassignmentsResponse::default()
             }
         }
-        Ok(_) => refused(&asked, ErrorCode::UnknownServerError),
-        Err(code) => refused(&asked, code),
+        Ok(_) => rejected(&asked, ErrorCode::UnknownServerError),
+        Err(code) => rejected(&asked, code),
     }
 }
 
-/// The same for each partition: there are clients that look only there.
-fn refused(topics: &[Topic], code: ErrorCode) -> AlterPartitionReassignmentsResponse {
+/// Repeats the error for each partition, because some clients check only the partitions.
+fn rejected(topics: &[Topic], code: ErrorCode) -> AlterPartitionReassignmentsResponse {
     let (error_code, error_message) = (code.code(), Some(Str::from_static(code.name())));
     let responses = topics.iter().map(|topic| Response {
         name: topic.name.clone(),

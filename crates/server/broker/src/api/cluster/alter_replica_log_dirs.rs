@@ -1,11 +1,12 @@
 //! AlterReplicaLogDirs (34), versions 1–2: moves replicas between directories of this node.
 //!
-//! Behaviour: a directory that is not one of `log.dirs` is LOG_DIR_NOT_FOUND; an unknown partition is
-//! UNKNOWN_TOPIC_OR_PARTITION, and one without a replica here REPLICA_NOT_AVAILABLE; one that is where it shall be is done. Where a directory or the partition is
-//! offline: KAFKA_STORAGE_ERROR. A cordoned directory is INVALID_REPLICA_ASSIGNMENT.
-//! The answer comes when the moves have begun; DescribeLogDirs tells how far they are. Another directory replaces a
-//! move that is under way, the present one ends it. Authorization: Alter on the cluster. Skipped: the directory of a replica that this
-//! node is still to get.
+//! Behaviour: a directory that is not in `log.dirs` fails with LOG_DIR_NOT_FOUND, an unknown partition with
+//! UNKNOWN_TOPIC_OR_PARTITION, and one without a local replica with REPLICA_NOT_AVAILABLE. An offline directory or
+//! partition fails with KAFKA_STORAGE_ERROR, and a cordoned directory with INVALID_REPLICA_ASSIGNMENT. A replica that
+//! is already in the target directory succeeds at once. The response is sent when the moves have started, and
+//! DescribeLogDirs reports their progress. A request for another directory replaces a running move, and one for the
+//! current directory cancels it. Authorization: Alter on the cluster. Skipped: choosing the directory of a replica that
+//! this broker does not have yet.
 
 use std::path::Path;
 
@@ -13,7 +14,7 @@ use log_upkeep::moves;
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
-use wire::alter_replica_log_dirs_response::{Partition, Result as Told};
+use wire::alter_replica_log_dirs_response::{Partition, Result as TopicResult};
 use wire::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 
 pub(crate) async fn handle(context: Context, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
@@ -31,7 +32,7 @@ pub(crate) async fn handle(context: Context, request: AlterReplicaLogDirsRequest
                 Partition { partition_index: number, error_code: code.code(), ..Partition::default() }
             });
             let partitions = partitions.collect();
-            results.push(Told { topic_name: topic.name, partitions, ..Told::default() });
+            results.push(TopicResult { topic_name: topic.name, partitions, ..TopicResult::default() });
         }
     }
     AlterReplicaLogDirsResponse { results, ..AlterReplicaLogDirsResponse::default() }

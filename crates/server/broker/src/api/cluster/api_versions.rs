@@ -1,9 +1,11 @@
-//! ApiVersions (18), versions 0–5: what this node serves, and the cluster's features (KIP-35, KIP-511, KIP-584).
+//! ApiVersions (18), versions 0–5: the APIs that this node supports, and the cluster's features (KIP-35, KIP-511,
+//! KIP-584).
 //!
-//! Behaviour: a version from the future is answered with a version-0 body, UNSUPPORTED_VERSION and the range of this API, so
-//! that the client can ask again. From version 3 the client names itself; a name outside Kafka's pattern is refused.
-//! Version notes: up to 3 a feature whose lowest version is 0 is left out of the supported features (KAFKA-17011).
-//! From 5 the client may name the cluster and node that it expects, and gets REBOOTSTRAP_REQUIRED from others (KIP-1242).
+//! Behaviour: a request with an unknown version gets a version 0 response with UNSUPPORTED_VERSION and the range of
+//! this API, so that the client can retry. From version 3 the client sends its software name, which must match Kafka's
+//! pattern.
+//! Version notes: up to 3, the supported features omit those whose lowest version is 0 (KAFKA-17011). From 5 the client
+//! may name the cluster and node that it expects, and any other node returns REBOOTSTRAP_REQUIRED (KIP-1242).
 //! Authorization: none, except for the probes and reports between nodes (`probe.rs`, `fitness.rs`).
 
 use replicas::peers::{CLIENT_SOFTWARE_NAME, SOFTWARE_NAME};

@@ -1,6 +1,6 @@
 //! DescribeCluster (60), versions 0–2: the cluster's id, its controller, its brokers.
 //!
-//! Version notes: 1 the type of endpoints (1 brokers, 2 controllers; a broker listener answers for brokers only); 2 fenced
+//! Version notes: 1 the type of endpoints (1 brokers, 2 controllers; a broker listener lists only brokers); 2 fenced
 //! brokers on request. Authorization: none for the list; the operations need Describe on the cluster.
 
 use request_path::request::Context;

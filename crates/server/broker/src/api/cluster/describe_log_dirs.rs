@@ -1,15 +1,16 @@
 //! DescribeLogDirs (35), versions 1–5: which partitions are in which directory, and how large they are.
 //!
-//! Behaviour: `null` topics mean all. A replica that moves is told twice: where it is, and with `is_future_key` where it goes, with how far
-//! the copy is behind. An offline directory is told with KAFKA_STORAGE_ERROR and no partitions. Version notes:
-//! 3+ an error for the whole; 4+ room of the volume; 5 cordoned directories. Authorization: Describe on the cluster.
+//! Behaviour: `null` topics mean all. A moving replica is listed twice: in its current directory, and with
+//! `is_future_key` and the lag of the copy in its target. An offline directory has KAFKA_STORAGE_ERROR and no
+//! partitions. Version notes: 3+ a top-level error; 4+ the volume's total and free space; 5 cordoned directories.
+//! Authorization: Describe on the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
-use wire::describe_log_dirs_response::{Partition, Result as Told, Topic};
+use wire::describe_log_dirs_response::{Partition, Result as DirectoryResult, Topic};
 use wire::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
 pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
@@ -28,17 +29,17 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
     };
     let mut by_directory: BTreeMap<usize, BTreeMap<&str, Vec<Partition>>> = BTreeMap::new();
     for partition in &partitions {
-        let told = Partition {
+        let described = Partition {
             partition_index: partition.number(),
             partition_size: partition.size_on_disk() as i64,
             offset_lag: (partition.high_watermark() - partition.log_end()).max(0),
             is_future_key: false,
             ..Partition::default()
         };
-        let mut tell = |directory: usize, told: Partition| {
-            by_directory.entry(directory).or_default().entry(partition.topic_name()).or_default().push(told);
+        let mut add_replica = |directory: usize, described: Partition| {
+            by_directory.entry(directory).or_default().entry(partition.topic_name()).or_default().push(described);
         };
-        tell(partition.directory(), told);
+        add_replica(partition.directory(), described);
         if let Some(moving) = context.node.broker().moves.under_way(partition) {
             let future = Partition {
                 partition_index: partition.number(),
@@ -47,14 +48,14 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
                 is_future_key: true,
                 ..Partition::default()
             };
-            tell(moving.target, future);
+            add_replica(moving.target, future);
         }
     }
     let results = context.node.directories.iter().enumerate().map(|(index, directory)| {
         let topics = by_directory.remove(&index).unwrap_or_default().into_iter();
         let space = directory.space().ok();
         let offline = directory.is_offline();
-        Told {
+        DirectoryResult {
             error_code: if offline { ErrorCode::KafkaStorageError.code() } else { 0 },
             log_dir: directory.path().display().to_string().into(),
             topics: if offline {
@@ -65,7 +66,7 @@ pub(crate) async fn handle(context: Context, request: DescribeLogDirsRequest) ->
             total_bytes: space.map_or(-1, |space| space.total as i64),
             usable_bytes: space.map_or(-1, |space| space.available as i64),
             is_cordoned: context.node.directories.is_cordoned(directory.id()),
-            ..Told::default()
+            ..DirectoryResult::default()
         }
     });
     DescribeLogDirsResponse { results: results.collect(), ..DescribeLogDirsResponse::default() }

@@ -1,7 +1,9 @@
-//! ElectLeaders (43), versions 0–2: gives leadership to the preferred replica, or to any replica that is left (KIP-460).
+//! ElectLeaders (43), versions 0–2: gives leadership to the preferred replica, or to any replica that is left
+//! (KIP-460).
 //!
-//! Behaviour: `null` partitions mean all; then only partitions that changed are told. A partition that already has the leader
-//! is ELECTION_NOT_NEEDED. Version notes: 0 knows the preferred election only. Authorization: Alter on the cluster.
+//! Behaviour: `null` partitions mean all, and the response then lists only those that changed. A partition that already
+//! has the right leader gets ELECTION_NOT_NEEDED. Version notes: 0 supports only the preferred election. Authorization:
+//! Alter on the cluster.
 
 use metadata::controller::{ElectLeaders, ElectionType, TopicPartitions};
 use metadata::{Answer, Command};
@@ -13,10 +15,10 @@ use wire::{ElectLeadersRequest, ElectLeadersResponse};
 
 pub(crate) async fn handle(context: Context, request: ElectLeadersRequest) -> ElectLeadersResponse {
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
-        return refused(&context, &request, ErrorCode::ClusterAuthorizationFailed);
+        return rejected(&context, &request, ErrorCode::ClusterAuthorizationFailed);
     }
     let Some(election_type) = ElectionType::from_code(request.election_type) else {
-        return refused(&context, &request, ErrorCode::InvalidRequest);
+        return rejected(&context, &request, ErrorCode::InvalidRequest);
     };
     let partitions = request.topic_partitions.as_ref().map(|topics| {
         let topics = topics.iter();
@@ -42,8 +44,8 @@ pub(crate) async fn handle(context: Context, request: ElectLeadersRequest) -> El
             });
             ElectLeadersResponse { replica_election_results: results.collect(), ..ElectLeadersResponse::default() }
         }
-        Ok(_) => refused(&context, &request, ErrorCode::UnknownServerError),
-        Err(code) => refused(&context, &request, code),
+        Ok(_) => rejected(&context, &request, ErrorCode::UnknownServerError),
+        Err(code) => rejected(&context, &request, code),
     }
 }
 
@@ -51,8 +53,8 @@ fn result(partition_id: i32, code: ErrorCode, error_message: Option<types::Str>)
     PartitionResult { partition_id, error_code: code.code(), error_message, ..PartitionResult::default() }
 }
 
-/// Version 0 has no error for the whole: every partition carries it.
-fn refused(context: &Context, request: &ElectLeadersRequest, code: ErrorCode) -> ElectLeadersResponse {
+/// Version 0 has no top-level error, so every partition carries it.
+fn rejected(context: &Context, request: &ElectLeadersRequest, code: ErrorCode) -> ElectLeadersResponse {
     let topics = request.topic_partitions.iter().flatten().map(|topic| ReplicaElectionResult {
         topic: topic.topic.clone(),
         partition_result: topic

@@ -1,4 +1,4 @@
-//! ListPartitionReassignments (46), version 0: the reassignments under way. `kafka-topics --describe` asks for them.
+//! ListPartitionReassignments (46), version 0: the reassignments in progress. `kafka-topics --describe` requests them.
 //!
 //! Authorization: Describe on the cluster.
 

@@ -1,4 +1,5 @@
-//! UnregisterBroker (64), version 0: forgets a broker that will not come back. Authorization: Alter on the cluster.
+//! UnregisterBroker (64), version 0: removes the registration of a broker that will not return. Authorization: Alter on
+//! the cluster.
 
 use metadata::{Answer, Command};
 use request_path::request::Context;

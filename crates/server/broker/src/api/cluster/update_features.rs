@@ -1,7 +1,7 @@
 //! UpdateFeatures (57), versions 0–2: raises or lowers the levels of the cluster's features (KIP-584, KIP-1022).
 //!
-//! Behaviour: all updates take place or none. Version notes: 0 knows "allow downgrade" only; 1+ upgrade types; 2 has one error
-//! for the whole and no results. Authorization: Alter on the cluster.
+//! Behaviour: the updates are applied atomically. Version notes: 0 has only "allow downgrade"; 1+ upgrade types; 2 has
+//! a top-level error and no results. Authorization: Alter on the cluster.
 //!
 //! The controller decides all features but `kraft.version`, which the quorum keeps in its own records (KIP-853).
 
@@ -12,12 +12,12 @@ use metadata::{Answer, Command, Refusal};
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
-use wire::update_features_response::Result as Told;
+use wire::update_features_response::Result as FeatureResult;
 use wire::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 pub(crate) async fn handle(context: Context, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
-        return told(&context, &request, ErrorCode::ClusterAuthorizationFailed, None);
+        return to_response(&context, &request, ErrorCode::ClusterAuthorizationFailed, None);
     }
     let updates = request.feature_updates.iter().map(|update| {
         let upgrade_type = match (context.version(), update.allow_downgrade) {
@@ -32,15 +32,15 @@ pub(crate) async fn handle(context: Context, request: UpdateFeaturesRequest) -> 
         })
     });
     let Some(updates) = updates.collect::<Option<Vec<_>>>() else {
-        return told(&context, &request, ErrorCode::InvalidRequest, Some("unknown upgrade type".into()));
+        return to_response(&context, &request, ErrorCode::InvalidRequest, Some("unknown upgrade type".into()));
     };
     match update(&context, updates, request.validate_only).await {
-        Ok(()) => told(&context, &request, ErrorCode::None, None),
-        Err((code, message)) => told(&context, &request, code, message),
+        Ok(()) => to_response(&context, &request, ErrorCode::None, None),
+        Err((code, message)) => to_response(&context, &request, code, message),
     }
 }
 
-/// An error code, and the reason if there is more to say.
+/// An error code with an optional message.
 type Failure = (ErrorCode, Option<Str>);
 
 async fn update(context: &Context, mut updates: Vec<FeatureUpdate>, validate_only: bool) -> Result<(), Failure> {
@@ -99,17 +99,17 @@ fn obstacle(context: &Context, update: &FeatureUpdate) -> Option<String> {
     Some(format!("node {id} does not support that level"))
 }
 
-fn told(
+fn to_response(
     context: &Context,
     request: &UpdateFeaturesRequest,
     code: ErrorCode,
     message: Option<Str>,
 ) -> UpdateFeaturesResponse {
-    let results = request.feature_updates.iter().map(|update| Told {
+    let results = request.feature_updates.iter().map(|update| FeatureResult {
         feature: update.feature.clone(),
         error_code: code.code(),
         error_message: message.clone(),
-        ..Told::default()
+        ..FeatureResult::default()
     });
     let each = context.version() <= 1;
     UpdateFeaturesResponse {

@@ -1,5 +1,5 @@
-//! AlterConfigs (33), versions 0–2: replaces a resource's whole configuration. Kept for old tools; IncrementalAlterConfigs is
-//! the way. Authorization: AlterConfigs on the topic, the group or the cluster.
+//! AlterConfigs (33), versions 0–2: replaces a resource's whole configuration. Old tools use it;
+//! IncrementalAlterConfigs supersedes it. Authorization: AlterConfigs on the topic, the group or the cluster.
 
 use metadata::controller::{AlterConfigs, ResourceConfigs};
 use metadata::image::ResourceType;
@@ -10,13 +10,15 @@ use types::ErrorCode;
 use wire::alter_configs_response::Response;
 use wire::{AlterConfigsRequest, AlterConfigsResponse};
 
-use super::refusal::{Refused, as_told, authorize, check_alterable, check_group_value, check_node, check_tiering};
+use super::refusal::{
+    Refused, as_broker_error, authorize, check_alterable, check_group_value, check_node, check_tiering,
+};
 use super::trial;
 
 pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let (mut asked, mut to_forward, forwards) = (Vec::new(), Vec::new(), context.forwards());
     let mut responses: Vec<(Response, bool)> = Vec::with_capacity(request.resources.len());
-    // Once, however often the node is named.
+    // Validate the node's settings only once, even if the request names it repeatedly.
     let mut tried = None;
     for resource in request.resources {
         let copy = forwards.then(|| resource.clone());
@@ -43,7 +45,7 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
             allowed = check_tiering(&context, &whole.resource, |set| *set = given).await;
         }
         let waits = allowed.is_ok();
-        responses.push((told(kind, &name, allowed.err()), waits));
+        responses.push((to_response(kind, &name, allowed.err()), waits));
         to_forward.extend(copy.filter(|_| waits));
         asked.extend(waits.then_some(whole));
     }
@@ -70,18 +72,18 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
         if !waits {
             return response;
         }
-        let refused = match results.next().map(|result| result.result) {
+        let rejection = match results.next().map(|result| result.result) {
             Some(Ok(())) => None,
-            Some(Err(refusal)) => Some(as_told(&context, ResourceType(response.resource_type), refusal)),
+            Some(Err(refusal)) => Some(as_broker_error(&context, ResourceType(response.resource_type), refusal)),
             None => Some((failure, "the controller did not respond".into())),
         };
-        told(ResourceType(response.resource_type), &response.resource_name, refused)
+        to_response(ResourceType(response.resource_type), &response.resource_name, rejection)
     });
     AlterConfigsResponse { responses: responses.collect(), ..AlterConfigsResponse::default() }
 }
 
-fn told(kind: ResourceType, name: &types::Str, refused: Option<Refused>) -> Response {
-    let (code, message) = refused.map_or((ErrorCode::None, None), |(code, message)| (code, Some(message)));
+fn to_response(kind: ResourceType, name: &types::Str, rejection: Option<Refused>) -> Response {
+    let (code, message) = rejection.map_or((ErrorCode::None, None), |(code, message)| (code, Some(message)));
     Response {
         error_code: code.code(),
         error_message: message,

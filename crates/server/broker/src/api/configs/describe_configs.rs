@@ -1,7 +1,8 @@
-//! DescribeConfigs (32), versions 1–4: what topics, brokers and groups are configured to do, and where each value comes from.
+//! DescribeConfigs (32), versions 1–4: the configs of topics, brokers and groups, with the source of each value.
 //!
-//! Behaviour: no keys, or an empty list of them, means all; passwords are never shown. A resource that is named twice is told once. A broker
-//! is named by its id; the empty name means what was set for all brokers, and shows only that. Log levels are configuration too (`loggers.rs`).
+//! Behaviour: no keys, or an empty list of them, means all; passwords are never shown. A resource that is named twice
+//! is described once. A broker is named by its id; the empty name selects only the cluster-wide defaults. Log levels
+//! are configuration too (`loggers.rs`).
 //! Version notes: 1+ synonyms; 3+ types and documentation.
 //! Authorization: DescribeConfigs on the topic, the group or the cluster.
 
@@ -16,15 +17,16 @@ use request_path::request::Context;
 use security::Operation;
 use types::{ErrorCode, Str};
 use wire::describe_configs_request::Resource as Asked;
-use wire::describe_configs_response::{Config, Result as Told, Synonym};
+use wire::describe_configs_response::{Config, Result as ResourceResult, Synonym};
 use wire::{DescribeConfigsRequest, DescribeConfigsResponse};
 
 use super::loggers;
 use super::refusal::{Refused, authorize};
 use crate::api::once::once;
 
-/// About so many groups without settings of their own can be asked at once: any name is that of a group, and the answer is much longer than it.
-const UNSET_GROUPS: usize = 10_000;
+/// The approximate number of groups without configs of their own that one request can describe. Any name is a valid
+/// group id, and its description is much longer than the name.
+const MAX_UNCONFIGURED_GROUPS: usize = 10_000;
 
 pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     let (mut unset_groups, mut room) = (0, context.node.memory.work.large_limit().bytes());
@@ -43,19 +45,19 @@ pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) ->
             Err((code, message)) => (code, Some(message), Vec::new()),
         };
         room = room.saturating_sub(configs.iter().map(memory).sum());
-        Told {
+        ResourceResult {
             error_code: code.code(),
             error_message: message.or_else(|| Some(Str::EMPTY).filter(|_| code.is_none())),
             resource_type: asked.resource_type,
             resource_name: asked.resource_name.clone(),
             configs,
-            ..Told::default()
+            ..ResourceResult::default()
         }
     });
     DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() }
 }
 
-/// About what it takes to tell a setting, as it is here and then encoded.
+/// The approximate memory of one config in the response, as a struct and encoded.
 fn memory(config: &Config) -> usize {
     let length = |text: &Option<Str>| text.as_ref().map_or(0, |text| text.len());
     let texts = length(&config.documentation) + length(&config.value) * (1 + config.synonyms.len());
@@ -112,7 +114,7 @@ fn describe(
             set.filter_map(|name| config::resolve_broker(name, &layers)).map(as_set_for_all).collect()
         }
         ResourceType::BROKER => {
-            // Not `+1` nor `01`: there would be many names for one long answer.
+            // Reject `+1` and `01`. Otherwise many different names would each get the same long response.
             if asked.resource_name.as_str() != node.id.to_string() {
                 let message = format!("this is broker {}; send the request to broker {}", node.id, asked.resource_name);
                 return Err((ErrorCode::InvalidRequest, message.into()));
@@ -125,7 +127,7 @@ fn describe(
         ResourceType::GROUP => {
             let set = set_for(&image, &resource);
             *unset_groups += usize::from(set.is_empty());
-            if *unset_groups > UNSET_GROUPS {
+            if *unset_groups > MAX_UNCONFIGURED_GROUPS {
                 return Err((ErrorCode::PolicyViolation, "too many groups in one request".into()));
             }
             names(Scope::Group).filter_map(|name| config::resolve_group(name, &set, &layers)).collect()
@@ -138,10 +140,10 @@ fn describe(
         }
         _ => return Err((ErrorCode::InvalidRequest, "this config resource type is not supported".into())),
     };
-    Ok(resolved.into_iter().map(|resolved| told(context, resolved, request)).collect())
+    Ok(resolved.into_iter().map(|resolved| to_config(context, resolved, request)).collect())
 }
 
-/// An entry that is no key of the topic. Tools copy neither defaults nor read-only entries.
+/// An entry that is not a topic config. Tools copy neither defaults nor read-only entries.
 fn read_only((name, value): (&str, String)) -> Resolved {
     Resolved {
         name: name.to_owned(),
@@ -155,7 +157,7 @@ fn read_only((name, value): (&str, String)) -> Resolved {
     }
 }
 
-/// A limit of memory is shown as the node's budget leaves it; its synonyms say what was set.
+/// Shows a memory limit as capped by the node's budget. Its synonyms show the configured value.
 fn as_in_force(mut resolved: Resolved, settings: &Settings) -> Resolved {
     let request_memory = config::key!("vltava.request.memory.bytes");
     if resolved.name == request_memory && resolved.source == config::Source::Default {
@@ -167,7 +169,7 @@ fn as_in_force(mut resolved: Resolved, settings: &Settings) -> Resolved {
     resolved
 }
 
-/// Of what is set for all brokers only that layer is shown.
+/// Shows only the cluster-wide default layer of a config.
 fn as_set_for_all(mut resolved: Resolved) -> Resolved {
     resolved.synonyms.retain(|synonym| synonym.source == config::Source::DynamicDefaultBroker);
     if let Some(synonym) = resolved.synonyms.first() {
@@ -177,7 +179,7 @@ fn as_set_for_all(mut resolved: Resolved) -> Resolved {
     resolved
 }
 
-fn told(context: &Context, resolved: Resolved, request: &DescribeConfigsRequest) -> Config {
+fn to_config(context: &Context, resolved: Resolved, request: &DescribeConfigsRequest) -> Config {
     let synonyms = resolved.synonyms.into_iter().map(|synonym| Synonym {
         name: synonym.name.into(),
         value: synonym.value.map(Str::from),

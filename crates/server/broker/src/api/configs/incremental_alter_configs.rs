@@ -1,7 +1,8 @@
 //! IncrementalAlterConfigs (44), versions 0–1: sets, removes, appends to and subtracts from single keys (KIP-339).
 //!
-//! Behaviour: every resource is answered for itself; one that is named twice is INVALID_REQUEST in each place. Log levels are
-//! this node's own and never reach the controller (`loggers.rs`). Its TLS is tried first (`trial.rs`).
+//! Behaviour: each resource gets its own result. A resource that is named twice fails with INVALID_REQUEST in both
+//! entries. Log levels are local to this node and never reach the controller (`loggers.rs`). The node validates changes
+//! of its own TLS settings first (`trial.rs`).
 //! Authorization: AlterConfigs on the topic, the group or the cluster.
 
 use std::collections::HashMap;
@@ -16,7 +17,9 @@ use wire::incremental_alter_configs_request::Resource as Asked;
 use wire::incremental_alter_configs_response::Response;
 use wire::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
-use super::refusal::{Refused, as_told, authorize, check_alterable, check_group_value, check_node, check_tiering};
+use super::refusal::{
+    Refused, as_broker_error, authorize, check_alterable, check_group_value, check_node, check_tiering,
+};
 use super::{loggers, trial};
 
 pub(crate) async fn handle(
@@ -42,11 +45,11 @@ pub(crate) async fn handle(
         };
         match result {
             Ok(changes) => {
-                responses.push((told(kind, &name, None), changes.is_some()));
+                responses.push((to_response(kind, &name, None), changes.is_some()));
                 to_forward.extend(copy.filter(|_| changes.is_some()));
                 asked.extend(changes);
             }
-            Err(refused) => responses.push((told(kind, &name, Some(refused)), false)),
+            Err(rejection) => responses.push((to_response(kind, &name, Some(rejection)), false)),
         }
     }
     let remote = IncrementalAlterConfigsRequest {
@@ -75,12 +78,12 @@ pub(crate) async fn handle(
         if !waits {
             return response;
         }
-        let refused = match results.next().map(|result| result.result) {
+        let rejection = match results.next().map(|result| result.result) {
             Some(Ok(())) => None,
-            Some(Err(refusal)) => Some(as_told(&context, ResourceType(response.resource_type), refusal)),
+            Some(Err(refusal)) => Some(as_broker_error(&context, ResourceType(response.resource_type), refusal)),
             None => Some((failure, "the controller did not respond".into())),
         };
-        told(response.resource_type, &response.resource_name, refused)
+        to_response(response.resource_type, &response.resource_name, rejection)
     });
     IncrementalAlterConfigsResponse { responses: responses.collect(), ..IncrementalAlterConfigsResponse::default() }
 }
@@ -116,8 +119,8 @@ async fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Ref
     Ok(changes)
 }
 
-fn told(kind: i8, name: &Str, refused: Option<Refused>) -> Response {
-    let (code, message) = refused.map_or((ErrorCode::None, None), |(code, message)| (code, Some(message)));
+fn to_response(kind: i8, name: &Str, rejection: Option<Refused>) -> Response {
+    let (code, message) = rejection.map_or((ErrorCode::None, None), |(code, message)| (code, Some(message)));
     Response {
         error_code: code.code(),
         error_message: message,

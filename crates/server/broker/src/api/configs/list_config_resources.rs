@@ -1,7 +1,7 @@
 //! ListConfigResources (74), versions 0–1: the resources that can be or are configured.
 //!
-//! Version notes: 0 lists subscriptions to clients' metrics only (its name was ListClientMetricsResources); 1 names the types,
-//! none meaning all. Authorization: DescribeConfigs on the cluster.
+//! Version notes: 0 lists subscriptions to clients' metrics only (its name was ListClientMetricsResources); 1 names the
+//! types, none meaning all. Authorization: DescribeConfigs on the cluster.
 
 use metadata::image::ResourceType;
 use request_path::request::Context;
@@ -20,15 +20,15 @@ const TYPES: [ResourceType; 5] = [
 
 pub(crate) async fn handle(context: Context, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse {
     if !context.allows(Operation::DescribeConfigs, Resource::CLUSTER) {
-        return refused(ErrorCode::ClusterAuthorizationFailed);
+        return rejected(ErrorCode::ClusterAuthorizationFailed);
     }
     let types: Vec<ResourceType> = match (context.version(), request.resource_types.as_slice()) {
         (0, _) => vec![ResourceType::CLIENT_METRICS],
         (_, []) => TYPES.to_vec(),
         (_, asked) if asked.iter().any(|&code| !TYPES.contains(&ResourceType(code))) => {
-            return refused(ErrorCode::UnsupportedVersion);
+            return rejected(ErrorCode::UnsupportedVersion);
         }
-        // Each once, however often it is named.
+        // List each type once, even if the request repeats it.
         (_, asked) => TYPES.into_iter().filter(|kind| asked.contains(&kind.0)).collect(),
     };
     let image = context.node.cluster.image();
@@ -47,6 +47,6 @@ pub(crate) async fn handle(context: Context, request: ListConfigResourcesRequest
     ListConfigResourcesResponse { config_resources: resources, ..ListConfigResourcesResponse::default() }
 }
 
-fn refused(code: ErrorCode) -> ListConfigResourcesResponse {
+fn rejected(code: ErrorCode) -> ListConfigResourcesResponse {
     ListConfigResourcesResponse { error_code: code.code(), ..ListConfigResourcesResponse::default() }
 }

@@ -1,6 +1,8 @@
-//! Log levels as configuration (resource type BROKER_LOGGER, KIP-412): read and changed while the node runs, forgotten at a restart.
+//! Log levels as configuration (resource type BROKER_LOGGER, KIP-412). They can be read and changed at run time, and a
+//! restart resets them.
 //!
-//! A logger is a part of this program (`broker`, `storage`, `broker::cluster` …); `root` stands for all without a level of their own.
+//! A logger is a crate or module of Vltava (`broker`, `storage`, `broker::cluster` …); `root` applies to all loggers
+//! without a level of their own.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +18,10 @@ use metadata::controller::ConfigOperation;
 use metadata::image::ResourceType;
 use request_path::request::Context;
 
-/// Code of a level's source in answers: it was set for this broker's logger.
+/// The config source of a level in responses: a dynamic broker logger config.
 const SOURCE: i8 = 6;
 
-/// The loggers that were asked for, and their levels.
+/// Returns the requested loggers with their levels.
 pub(super) fn describe(context: &Context, asked: &Described) -> Result<Vec<Config>, Refused> {
     check_is_this_node(context, &asked.resource_name)?;
     let wanted = |name: &str| match asked.configuration_keys.as_deref() {
@@ -27,16 +29,16 @@ pub(super) fn describe(context: &Context, asked: &Described) -> Result<Vec<Confi
         Some(keys) => keys.iter().any(|key| key == name),
     };
     let levels = context.node.loggers.levels().into_iter().filter(|(name, _)| wanted(name));
-    let told = levels.map(|(name, level)| Config {
+    let described = levels.map(|(name, level)| Config {
         name: name.into(),
         value: Some(level.name().into()),
         config_source: SOURCE,
         ..Config::default()
     });
-    Ok(told.collect())
+    Ok(described.collect())
 }
 
-/// Changes levels; nothing is changed where one of the changes is wrong.
+/// Changes log levels. If any change is invalid, none is applied.
 pub(super) fn alter(context: &Context, asked: &Altered, validate_only: bool) -> Result<(), Refused> {
     authorize(context, Operation::AlterConfigs, ResourceType::BROKER_LOGGER, &asked.resource_name)?;
     check_is_this_node(context, &asked.resource_name)?;
@@ -85,7 +87,7 @@ pub(super) fn alter(context: &Context, asked: &Altered, validate_only: bool) -> 
 }
 
 fn check_is_this_node(context: &Context, name: &str) -> Result<(), Refused> {
-    // Not `+1` nor `01`: there would be many names for one long answer.
+    // Reject `+1` and `01`. Otherwise many different names would each get the same long response.
     if name == context.node.id.to_string() {
         return Ok(());
     }

@@ -1,4 +1,4 @@
-//! Configuration: reading and changing what topics, brokers and groups do.
+//! The APIs that read and change the configs of topics, brokers and groups.
 
 pub(crate) mod alter_configs;
 pub(crate) mod describe_configs;

@@ -1,4 +1,4 @@
-//! Who may read or change which configuration.
+//! Authorization and validation that the config APIs share.
 
 use coordinators::share_partitions::check_dead_letter_topic;
 use metadata::image::ResourceType;
@@ -9,10 +9,10 @@ use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 
-/// Why a resource is refused: the code and words.
+/// The error code and message for a rejected resource.
 pub(super) type Refused = (ErrorCode, Str);
 
-/// May the connection's user do this to the configuration of a resource?
+/// Checks that the principal may perform this operation on the configuration of a resource.
 pub(super) fn authorize(
     context: &Context,
     operation: Operation,
@@ -32,7 +32,8 @@ pub(super) fn authorize(
     if is_allowed { Ok(()) } else { Err((code, Str::EMPTY)) }
 }
 
-/// Who talks to a broker changes that broker's own settings, or those of all. A controller takes those of any.
+/// A broker accepts changes of its own configs and of the cluster-wide defaults. A controller accepts those of any
+/// node.
 pub(super) fn check_node(context: &Context, kind: ResourceType, name: &str) -> Result<(), Refused> {
     let is_here = name.is_empty() || name.parse() == Ok(context.node.id) || context.session.is_for_controllers();
     if kind != ResourceType::BROKER || is_here {
@@ -63,8 +64,8 @@ pub(super) fn check_group_value(
     }
 }
 
-/// What the controller has refused, as a broker says it: a setting of a node that does not fit is a request that does not.
-pub(super) fn as_told(context: &Context, kind: ResourceType, refusal: Refusal) -> Refused {
+/// Converts the controller's error into the one that a broker returns: an invalid node config is an invalid request.
+pub(super) fn as_broker_error(context: &Context, kind: ResourceType, refusal: Refusal) -> Refused {
     let is_of_node = kind == ResourceType::BROKER && (context.is_forwarded() || !context.session.is_for_controllers());
     match refusal.code {
         ErrorCode::InvalidConfig if is_of_node => (ErrorCode::InvalidRequest, refusal.message),
@@ -72,7 +73,8 @@ pub(super) fn as_told(context: &Context, kind: ResourceType, refusal: Refusal) -
     }
 }
 
-/// Rejects a change of a topic that would lose records which are only in the object store. Only a broker can ask the leaders.
+/// Rejects a change of a topic that would lose records which are only in the object store. Only a broker can ask the
+/// leaders.
 pub(super) async fn check_tiering(
     context: &Context,
     resource: &ConfigResource,
@@ -105,7 +107,7 @@ fn was_checked_by_sender(context: &Context) -> bool {
         && session.software_version().is_some_and(|it| !it.starts_with("0.1."))
 }
 
-/// Can this configuration be changed through the controller?
+/// Checks that this type of configuration can be changed through the controller.
 pub(super) fn check_alterable(kind: ResourceType) -> Result<(), Refused> {
     match kind {
         ResourceType::TOPIC | ResourceType::BROKER | ResourceType::GROUP | ResourceType::CLIENT_METRICS => Ok(()),

@@ -1,7 +1,9 @@
-//! Settings of this node's TLS are tried before the controller stores them: whoever is told that a certificate is replaced must not find the old one.
+//! Validates this node's TLS settings before the controller stores them. After a successful response, clients must not
+//! get the old certificate.
 //!
-//! Only the node itself can try them, for the files are on its machine. A listener is tried where one of its keys is named, even with the value that
-//! it has: that is how Kafka is told of a new file. So a broken file keeps no other setting from being changed.
+//! Only the node itself can validate them, because the files are on its machine. A listener is validated if the request
+//! names one of its keys, even with an unchanged value, which is how Kafka's operators announce a new file. So a broken
+//! file does not block changes of other settings.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,12 +17,12 @@ use types::ErrorCode;
 
 use super::refusal::Refused;
 
-/// Is this the node itself?
+/// Returns true if the resource is this node.
 pub(super) fn is_due(context: &Context, resource: &ConfigResource) -> bool {
     !context.is_forwarded() && *resource == ConfigResource::broker(context.node.id)
 }
 
-/// Tries these settings in place of all that the node has.
+/// Validates these settings as a replacement for all dynamic settings of the node.
 pub(super) async fn of_whole(context: &Context, asked: &ResourceConfigs) -> Result<(), Refused> {
     let given = asked.configs.iter().filter_map(|(name, value)| Some((name.to_string(), value.as_ref()?.to_string())));
     let (own, before) = (BTreeMap::from_iter(given), set_for(&context.node.cluster.image(), &asked.resource));
@@ -28,9 +30,9 @@ pub(super) async fn of_whole(context: &Context, asked: &ResourceConfigs) -> Resu
     of(context, listener_security, own).await
 }
 
-/// Tries the node's settings with these changes.
+/// Validates the node's settings with these changes applied.
 pub(super) async fn of_changes(context: &Context, asked: &ResourceChanges) -> Result<(), Refused> {
-    // Each key once: the controller refuses anything else.
+    // Keep each key once, because the controller rejects duplicates.
     let changes: BTreeMap<&str, _> = asked.changes.iter().map(|change| (&change.name[..], change)).collect();
     let listener_security = concerned(context, changes.keys().copied());
     let mut own = set_for(&context.node.cluster.image(), &asked.resource);
@@ -45,7 +47,7 @@ pub(super) async fn of_changes(context: &Context, asked: &ResourceChanges) -> Re
     of(context, listener_security, own).await
 }
 
-/// The listeners of whose TLS one of these keys speaks.
+/// Returns the listeners whose TLS settings include one of these keys.
 fn concerned<'k>(context: &Context, keys: impl Iterator<Item = &'k str> + Clone) -> Vec<Arc<ListenerSecurity>> {
     let is_concerned =
         |security: &&Arc<ListenerSecurity>| security.encryption().is_some_and(|tls| tls.follows_any(keys.clone()));
@@ -79,7 +81,7 @@ async fn of(
     let (node, aside) = (context.node.clone(), context.node.memory.work.reserve_blocking_thread().await);
     let tried = tasks::blocking(move || {
         let _aside = aside;
-        // No key of TLS can be set for all nodes. Values that do not fit their keys are for the controller to refuse.
+        // No TLS key can be set cluster-wide. The controller rejects invalid values.
         let Ok(settings) = node.settings.overlaid(&BTreeMap::new(), &own) else { return Ok(()) };
         listener_security
             .iter()

@@ -13,7 +13,7 @@ use metadata::{Answer, Command, Refusal};
 use request_path::request::Context;
 use types::ErrorCode;
 
-/// Authorizes and submits a command. `pick` takes the result out of its answer.
+/// Authorizes and submits a command. `pick` extracts the result from its `Answer`.
 async fn submit<T>(
     context: &Context,
     command: Command,

@@ -1,7 +1,7 @@
-//! ConsumerGroupDescribe (69), versions 0–1: groups whose coordinator assigns, and their members, as they are (KIP-848).
+//! ConsumerGroupDescribe (69), versions 0–1: the state and members of groups with server-side assignment (KIP-848).
 //!
-//! Version notes: 1 says which protocol each member speaks. Authorization: Describe on each group; a group with a member that
-//! reads a topic which may not be described is not told (TOPIC_AUTHORIZATION_FAILED).
+//! Version notes: 1 adds the protocol of each member. Authorization: Describe on each group. A group fails with
+//! TOPIC_AUTHORIZATION_FAILED if a member reads a topic that the client may not describe.
 
 use groups::{
     Answer, Command, ConsumerGroupDescription, ConsumerMemberDescription, DescribeConsumerGroups, Partitions,
@@ -18,7 +18,7 @@ use wire::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 use crate::api::once::once;
 use crate::api::together::{AT_ONCE, together};
 
-/// How answers name the protocol of a member.
+/// The codes for a member's protocol in responses.
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
@@ -39,25 +39,25 @@ pub(crate) async fn handle(context: Context, request: ConsumerGroupDescribeReque
 
 async fn describe(context: &Context, group_id: Str) -> Group {
     if !ask::serves_consumer_protocol(context) {
-        return refused(group_id, ErrorCode::UnsupportedVersion, None);
+        return rejected(group_id, ErrorCode::UnsupportedVersion, None);
     }
     if !context.allows(Operation::Describe, Resource::group(&group_id)) {
-        return refused(group_id, ErrorCode::GroupAuthorizationFailed, None);
+        return rejected(group_id, ErrorCode::GroupAuthorizationFailed, None);
     }
     let command = Command::DescribeConsumers(DescribeConsumerGroups { group_ids: vec![group_id.clone()] });
     match ask::ask(context, &group_id, command).await {
         Ok(Answer::DescribeConsumers(mut described)) => match described.pop() {
-            Some(described) => told(context, described),
-            None => refused(group_id, ask::UNEXPECTED, None),
+            Some(described) => to_group(context, described),
+            None => rejected(group_id, ask::UNEXPECTED, None),
         },
-        Ok(_) => refused(group_id, ask::UNEXPECTED, None),
-        Err(code) => refused(group_id, code, None),
+        Ok(_) => rejected(group_id, ask::UNEXPECTED, None),
+        Err(code) => rejected(group_id, code, None),
     }
 }
 
-fn told(context: &Context, group: ConsumerGroupDescription) -> Group {
+fn to_group(context: &Context, group: ConsumerGroupDescription) -> Group {
     if !group.error.is_none() {
-        return refused(group.group_id, group.error, group.error_message);
+        return rejected(group.group_id, group.error, group.error_message);
     }
     let members: Vec<Member> = group.members.into_iter().map(|member| member_of(context, member)).collect();
     let assigned = members.iter().flat_map(|member| &member.assignment.topic_partitions).map(|topic| &topic.topic_name);
@@ -66,7 +66,7 @@ fn told(context: &Context, group: ConsumerGroupDescription) -> Group {
     let mut read = members.iter().flat_map(|member| &member.subscribed_topic_names).chain(named);
     if read.any(|topic| !context.would_allow(Operation::Describe, Resource::topic(topic))) {
         let message = "The group has described topic(s) that the client is not authorized to describe.";
-        return refused(group.group_id, ErrorCode::TopicAuthorizationFailed, Some(Str::from_static(message)));
+        return rejected(group.group_id, ErrorCode::TopicAuthorizationFailed, Some(Str::from_static(message)));
     }
     Group {
         group_id: group.group_id,
@@ -111,6 +111,6 @@ fn named<'p>(context: &Context, partitions: &'p Partitions) -> impl Iterator<Ite
     })
 }
 
-fn refused(group_id: Str, code: ErrorCode, message: Option<Str>) -> Group {
+fn rejected(group_id: Str, code: ErrorCode, message: Option<Str>) -> Group {
     Group { group_id, error_code: code.code(), error_message: message, ..Group::default() }
 }

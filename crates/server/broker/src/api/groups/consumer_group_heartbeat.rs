@@ -1,8 +1,10 @@
-//! ConsumerGroupHeartbeat (68), versions 0–1: a member of a group whose coordinator assigns (KIP-848).
+//! ConsumerGroupHeartbeat (68), versions 0–1: the heartbeat of a member of a group with server-side assignment
+//! (KIP-848).
 //!
-//! Behaviour: the coordinator can hold a response without news, as for `heartbeat`.
-//! Version notes: 1 patterns of topics that the coordinator resolves, and members that make their own ids (KIP-1082).
-//! Authorization: Read on the group, Describe on each topic that is named; a pattern stands for topics that may be described.
+//! Behaviour: the coordinator can delay a response that has no changes, as for `heartbeat`.
+//! Version notes: 1 topic patterns that the coordinator resolves, and member ids that clients generate (KIP-1082).
+//! Authorization: Read on the group, Describe on each topic that is named; a pattern matches only topics that the
+//! client may describe.
 
 use groups::{Answer, Command, ConsumerHeartbeat, ConsumerHeartbeatAnswer, Viewer};
 use request_path::api::groups::ask;
@@ -19,22 +21,22 @@ pub(crate) async fn handle(
     request: ConsumerGroupHeartbeatRequest,
 ) -> Outcome<ConsumerGroupHeartbeatResponse> {
     if !ask::serves_consumer_protocol(&context) {
-        return refused(ErrorCode::UnsupportedVersion);
+        return rejected(ErrorCode::UnsupportedVersion);
     }
     if !context.allows(Operation::Read, Resource::group(&request.group_id)) {
-        return refused(ErrorCode::GroupAuthorizationFailed);
+        return rejected(ErrorCode::GroupAuthorizationFailed);
     }
     let names = request.subscribed_topic_names.iter().flatten();
     if names.into_iter().any(|name| !context.allows(Operation::Describe, Resource::topic(name))) {
-        return refused(ErrorCode::TopicAuthorizationFailed);
+        return rejected(ErrorCode::TopicAuthorizationFailed);
     }
-    // While the answer is held, nothing here holds the buffer that the request came in.
+    // Copy the ids, so that a delayed response does not keep the request's buffer allocated.
     let (group_id, member_id) = (request.group_id.detached(), request.member_id.detached());
     let command = Command::ConsumerHeartbeat(command(&context, request));
     match heartbeat::answered(&context, group_id, member_id, command).await {
-        Ok((Answer::ConsumerHeartbeat(answer), held)) => Outcome::RespondDelayed(told(answer), held),
-        Ok((Answer::Done(code), _)) | Err(code) => refused(code),
-        Ok(_) => refused(ask::UNEXPECTED),
+        Ok((Answer::ConsumerHeartbeat(answer), held)) => Outcome::RespondDelayed(to_response(answer), held),
+        Ok((Answer::Done(code), _)) | Err(code) => rejected(code),
+        Ok(_) => rejected(ask::UNEXPECTED),
     }
 }
 
@@ -62,7 +64,8 @@ fn command(context: &Context, request: ConsumerGroupHeartbeatRequest) -> Consume
     }
 }
 
-/// Which topics the connection's user may describe, now and later: patterns are matched again when topics are made.
+/// Decides which topics the principal may describe. It outlives the request, because patterns are matched again when
+/// topics are created.
 fn viewer(context: &Context) -> Viewer {
     let (authorization, host) = (context.node.authorization.clone(), context.session.host());
     let Some(principal) = context.principal().cloned() else { return Viewer::new(|_| false) };
@@ -71,7 +74,7 @@ fn viewer(context: &Context) -> Viewer {
     })
 }
 
-fn told(answer: ConsumerHeartbeatAnswer) -> ConsumerGroupHeartbeatResponse {
+fn to_response(answer: ConsumerHeartbeatAnswer) -> ConsumerGroupHeartbeatResponse {
     let assignment = answer.assignment.map(|topics| Assignment {
         topic_partitions: topics
             .into_iter()
@@ -94,6 +97,6 @@ fn told(answer: ConsumerHeartbeatAnswer) -> ConsumerGroupHeartbeatResponse {
     }
 }
 
-fn refused(code: ErrorCode) -> Outcome<ConsumerGroupHeartbeatResponse> {
+fn rejected(code: ErrorCode) -> Outcome<ConsumerGroupHeartbeatResponse> {
     ConsumerGroupHeartbeatResponse { error_code: code.code(), ..ConsumerGroupHeartbeatResponse::default() }.into()
 }

@@ -1,7 +1,7 @@
-//! DescribeGroups (15), versions 0–6: classic groups as they are.
+//! DescribeGroups (15), versions 0–6: the state and members of classic groups.
 //!
-//! Version notes: 3+ authorized operations; 4+ instance ids; 6 a missing group is GROUP_ID_NOT_FOUND, before it is "Dead"
-//! (KIP-1043). Authorization: Describe on each group.
+//! Version notes: 3+ authorized operations; 4+ instance ids; 6 a missing group is GROUP_ID_NOT_FOUND, and in earlier
+//! versions has the state "Dead" (KIP-1043). Authorization: Describe on each group.
 
 use groups::{Answer, Command, DescribeGroups, DescribedGroup};
 use request_path::api::groups::ask;
@@ -32,7 +32,7 @@ pub(crate) async fn handle(context: Context, request: DescribeGroupsRequest) -> 
 
 async fn describe(context: &Context, group_id: Str) -> Group {
     if !context.allows(Operation::Describe, Resource::group(&group_id)) {
-        return refused(group_id, ErrorCode::GroupAuthorizationFailed);
+        return rejected(group_id, ErrorCode::GroupAuthorizationFailed);
     }
     let command = Command::Describe(DescribeGroups {
         group_ids: vec![group_id.clone()],
@@ -40,15 +40,15 @@ async fn describe(context: &Context, group_id: Str) -> Group {
     });
     match ask::ask(context, &group_id, command).await {
         Ok(Answer::Describe(mut described)) => match described.pop() {
-            Some(described) => told(described),
-            None => refused(group_id, ask::UNEXPECTED),
+            Some(described) => to_group(described),
+            None => rejected(group_id, ask::UNEXPECTED),
         },
-        Ok(_) => refused(group_id, ask::UNEXPECTED),
-        Err(code) => refused(group_id, code),
+        Ok(_) => rejected(group_id, ask::UNEXPECTED),
+        Err(code) => rejected(group_id, code),
     }
 }
 
-fn told(group: DescribedGroup) -> Group {
+fn to_group(group: DescribedGroup) -> Group {
     let known = matches!(group.error, ErrorCode::None | ErrorCode::GroupIdNotFound);
     let members = group.members.into_iter().map(|member| Member {
         member_id: member.member_id,
@@ -65,10 +65,10 @@ fn told(group: DescribedGroup) -> Group {
         protocol_type: group.protocol_type,
         protocol_data: group.protocol_name,
         members: members.collect(),
-        ..refused(group.group_id, group.error)
+        ..rejected(group.group_id, group.error)
     }
 }
 
-fn refused(group_id: Str, code: ErrorCode) -> Group {
+fn rejected(group_id: Str, code: ErrorCode) -> Group {
     Group { error_code: code.code(), group_id, authorized_operations: i32::MIN, ..Group::default() }
 }

@@ -1,6 +1,6 @@
 //! FindCoordinator (10), versions 0–6: which node coordinates a group, a transactional id or a share partition.
 //!
-//! Behaviour: the topic of the coordinators is made when the first one is looked for. Version notes: 1+ key types; 4+ several keys.
+//! Behaviour: the first lookup creates the coordinators' internal topic. Version notes: 1+ key types; 4+ several keys.
 //! Authorization: Describe on the group or the transactional id; ClusterAction for a share partition (version 6+).
 
 use std::time::Duration;
@@ -57,7 +57,8 @@ async fn respond(context: &Context, request: FindCoordinatorRequest) -> FindCoor
 /// A librdkafka producer that waits for a destroyed group coordinator handle (see `add_offsets_to_txn.rs`) repeats the
 /// lookup only when a connection opens or closes, and at most once a second. In a failover it can waste that attempt on
 /// the dead broker, or while it has no connection. Its last chance is the new connection to the transaction
-/// coordinator, so that must open a second later. The client retries an error, whereas a delay could exceed its timeout.
+/// coordinator, so that must open a second later. The client retries an error, whereas a delay could exceed its
+/// timeout.
 fn is_too_early_for_librdkafka(context: &Context) -> bool {
     let is_new = || context.session.usage().age(context.node.clock.now_ms()) < RECENT;
     crate::api::transactions::needs_librdkafka_workarounds(context)

@@ -1,7 +1,7 @@
-//! Heartbeat (12), versions 0–4: a member is alive, and hears when it must join again.
+//! Heartbeat (12), versions 0–4: renews a member's session, and reports when it must rejoin.
 //!
-//! Behaviour: the coordinator can hold the response until a rebalance begins (`groups/holding.rs`). The responses of a
-//! connection keep their order, so the next request on it releases a held one.
+//! Behaviour: the coordinator can delay the response until a rebalance begins (`groups/holding.rs`). The responses of a
+//! connection keep their order, so the next request on it releases a delayed one.
 //! Version notes: 3+ static members. Authorization: Read on the group.
 
 use std::time::Duration;
@@ -19,18 +19,18 @@ pub(crate) async fn handle(context: Context, request: HeartbeatRequest) -> Outco
         return response(ErrorCode::GroupAuthorizationFailed).into();
     }
 
-    // While the answer is held, nothing here holds the buffer that the request came in.
+    // Copy the ids, so that a delayed response does not keep the request's buffer allocated.
     let (group_id, member_id) = (request.group_id.detached(), request.member_id.detached());
     match answered(&context, group_id, member_id, command(&context, request)).await {
         Ok((Answer::Heartbeat(code) | Answer::Done(code), held)) => Outcome::RespondDelayed(response(code), held),
         Ok(_) => response(ask::UNEXPECTED).into(),
-        // A member of a group that is being loaded has nothing to fear: its session begins after the load.
+        // A member of a loading group cannot time out, because its session starts after the load.
         Err(ErrorCode::CoordinatorLoadInProgress) => response(ErrorCode::None).into(),
         Err(code) => response(code).into(),
     }
 }
 
-/// The response to a heartbeat of either protocol, and the time for which the coordinator held it.
+/// The response to a heartbeat of either protocol, and the time for which the coordinator delayed it.
 pub(super) async fn answered(
     context: &Context,
     group_id: Str,

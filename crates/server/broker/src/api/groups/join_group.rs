@@ -1,7 +1,7 @@
 //! JoinGroup (11), versions 0–9: a member joins a classic group, or joins again.
 //!
-//! Version notes: 4+ a member without an id gets one first and comes again (KIP-394); 5+ static members (KIP-345); 7+ the
-//! protocol may be null in the answer; 9+ the leader may be told to skip the assignment.
+//! Version notes: 4+ a member without an id is assigned one and must rejoin (KIP-394); 5+ static members (KIP-345); 7+
+//! the protocol may be null in the response; 9+ the response may instruct the leader to skip the assignment.
 //! Authorization: Read on the group.
 
 use groups::{Answer, Command, JoinAnswer, JoinGroup, new_member_id};
@@ -14,15 +14,15 @@ use wire::{JoinGroupRequest, JoinGroupResponse};
 
 pub(crate) async fn handle(context: Context, request: JoinGroupRequest) -> JoinGroupResponse {
     if !context.allows(Operation::Read, Resource::group(&request.group_id)) {
-        return refused(&context, ErrorCode::GroupAuthorizationFailed, request.member_id);
+        return rejected(&context, ErrorCode::GroupAuthorizationFailed, request.member_id);
     }
-    // The answer may take minutes. Until then nothing here holds the buffer that the request came in.
+    // The response may take minutes. Copy the ids, so that the request's buffer is freed meanwhile.
     let (group_id, member_id) = (request.group_id.detached(), request.member_id.detached());
     let command = command(&context, request);
     match ask::ask(&context, &group_id, command).await {
-        Ok(Answer::Join(answer)) => told(&context, answer),
-        Ok(_) => refused(&context, ask::UNEXPECTED, member_id),
-        Err(code) => refused(&context, code, member_id),
+        Ok(Answer::Join(answer)) => to_response(&context, answer),
+        Ok(_) => rejected(&context, ask::UNEXPECTED, member_id),
+        Err(code) => rejected(&context, code, member_id),
     }
 }
 
@@ -44,7 +44,7 @@ fn command(context: &Context, request: JoinGroupRequest) -> Command {
     })
 }
 
-fn told(context: &Context, answer: JoinAnswer) -> JoinGroupResponse {
+fn to_response(context: &Context, answer: JoinAnswer) -> JoinGroupResponse {
     let members = answer.members.into_iter().map(|member| Member {
         member_id: member.member_id,
         group_instance_id: member.instance_id,
@@ -64,12 +64,12 @@ fn told(context: &Context, answer: JoinAnswer) -> JoinGroupResponse {
     }
 }
 
-/// Answers before version 7 know no null.
+/// The field is not nullable before version 7.
 fn protocol_name(context: &Context, name: Option<Str>) -> Option<Str> {
     if context.version() < 7 { Some(name.unwrap_or_default()) } else { name }
 }
 
-fn refused(context: &Context, code: ErrorCode, member_id: Str) -> JoinGroupResponse {
+fn rejected(context: &Context, code: ErrorCode, member_id: Str) -> JoinGroupResponse {
     JoinGroupResponse {
         error_code: code.code(),
         generation_id: -1,

@@ -12,7 +12,7 @@ use wire::{LeaveGroupRequest, LeaveGroupResponse};
 
 pub(crate) async fn handle(context: Context, request: LeaveGroupRequest) -> LeaveGroupResponse {
     if !context.allows(Operation::Read, Resource::group(&request.group_id)) {
-        return refused(ErrorCode::GroupAuthorizationFailed);
+        return rejected(ErrorCode::GroupAuthorizationFailed);
     }
     let several = context.version() >= 3;
     let reasons: Vec<_> = request.members.iter().map(|member| member.reason.clone()).collect();
@@ -36,18 +36,18 @@ pub(crate) async fn handle(context: Context, request: LeaveGroupRequest) -> Leav
                     log.rebalances.forget_poll_interval(&group_id, &member.member_id);
                 }
             }
-            told(answer, several)
+            to_response(answer, several)
         }
-        Ok(_) => refused(ask::UNEXPECTED),
-        Err(code) => refused(code),
+        Ok(_) => rejected(ask::UNEXPECTED),
+        Err(code) => rejected(code),
     }
 }
 
-fn told(answer: LeaveAnswer, several: bool) -> LeaveGroupResponse {
+fn to_response(answer: LeaveAnswer, several: bool) -> LeaveGroupResponse {
     if !several {
         // With one member there is one error: the request's or the member's.
         let member = answer.members.first().map_or(ErrorCode::None, |member| member.error);
-        return refused(if answer.error.is_none() { member } else { answer.error });
+        return rejected(if answer.error.is_none() { member } else { answer.error });
     }
     let members = answer.members.into_iter().map(|member| Member {
         member_id: member.member_id,
@@ -55,9 +55,9 @@ fn told(answer: LeaveAnswer, several: bool) -> LeaveGroupResponse {
         error_code: member.error.code(),
         ..Member::default()
     });
-    LeaveGroupResponse { members: members.collect(), ..refused(answer.error) }
+    LeaveGroupResponse { members: members.collect(), ..rejected(answer.error) }
 }
 
-fn refused(code: ErrorCode) -> LeaveGroupResponse {
+fn rejected(code: ErrorCode) -> LeaveGroupResponse {
     LeaveGroupResponse { error_code: code.code(), ..LeaveGroupResponse::default() }
 }

@@ -1,7 +1,7 @@
 //! ListGroups (16), versions 0–5: the groups that this node coordinates.
 //!
-//! Version notes: 4+ filter by state; 5+ filter by type. Authorization: Describe on the cluster shows all, otherwise only the
-//! groups that may be described.
+//! Version notes: 4+ filter by state; 5+ filter by type. Authorization: Describe on the cluster lists all groups.
+//! Otherwise each group needs Describe.
 
 use groups::{Answer, Command, ListGroups};
 use request_path::request::Context;

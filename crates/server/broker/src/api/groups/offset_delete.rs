@@ -15,7 +15,7 @@ use wire::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 pub(crate) async fn handle(context: Context, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     if !context.allows(Operation::Delete, Resource::group(&request.group_id)) {
-        return refused(ErrorCode::GroupAuthorizationFailed);
+        return rejected(ErrorCode::GroupAuthorizationFailed);
     }
     let image = context.node.cluster.image();
     // A mirror would restore these offsets.
@@ -40,11 +40,11 @@ pub(crate) async fn handle(context: Context, request: OffsetDeleteRequest) -> Of
     let command = Command::DeleteOffsets(DeleteOffsets { group_id: request.group_id.clone(), topics: asked });
     let answer = match ask::ask(&context, &request.group_id, command).await {
         Ok(Answer::DeleteOffsets(answer)) if answer.error.is_none() => answer,
-        Ok(Answer::DeleteOffsets(answer)) => return refused(answer.error),
-        Ok(_) => return refused(ask::UNEXPECTED),
-        Err(code) => return refused(code),
+        Ok(Answer::DeleteOffsets(answer)) => return rejected(answer.error),
+        Ok(_) => return rejected(ask::UNEXPECTED),
+        Err(code) => return rejected(code),
     };
-    let told: HashMap<_, _> = answer
+    let outcome: HashMap<_, _> = answer
         .topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|result| ((topic.name.clone(), result.partition), result.error)))
@@ -56,8 +56,8 @@ pub(crate) async fn handle(context: Context, request: OffsetDeleteRequest) -> Of
             .iter()
             .map(|asked| {
                 let number = asked.partition_index;
-                let told = told.get(&(topic.name.clone(), number)).copied().unwrap_or(ask::UNEXPECTED);
-                let code = refusal(topic, number).unwrap_or(told);
+                let outcome = outcome.get(&(topic.name.clone(), number)).copied().unwrap_or(ask::UNEXPECTED);
+                let code = refusal(topic, number).unwrap_or(outcome);
                 Partition { partition_index: number, error_code: code.code() }
             })
             .collect(),
@@ -65,6 +65,6 @@ pub(crate) async fn handle(context: Context, request: OffsetDeleteRequest) -> Of
     OffsetDeleteResponse { topics: topics.collect(), ..OffsetDeleteResponse::default() }
 }
 
-fn refused(code: ErrorCode) -> OffsetDeleteResponse {
+fn rejected(code: ErrorCode) -> OffsetDeleteResponse {
     OffsetDeleteResponse { error_code: code.code(), ..OffsetDeleteResponse::default() }
 }

@@ -1,9 +1,9 @@
 //! OffsetFetch (9), versions 1–10: the committed offsets of groups.
 //!
-//! Behaviour: `null` topics mean all (from version 2); a partition without a commit has offset −1. What is named twice is told once.
-//! Unknown topic ids and denied topics come last in their group, as in Kafka.
-//! Version notes: 2+ an error for the whole; 5+ leader epochs; 7+ `require_stable`; 8+ several groups; 10 topics by id.
-//! Authorization: Describe on each group, Describe on each topic; topics that may not be seen are left out of "all".
+//! Behaviour: `null` topics mean all (from version 2); a partition without a commit has offset −1. Duplicate entries
+//! are returned once. Unknown topic ids and denied topics come last in their group, as in Kafka.
+//! Version notes: 2+ a top-level error; 5+ leader epochs; 7+ `require_stable`; 8+ several groups; 10 topics by id.
+//! Authorization: Describe on each group, Describe on each topic; a request for all topics omits the unauthorized ones.
 
 use groups::{Answer, Command, FetchGroup, FetchOffsets, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic};
 use request_path::api::groups::ask;
@@ -26,7 +26,7 @@ pub(crate) async fn handle(context: Context, request: OffsetFetchRequest) -> Off
         for some in named.chunks(AT_ONCE) {
             let fetches = some.iter().map(|&asked| fetch(&context, wanted(asked), request.require_stable));
             let fetches: Vec<_> = fetches.collect();
-            groups.extend(together(fetches).await.into_iter().map(told));
+            groups.extend(together(fetches).await.into_iter().map(to_group));
         }
         return OffsetFetchResponse { groups, ..OffsetFetchResponse::default() };
     }
@@ -40,7 +40,7 @@ pub(crate) async fn handle(context: Context, request: OffsetFetchRequest) -> Off
     single(&context, fetched, asked)
 }
 
-/// What a request of several groups wants of one.
+/// Converts one group of a batched request for the coordinator.
 fn wanted(asked: &AskedGroup) -> FetchGroup {
     let topic = |it: &AskedTopic| FetchTopic {
         name: it.name.clone(),
@@ -55,7 +55,7 @@ fn wanted(asked: &AskedGroup) -> FetchGroup {
     }
 }
 
-/// The answer before version 8. Version 1 has no error for the whole: each partition carries it.
+/// Builds the response before version 8. Version 1 has no top-level error, so each partition carries it.
 fn single(context: &Context, fetched: FetchedGroup, asked: Vec<FetchTopic>) -> OffsetFetchResponse {
     let topics = if fetched.error.is_none() || context.version() >= 2 {
         fetched.topics
@@ -85,7 +85,7 @@ fn single(context: &Context, fetched: FetchedGroup, asked: Vec<FetchTopic>) -> O
     }
 }
 
-fn told(fetched: FetchedGroup) -> Group {
+fn to_group(fetched: FetchedGroup) -> Group {
     let topics = fetched.topics.into_iter().map(|topic| GroupTopic {
         name: topic.name,
         topic_id: topic.topic_id,
@@ -109,7 +109,7 @@ fn told(fetched: FetchedGroup) -> Group {
 async fn fetch(context: &Context, mut group: FetchGroup, require_stable: bool) -> FetchedGroup {
     let group_id = group.group_id.clone();
     if !context.allows(Operation::Describe, Resource::group(&group_id)) {
-        return refused(group_id, ErrorCode::GroupAuthorizationFailed);
+        return rejected(group_id, ErrorCode::GroupAuthorizationFailed);
     }
     let all = group.topics.is_none();
     if let Some(mut topics) = group.topics.take() {
@@ -162,13 +162,13 @@ async fn ask_one(context: &Context, group: FetchGroup, require_stable: bool) -> 
     let group_id = group.group_id.clone();
     let command = Command::FetchOffsets(FetchOffsets { groups: vec![group], require_stable });
     match ask::ask(context, &group_id, command).await {
-        Ok(Answer::FetchOffsets(mut groups)) => groups.pop().unwrap_or_else(|| refused(group_id, ask::UNEXPECTED)),
-        Ok(_) => refused(group_id, ask::UNEXPECTED),
-        Err(code) => refused(group_id, code),
+        Ok(Answer::FetchOffsets(mut groups)) => groups.pop().unwrap_or_else(|| rejected(group_id, ask::UNEXPECTED)),
+        Ok(_) => rejected(group_id, ask::UNEXPECTED),
+        Err(code) => rejected(group_id, code),
     }
 }
 
-/// Version 10 names topics by id in "all", too; a topic that is gone has none and is left out.
+/// Version 10 identifies topics by id, also in a response for all topics. A deleted topic has no id and is omitted.
 fn name_by_id(context: &Context, fetched: &mut FetchedGroup) {
     if context.version() < 10 {
         return;
@@ -194,6 +194,6 @@ fn failed(topic: &FetchTopic, code: ErrorCode) -> FetchedTopic {
     FetchedTopic { name: topic.name.clone(), topic_id: topic.topic_id, partitions: partitions.collect() }
 }
 
-fn refused(group_id: Str, code: ErrorCode) -> FetchedGroup {
+fn rejected(group_id: Str, code: ErrorCode) -> FetchedGroup {
     FetchedGroup { group_id, error: code, topics: Vec::new() }
 }

@@ -1,6 +1,6 @@
-//! SyncGroup (14), versions 0–5: the leader brings the assignment, every member fetches its part.
+//! SyncGroup (14), versions 0–5: the group leader submits the assignment, and each member receives its part.
 //!
-//! Version notes: 3+ static members; 5+ protocol type and name are checked and told (KIP-559).
+//! Version notes: 3+ static members; 5+ protocol type and name are checked and returned (KIP-559).
 //! Authorization: Read on the group.
 
 use groups::{Answer, Command, SyncGroup};
@@ -12,13 +12,13 @@ use wire::{SyncGroupRequest, SyncGroupResponse};
 
 pub(crate) async fn handle(context: Context, request: SyncGroupRequest) -> SyncGroupResponse {
     if !context.allows(Operation::Read, Resource::group(&request.group_id)) {
-        return refused(ErrorCode::GroupAuthorizationFailed);
+        return rejected(ErrorCode::GroupAuthorizationFailed);
     }
-    // Version 5 made both mandatory; a client that leaves one out cannot be held to it.
+    // Version 5 requires both fields. If a client omits one, the coordinator cannot check it.
     if context.version() >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
-        return refused(ErrorCode::InconsistentGroupProtocol);
+        return rejected(ErrorCode::InconsistentGroupProtocol);
     }
-    // The leader may take minutes. Until then nothing here holds the buffer that the request came in.
+    // The group leader may take minutes. Copy the id, so that the request's buffer is freed meanwhile.
     let group_id = request.group_id.detached();
     let command = command(request);
     match ask::ask(&context, &group_id, command).await {
@@ -29,8 +29,8 @@ pub(crate) async fn handle(context: Context, request: SyncGroupRequest) -> SyncG
             assignment: answer.assignment,
             ..SyncGroupResponse::default()
         },
-        Ok(_) => refused(ask::UNEXPECTED),
-        Err(code) => refused(code),
+        Ok(_) => rejected(ask::UNEXPECTED),
+        Err(code) => rejected(code),
     }
 }
 
@@ -47,6 +47,6 @@ fn command(request: SyncGroupRequest) -> Command {
     })
 }
 
-fn refused(code: ErrorCode) -> SyncGroupResponse {
+fn rejected(code: ErrorCode) -> SyncGroupResponse {
     SyncGroupResponse { error_code: code.code(), ..SyncGroupResponse::default() }
 }

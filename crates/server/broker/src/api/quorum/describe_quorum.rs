@@ -1,4 +1,4 @@
-//! DescribeQuorum (55), versions 0–2: leader, voters and observers of the metadata quorum, and how far each is.
+//! DescribeQuorum (55), versions 0–2: leader, voters and observers of the metadata quorum, and the progress of each.
 //!
 //! Version notes: 1+ timestamps of fetches; 2+ directory ids, error messages and the voters' listeners.
 //! Authorization: Describe on the cluster.

@@ -28,7 +28,7 @@ async fn serve<M: Tagged>(
         Ok(response) => convert(response).unwrap_or_else(|| rejected(ErrorCode::UnknownServerError)),
         // Apache Kafka's nodes expect this error code only from their own network layer.
         Err(ErrorCode::BrokerNotAvailable) => return Outcome::Close,
-        // This log says nothing about that of another cluster.
+        // This log cannot be compared with that of another cluster.
         Err(code @ ErrorCode::InconsistentClusterId) => return Outcome::Respond(rejected(code)),
         Err(code) => rejected(code),
     };

@@ -1,10 +1,11 @@
 //! DeleteRecords (21), versions 0–2: moves a partition's log start ahead.
 //!
-//! Behaviour: −1 means the high watermark; an offset beyond it or negative is OFFSET_OUT_OF_RANGE; one at or before the log
-//! start changes nothing. A topic whose cleanup policy is `compact` alone refuses with POLICY_VIOLATION. The answer carries
-//! the new low watermark, and is sent when the log starts are on the disk: what was deleted does not come back after a crash.
-//! It also waits until the followers that could be elected have stored their log starts, for at most the request's timeout.
-//! Segments that hold nothing else go at once. Authorization: Delete on each topic.
+//! Behaviour: −1 means the high watermark. A higher offset, or any other negative one, fails with OFFSET_OUT_OF_RANGE.
+//! An offset at or before the log start changes nothing. A topic whose only cleanup policy is `compact` fails with
+//! POLICY_VIOLATION. The response has the new low watermark. It is sent when the log start offsets are on disk, so
+//! deleted records do not return after a crash. It also waits until the followers that could be elected have stored
+//! theirs, for at most the request's timeout. Segments that have only deleted records are deleted at once.
+//! Authorization: Delete on each topic.
 
 use std::sync::Arc;
 
@@ -80,8 +81,8 @@ async fn await_followers(node: &Node, response: &mut DeleteRecordsResponse, dead
     }
 }
 
-/// Makes the new log starts durable and lets go of the segments before them. Gives back the partitions whose start could not be
-/// written; other directories than theirs are left alone.
+/// Makes the new log start offsets durable and deletes the segments before them. Returns the partitions whose offset
+/// could not be written. Directories without a changed partition are not touched.
 fn settle(node: &Node, changed: &[Arc<Partition>]) -> Vec<TopicPartition> {
     let mut failed = Vec::new();
     for (directory, logs) in node.directories.grouped(&node.broker().partitions.all()) {

@@ -1,6 +1,6 @@
-//! DescribeProducers (61), version 0: the producers that a partition remembers (KIP-664).
+//! DescribeProducers (61), version 0: the active producers of a partition (KIP-664).
 //!
-//! Behaviour: a partition that is named twice is told once. Followers respond too, because
+//! Behaviour: a partition that is named twice is described once. Followers respond too, because
 //! `kafka-transactions find-hanging --broker-id` queries every replica on a broker.
 //! Authorization: Read on each topic.
 

@@ -1,12 +1,13 @@
 //! ListOffsets (2), versions 1–11: offsets by timestamp, and the ends of a partition.
 //!
-//! Behaviour: −1 latest (the high watermark, or the last stable offset for read-committed), −2 earliest, −3 the record with
-//! the greatest timestamp (7+), −4 earliest local (8+), −5 latest tiered (9+), −6 earliest pending upload (11+): without
-//! remote storage −4 is the log start, −5 and −6 have no answer (−1). A timestamp gives the first record that is not
-//! older, looked for inside compressed batches. A special timestamp that the version does not know: UNSUPPORTED_VERSION.
-//! Other replica ids than a consumer's see up to the log end, and the debugging id −2 may query a follower.
-//! Version notes: 4+ leader epochs are checked and told; 5+ OFFSET_NOT_AVAILABLE. A partition that is named twice: INVALID_REQUEST.
-//! A broker's request may instead have a query for the lag of groups in a tagged field (`crate::lag`).
+//! Behaviour: −1 latest (the high watermark, or the last stable offset for read-committed), −2 earliest, −3 the record
+//! with the greatest timestamp (7+), −4 earliest local (8+), −5 latest tiered (9+), −6 earliest pending upload (11+):
+//! without remote storage −4 is the log start, −5 and −6 return −1. A timestamp gives the first record that is not
+//! older, also inside compressed batches. A special timestamp that the version lacks fails with UNSUPPORTED_VERSION.
+//! Replica ids other than a consumer's see up to the log end, and the debugging id −2 may query a follower.
+//! Version notes: 4+ leader epochs are checked and returned; 5+ OFFSET_NOT_AVAILABLE. A partition that is named twice
+//! fails with INVALID_REQUEST. A broker's request may instead have a query for the lag of groups in a tagged field
+//! (`crate::lag`).
 //! Authorization: Describe on each topic, or ClusterAction on the cluster for a follower.
 
 use std::sync::Arc;
@@ -176,7 +177,7 @@ fn answer(version: i16, number: i32, result: Result<Found, ErrorCode>) -> Answer
         Ok(found) => (ErrorCode::None, found.unwrap_or(nothing)),
         Err(code) => (code, nothing),
     };
-    // Answers before version 4 have no place for it.
+    // Responses before version 4 have no such field.
     let leader_epoch = if version >= 4 { leader_epoch } else { NO_EPOCH };
     Answer { partition_index: number, error_code: code.code(), timestamp, offset, leader_epoch, ..Answer::default() }
 }

@@ -1,7 +1,7 @@
-//! OffsetForLeaderEpoch (23), versions 2–4: where an epoch ended, so that a reader can tell whether its log has diverged
-//! (KIP-101, KIP-320).
+//! OffsetForLeaderEpoch (23), versions 2–4: where an epoch ended, so that a reader can tell whether its log has
+//! diverged (KIP-101, KIP-320).
 //!
-//! Behaviour: the end offset of the largest epoch not above the one asked for; −1 and −1 when there is none.
+//! Behaviour: the end offset of the largest epoch not above the requested one; −1 and −1 when there is none.
 //! Authorization: ClusterAction on the cluster, or Describe on each topic.
 
 use request_path::request::Context;

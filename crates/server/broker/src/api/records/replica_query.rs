@@ -1,4 +1,5 @@
-//! Responds to another replica's query (`peers/query.rs`) for compaction, a repair or eviction, as leader or as follower.
+//! Responds to another replica's query (`peers/query.rs`) for compaction, a repair or eviction, as leader or as
+//! follower.
 //!
 //! Authorization: ClusterAction on the cluster.
 

@@ -1,7 +1,7 @@
-//! AlterClientQuotas (49), versions 0–1: limits of users, clients and addresses come, change and go (KIP-546).
+//! AlterClientQuotas (49), versions 0–1: sets and removes the quotas of users, clients and addresses (KIP-546).
 //!
-//! Behaviour: each entity is answered for itself; where one of its changes is refused, none is made. Authorization: AlterConfigs on the
-//! cluster.
+//! Behaviour: each entity gets its own result. If one of its changes is rejected, none of them is applied.
+//! Authorization: AlterConfigs on the cluster.
 
 use metadata::controller::{AlterClientQuotas, QuotaChanges};
 use metadata::image::QuotaEntity;
@@ -10,15 +10,15 @@ use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::alter_client_quotas_request::Entry;
-use wire::alter_client_quotas_response::{Entity as ToldEntity, Entry as Told};
+use wire::alter_client_quotas_response::{Entity as ResultEntity, Entry as ResultEntry};
 use wire::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 
 pub(crate) async fn handle(context: Context, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
     let entries: Vec<QuotaChanges> = request.entries.into_iter().map(read).collect();
     let entities: Vec<QuotaEntity> = entries.iter().map(|entry| entry.entity.clone()).collect();
     let refuse_all = |code: ErrorCode, message: &'static str| {
-        let told = entities.into_iter().map(|entity| told(entity, code, Some(message.into())));
-        AlterClientQuotasResponse { entries: told.collect(), ..AlterClientQuotasResponse::default() }
+        let results = entities.into_iter().map(|entity| result_entry(entity, code, Some(message.into())));
+        AlterClientQuotasResponse { entries: results.collect(), ..AlterClientQuotasResponse::default() }
     };
     if !context.allows(Operation::AlterConfigs, Resource::CLUSTER) {
         return refuse_all(ErrorCode::ClusterAuthorizationFailed, "Cluster authorization failed.");
@@ -27,8 +27,8 @@ pub(crate) async fn handle(context: Context, request: AlterClientQuotasRequest) 
     match context.ask_controller(Command::AlterClientQuotas(command)).await {
         Ok(Answer::AlterClientQuotas(altered)) => {
             let entries = altered.into_iter().map(|altered| match altered.result {
-                Ok(()) => told(altered.entity, ErrorCode::None, None),
-                Err(refusal) => told(altered.entity, refusal.code, Some(refusal.message)),
+                Ok(()) => result_entry(altered.entity, ErrorCode::None, None),
+                Err(refusal) => result_entry(altered.entity, refusal.code, Some(refusal.message)),
             });
             AlterClientQuotasResponse { entries: entries.collect(), ..AlterClientQuotasResponse::default() }
         }
@@ -44,11 +44,11 @@ fn read(entry: Entry) -> QuotaChanges {
     }
 }
 
-fn told(entity: QuotaEntity, code: ErrorCode, message: Option<Str>) -> Told {
-    let parts = entity.0.into_iter().map(|(entity_type, entity_name)| ToldEntity {
+fn result_entry(entity: QuotaEntity, code: ErrorCode, message: Option<Str>) -> ResultEntry {
+    let parts = entity.0.into_iter().map(|(entity_type, entity_name)| ResultEntity {
         entity_type,
         entity_name,
-        ..ToldEntity::default()
+        ..ResultEntity::default()
     });
-    Told { entity: parts.collect(), error_code: code.code(), error_message: message, ..Told::default() }
+    ResultEntry { entity: parts.collect(), error_code: code.code(), error_message: message, ..ResultEntry::default() }
 }

@@ -1,7 +1,7 @@
-//! AlterUserScramCredentials (51), version 0: SCRAM credentials come, change and go (KIP-554).
+//! AlterUserScramCredentials (51), version 0: creates, replaces and deletes SCRAM credentials (KIP-554).
 //!
-//! Behaviour: the client sends salted passwords; only keys derived from them go into the metadata log. Each user is answered for
-//! itself, and may stand in a request once. Authorization: Alter on the cluster.
+//! Behaviour: the client sends salted passwords; only keys derived from them go into the metadata log. Each user gets
+//! its own result, and may appear only once in a request. Authorization: Alter on the cluster.
 
 use metadata::controller::{AlterScramCredentials, NewScramCredential};
 use metadata::image::ScramKey;
@@ -23,7 +23,7 @@ pub(crate) async fn handle(
     let refuse_all = |code: ErrorCode| {
         users.sort();
         users.dedup();
-        let results = users.into_iter().map(|user| told(user, code, Some(code.name().into())));
+        let results = users.into_iter().map(|user| user_result(user, code, Some(code.name().into())));
         AlterUserScramCredentialsResponse { results: results.collect(), ..AlterUserScramCredentialsResponse::default() }
     };
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
@@ -37,8 +37,8 @@ pub(crate) async fn handle(
     match context.ask_controller(Command::AlterScramCredentials(command)).await {
         Ok(Answer::AlterScramCredentials(altered)) => {
             let results = altered.into_iter().map(|altered| match altered.result {
-                Ok(()) => told(altered.user, ErrorCode::None, None),
-                Err(refusal) => told(altered.user, refusal.code, Some(refusal.message)),
+                Ok(()) => user_result(altered.user, ErrorCode::None, None),
+                Err(refusal) => user_result(altered.user, refusal.code, Some(refusal.message)),
             });
             AlterUserScramCredentialsResponse {
                 results: results.collect(),
@@ -50,7 +50,7 @@ pub(crate) async fn handle(
     }
 }
 
-/// The keys that go into the log, so that the salted password goes no further than here.
+/// Derives the keys for the metadata log, so that the salted password never leaves this function.
 fn derived(upsertion: Upsertion) -> NewScramCredential {
     let rounds = u32::try_from(upsertion.iterations).unwrap_or(0);
     let credential = ScramHash::from_code(upsertion.mechanism)
@@ -59,6 +59,6 @@ fn derived(upsertion: Upsertion) -> NewScramCredential {
     NewScramCredential { key, iterations: upsertion.iterations, credential }
 }
 
-fn told(user: Str, code: ErrorCode, message: Option<Str>) -> Altered {
+fn user_result(user: Str, code: ErrorCode, message: Option<Str>) -> Altered {
     Altered { user, error_code: code.code(), error_message: message, ..Altered::default() }
 }

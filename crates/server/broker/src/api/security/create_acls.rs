@@ -1,8 +1,8 @@
-//! CreateAcls (30), versions 1–3: access control entries are added (KIP-140, KIP-290).
+//! CreateAcls (30), versions 1–3: adds ACLs (KIP-140, KIP-290).
 //!
-//! Behaviour: each entry is answered for itself; one that exists already is a success. Without an authorizer: SECURITY_DISABLED.
-//! An entry with a number that nobody knows is INVALID_REQUEST. So is the whole request if it denies a group something
-//! while a broker ignores groups. Authorization: Alter on the cluster.
+//! Behaviour: each ACL gets its own result, and one that already exists succeeds. Without an authorizer, all fail with
+//! SECURITY_DISABLED. An ACL with an unknown code fails with INVALID_REQUEST. So does the whole request if it denies a
+//! group something while a broker ignores groups. Authorization: Alter on the cluster.
 
 use broker_state::authorization::groups;
 use metadata::controller::CreateAcls;
@@ -27,7 +27,7 @@ fn broker_that_would_ignore(context: &Context, request: &CreateAclsRequest) -> O
 
 pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> CreateAclsResponse {
     let refuse_all = |code: ErrorCode, message: &str| CreateAclsResponse {
-        results: request.creations.iter().map(|_| told(code, Some(message.into()))).collect(),
+        results: request.creations.iter().map(|_| acl_result(code, Some(message.into()))).collect(),
         ..CreateAclsResponse::default()
     };
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
@@ -56,11 +56,11 @@ pub(crate) async fn handle(context: Context, request: CreateAclsRequest) -> Crea
     }
     let mut results = results.into_iter();
     let results = read.into_iter().map(|read| match read {
-        Err(part) => told(ErrorCode::InvalidRequest, Some(format!("the ACL has an invalid {part}").into())),
+        Err(part) => acl_result(ErrorCode::InvalidRequest, Some(format!("the ACL has an invalid {part}").into())),
         Ok(_) => match results.next() {
-            Some(Ok(())) => told(ErrorCode::None, None),
-            Some(Err(refusal)) => told(refusal.code, Some(refusal.message)),
-            None => told(failure, None),
+            Some(Ok(())) => acl_result(ErrorCode::None, None),
+            Some(Err(refusal)) => acl_result(refusal.code, Some(refusal.message)),
+            None => acl_result(failure, None),
         },
     });
     CreateAclsResponse { results: results.collect(), ..CreateAclsResponse::default() }
@@ -78,6 +78,6 @@ fn read(creation: Creation) -> Result<Acl, &'static str> {
     })
 }
 
-fn told(code: ErrorCode, message: Option<Str>) -> Created {
+fn acl_result(code: ErrorCode, message: Option<Str>) -> Created {
     Created { error_code: code.code(), error_message: message, ..Created::default() }
 }

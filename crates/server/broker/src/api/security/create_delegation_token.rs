@@ -1,7 +1,8 @@
-//! CreateDelegationToken (38), versions 1–3: makes a token with which others can act for a user (KIP-48).
+//! CreateDelegationToken (38), versions 1–3: creates a token with which others can act for a user (KIP-48).
 //!
-//! Behaviour: only who has shown who he is may ask, and not by a token. Version notes: 3 tokens for another user (KIP-373).
-//! Authorization: CreateTokens on the user, for a token that is not one's own.
+//! Behaviour: the client must have authenticated, and not with a delegation token. Version notes: 3 tokens for another
+//! user (KIP-373).
+//! Authorization: CreateTokens on the user, if the owner is another user.
 
 use bytes::Bytes;
 use metadata::controller::CreateDelegationToken;
@@ -11,7 +12,7 @@ use security::{Operation, Principal, Resource, ResourceType};
 use types::{ErrorCode, Str, Uuid};
 use wire::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 
-use super::tokens::{TELLS_REQUESTER_SINCE, may_ask};
+use super::tokens::{REQUESTER_SINCE, may_ask};
 
 /// The only kind of principal that may renew a token.
 const USER: &str = "User";
@@ -30,14 +31,14 @@ fn named_owner(request: &CreateDelegationTokenRequest) -> Option<Principal> {
 pub(crate) async fn handle(context: Context, request: CreateDelegationTokenRequest) -> CreateDelegationTokenResponse {
     let requester = context.principal().cloned().unwrap_or_else(Principal::anonymous);
     let owner = named_owner(&request).unwrap_or_else(|| requester.clone());
-    // Older versions have no place for it.
-    let told = (context.version() >= TELLS_REQUESTER_SINCE).then_some(&requester);
+    // Older versions have no such field.
+    let shown_requester = (context.version() >= REQUESTER_SINCE).then_some(&requester);
     let respond = |code: ErrorCode| CreateDelegationTokenResponse {
         error_code: code.code(),
         principal_type: owner.kind().into(),
         principal_name: owner.name().into(),
-        token_requester_principal_type: told.map(Principal::kind).unwrap_or_default().into(),
-        token_requester_principal_name: told.map(Principal::name).unwrap_or_default().into(),
+        token_requester_principal_type: shown_requester.map(Principal::kind).unwrap_or_default().into(),
+        token_requester_principal_name: shown_requester.map(Principal::name).unwrap_or_default().into(),
         issue_timestamp_ms: -1,
         expiry_timestamp_ms: -1,
         max_timestamp_ms: -1,

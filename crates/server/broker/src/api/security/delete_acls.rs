@@ -1,6 +1,7 @@
-//! DeleteAcls (31), versions 1–3: the access control entries that filters mean are removed (KIP-140, KIP-290).
+//! DeleteAcls (31), versions 1–3: removes the ACLs that match the filters (KIP-140, KIP-290).
 //!
-//! Behaviour: each filter is answered for itself, with the entries that are gone. Without an authorizer: SECURITY_DISABLED.
+//! Behaviour: each filter gets its own result, which lists the removed ACLs. Without an authorizer, all fail with
+//! SECURITY_DISABLED.
 //! Authorization: Alter on the cluster.
 
 use metadata::controller::DeleteAcls;
@@ -14,7 +15,7 @@ use wire::{DeleteAclsRequest, DeleteAclsResponse};
 
 pub(crate) async fn handle(context: Context, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let refuse_all = |code: ErrorCode, message: &'static str| DeleteAclsResponse {
-        filter_results: request.filters.iter().map(|_| refused(code, Some(message.into()))).collect(),
+        filter_results: request.filters.iter().map(|_| rejected(code, Some(message.into()))).collect(),
         ..DeleteAclsResponse::default()
     };
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
@@ -36,13 +37,14 @@ pub(crate) async fn handle(context: Context, request: DeleteAclsRequest) -> Dele
     }
     let mut results = results.into_iter();
     let results = read.into_iter().map(|read| match read {
-        Err(part) => refused(ErrorCode::InvalidRequest, Some(format!("the filter's {part} is unknown").into())),
+        Err(part) => rejected(ErrorCode::InvalidRequest, Some(format!("the filter's {part} is unknown").into())),
         Ok(_) => match results.next() {
-            Some(Ok(gone)) => {
-                FilterResult { matching_acls: gone.into_iter().map(told).collect(), ..FilterResult::default() }
-            }
-            Some(Err(refusal)) => refused(refusal.code, Some(refusal.message)),
-            None => refused(failure, None),
+            Some(Ok(gone)) => FilterResult {
+                matching_acls: gone.into_iter().map(to_matching_acl).collect(),
+                ..FilterResult::default()
+            },
+            Some(Err(refusal)) => rejected(refusal.code, Some(refusal.message)),
+            None => rejected(failure, None),
         },
     });
     DeleteAclsResponse { filter_results: results.collect(), ..DeleteAclsResponse::default() }
@@ -60,7 +62,7 @@ fn read(filter: Filter) -> Result<AclFilter, &'static str> {
     })
 }
 
-fn told(acl: Acl) -> MatchingAcl {
+fn to_matching_acl(acl: Acl) -> MatchingAcl {
     MatchingAcl {
         resource_type: acl.kind.code(),
         resource_name: acl.name,
@@ -73,6 +75,6 @@ fn told(acl: Acl) -> MatchingAcl {
     }
 }
 
-fn refused(code: ErrorCode, message: Option<Str>) -> FilterResult {
+fn rejected(code: ErrorCode, message: Option<Str>) -> FilterResult {
     FilterResult { error_code: code.code(), error_message: message, ..FilterResult::default() }
 }

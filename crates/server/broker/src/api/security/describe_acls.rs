@@ -1,6 +1,7 @@
-//! DescribeAcls (29), versions 1–3: the access control entries that a filter means (KIP-140, KIP-290).
+//! DescribeAcls (29), versions 1–3: lists the ACLs that match a filter (KIP-140, KIP-290).
 //!
-//! Behaviour: entries come together by resource. Without an authorizer: SECURITY_DISABLED. Authorization: Describe on the cluster.
+//! Behaviour: the ACLs are grouped by resource. Without an authorizer, the request fails with SECURITY_DISABLED.
+//! Authorization: Describe on the cluster.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,10 @@ use wire::{DescribeAclsRequest, DescribeAclsResponse};
 
 pub(crate) async fn handle(context: Context, request: DescribeAclsRequest) -> DescribeAclsResponse {
     if !context.allows(Operation::Describe, Resource::CLUSTER) {
-        return refused(ErrorCode::ClusterAuthorizationFailed, "Cluster authorization failed.".into());
+        return rejected(ErrorCode::ClusterAuthorizationFailed, "Cluster authorization failed.".into());
     }
     if !context.node.authorization.is_enforced() {
-        return refused(ErrorCode::SecurityDisabled, "No Authorizer is configured on the broker".into());
+        return rejected(ErrorCode::SecurityDisabled, "No Authorizer is configured on the broker".into());
     }
     let filter = AclFilter::read(RawFilter {
         resource_type: request.resource_type_filter,
@@ -28,7 +29,7 @@ pub(crate) async fn handle(context: Context, request: DescribeAclsRequest) -> De
     });
     let filter = match filter {
         Ok(filter) => filter,
-        Err(part) => return refused(ErrorCode::InvalidRequest, format!("the filter's {part} is unknown").into()),
+        Err(part) => return rejected(ErrorCode::InvalidRequest, format!("the filter's {part} is unknown").into()),
     };
     let image = context.node.cluster.image();
     let mut resources: BTreeMap<(i8, i8, Str), Vec<AclDescription>> = BTreeMap::new();
@@ -56,6 +57,6 @@ fn described(acl: Acl) -> AclDescription {
     }
 }
 
-fn refused(code: ErrorCode, message: Str) -> DescribeAclsResponse {
+fn rejected(code: ErrorCode, message: Str) -> DescribeAclsResponse {
     DescribeAclsResponse { error_code: code.code(), error_message: Some(message), ..DescribeAclsResponse::default() }
 }

@@ -1,6 +1,7 @@
 //! DescribeClientQuotas (48), versions 0–1: the quotas in the metadata log (KIP-546).
 //!
-//! Behaviour: an entry is told when every component of the request fits it and, if the request is strict, it has no others.
+//! Behaviour: an entity is returned if it matches every component of the request. With a strict request, it must also
+//! have no other components.
 //! Authorization: DescribeConfigs on the cluster.
 
 use std::collections::BTreeMap;
@@ -15,7 +16,7 @@ use wire::describe_client_quotas_request::Component;
 use wire::describe_client_quotas_response::{Entity, Entry, Value};
 use wire::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 
-/// What a component asks of an entity's name of its type.
+/// How a component matches the name that an entity has for the component's type.
 #[derive(Debug)]
 enum Match {
     Exactly(Str),
@@ -30,18 +31,18 @@ type Refused = (ErrorCode, Str);
 
 pub(crate) async fn handle(context: Context, request: DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
     if !context.allows(Operation::DescribeConfigs, Resource::CLUSTER) {
-        return refused((ErrorCode::ClusterAuthorizationFailed, "Cluster authorization failed.".into()));
+        return rejected((ErrorCode::ClusterAuthorizationFailed, "Cluster authorization failed.".into()));
     }
     match filter(request.components) {
         Ok(filter) => {
             let entries = entries(&context.node.cluster.image(), &filter, request.strict);
             DescribeClientQuotasResponse { entries: Some(entries), ..DescribeClientQuotasResponse::default() }
         }
-        Err(reason) => refused(reason),
+        Err(reason) => rejected(reason),
     }
 }
 
-fn refused((code, message): Refused) -> DescribeClientQuotasResponse {
+fn rejected((code, message): Refused) -> DescribeClientQuotasResponse {
     DescribeClientQuotasResponse {
         error_code: code.code(),
         error_message: Some(message),
@@ -81,7 +82,7 @@ fn entries(image: &ClusterImage, filter: &BTreeMap<Str, Match>, strict: bool) ->
     let fitting = image.client_quotas().iter().filter(|(entity, _)| fits(entity, filter, strict));
     fitting
         .map(|(entity, quotas)| Entry {
-            entity: entity.0.iter().map(|(kind, name)| told(kind, name.as_ref())).collect(),
+            entity: entity.0.iter().map(|(kind, name)| to_entity(kind, name.as_ref())).collect(),
             values: quotas
                 .iter()
                 .map(|(key, value)| Value { key: key.clone(), value: *value, ..Value::default() })
@@ -101,7 +102,7 @@ fn fits(entity: &QuotaEntity, filter: &BTreeMap<Str, Match>, strict: bool) -> bo
     every && (!strict || entity.0.len() == filter.len())
 }
 
-fn told(kind: &Str, name: Option<&Str>) -> Entity {
+fn to_entity(kind: &Str, name: Option<&Str>) -> Entity {
     Entity { entity_type: kind.clone(), entity_name: name.cloned(), ..Entity::default() }
 }
 
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn components_choose_entries() {
+    fn components_select_entities() {
         let image = image(&[
             &[("user", Some("alice"))],
             &[("user", None)],
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_that_mean_nothing_are_refused() {
+    fn invalid_filters_are_rejected() {
         let code = |components| filter(components).expect_err("it means nothing").0;
         assert_eq!(code(vec![component("", 2, None)]), ErrorCode::InvalidRequest);
         assert_eq!(code(vec![component("topic", 2, None)]), ErrorCode::UnsupportedVersion);

@@ -1,7 +1,8 @@
 //! DescribeDelegationToken (41), versions 1–3: tokens with their secrets (KIP-48).
 //!
-//! Behaviour: null owners mean all, an empty list means none. Version notes: 3+ who asked for each (KIP-373).
-//! Authorization: everybody sees the tokens that he owns, has asked for or may renew; others with Describe on the token, or DescribeTokens on its owner.
+//! Behaviour: null owners mean all, an empty list means none. Version notes: 3+ the requester of each token (KIP-373).
+//! Authorization: a principal sees the tokens that it owns, has requested or may renew. Other tokens need Describe on
+//! the token, or DescribeTokens on its owner.
 
 use std::collections::HashSet;
 
@@ -13,22 +14,22 @@ use types::{ErrorCode, Str};
 use wire::describe_delegation_token_response::{Renewer, Token};
 use wire::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
 
-use super::tokens::{TELLS_REQUESTER_SINCE, may_ask};
+use super::tokens::{REQUESTER_SINCE, may_ask};
 
 pub(crate) async fn handle(
     context: Context,
     request: DescribeDelegationTokenRequest,
 ) -> DescribeDelegationTokenResponse {
-    let told = |code: ErrorCode, tokens| DescribeDelegationTokenResponse {
+    let respond = |code: ErrorCode, tokens| DescribeDelegationTokenResponse {
         error_code: code.code(),
         tokens,
         ..DescribeDelegationTokenResponse::default()
     };
     if !may_ask(&context) {
-        return told(ErrorCode::DelegationTokenRequestNotAllowed, Vec::new());
+        return respond(ErrorCode::DelegationTokenRequestNotAllowed, Vec::new());
     }
     if !context.node.tokens.are_enabled() {
-        return told(ErrorCode::DelegationTokenAuthDisabled, Vec::new());
+        return respond(ErrorCode::DelegationTokenAuthDisabled, Vec::new());
     }
     let owners = request.owners.map(|owners| {
         let owners = owners.into_iter();
@@ -39,7 +40,7 @@ pub(crate) async fn handle(
     let asked =
         records.filter(|record| owners.as_ref().is_none_or(|owners| holders(record).any(|it| owners.contains(it))));
     let seen = asked.filter(|record| may_see(&context, record));
-    told(ErrorCode::None, seen.map(|record| token(&context, record)).collect())
+    respond(ErrorCode::None, seen.map(|record| token(&context, record)).collect())
 }
 
 fn holders(record: &DelegationTokenRecord) -> impl Iterator<Item = &str> {
@@ -61,8 +62,8 @@ fn token(context: &Context, record: &DelegationTokenRecord) -> Token {
         Err(_) => (Str::EMPTY, text.clone()),
     };
     let (principal_type, principal_name) = parts(&record.owner);
-    // Older versions have no place for it.
-    let tells_requester = context.version() >= TELLS_REQUESTER_SINCE;
+    // Older versions have no such field.
+    let tells_requester = context.version() >= REQUESTER_SINCE;
     let requester = if tells_requester { parts(&record.requester) } else { Default::default() };
     let (token_requester_principal_type, token_requester_principal_name) = requester;
     let renewers = record.renewers.iter().map(|renewer| {

@@ -1,6 +1,7 @@
-//! DescribeUserScramCredentials (50), version 0: which SCRAM credentials users have (KIP-554). Never the keys.
+//! DescribeUserScramCredentials (50), version 0: which SCRAM credentials users have (KIP-554). It never returns the
+//! keys.
 //!
-//! Behaviour: null or no users mean all. A user that is named twice, or has no credential, is told so for itself.
+//! Behaviour: null or no users mean all. A user that is named twice, or has no credential, gets its own error.
 //! Authorization: Describe on the cluster.
 
 use std::collections::BTreeMap;
@@ -41,7 +42,7 @@ pub(crate) async fn handle(
         known.entry(key.user.clone()).or_default().push(info);
     }
     let results = if asked.is_empty() {
-        known.into_iter().map(|(user, infos)| told(user, infos)).collect()
+        known.into_iter().map(|(user, infos)| user_result(user, infos)).collect()
     } else {
         let mut count: BTreeMap<Str, usize> = BTreeMap::new();
         asked.into_iter().for_each(|user| *count.entry(user).or_default() += 1);
@@ -53,22 +54,22 @@ pub(crate) async fn handle(
 fn one(user: Str, count: usize, known: &mut BTreeMap<Str, Vec<CredentialInfo>>) -> Described {
     if count > 1 {
         let message = "Cannot describe SCRAM credentials for the same user twice in a single request: ";
-        return refused(user, ErrorCode::DuplicateResource, message);
+        return rejected(user, ErrorCode::DuplicateResource, message);
     }
     match known.remove(&user) {
-        Some(infos) => told(user, infos),
+        Some(infos) => user_result(user, infos),
         None => {
             let message = "Attempt to describe a user credential that does not exist: ";
-            refused(user, ErrorCode::ResourceNotFound, message)
+            rejected(user, ErrorCode::ResourceNotFound, message)
         }
     }
 }
 
-fn told(user: Str, credential_infos: Vec<CredentialInfo>) -> Described {
+fn user_result(user: Str, credential_infos: Vec<CredentialInfo>) -> Described {
     Described { user, credential_infos, ..Described::default() }
 }
 
-fn refused(user: Str, code: ErrorCode, message: &str) -> Described {
+fn rejected(user: Str, code: ErrorCode, message: &str) -> Described {
     let error_message = Some(format!("{message}{user}").into());
     Described { user, error_code: code.code(), error_message, ..Described::default() }
 }

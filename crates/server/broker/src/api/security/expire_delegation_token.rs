@@ -1,6 +1,7 @@
-//! ExpireDelegationToken (40), versions 1–2: a token ends after a while, or at once where that is negative (KIP-48).
+//! ExpireDelegationToken (40), versions 1–2: expires a token after a period, or at once if the period is negative
+//! (KIP-48).
 //!
-//! Authorization: the token's owner and its renewers, who have shown who they are, and not by a token.
+//! Authorization: the token's owner and its renewers, who must have authenticated, and not with a delegation token.
 
 use metadata::{Answer, Command};
 use request_path::request::Context;
@@ -10,23 +11,23 @@ use wire::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
 use super::tokens::change;
 
 pub(crate) async fn handle(context: Context, request: ExpireDelegationTokenRequest) -> ExpireDelegationTokenResponse {
-    let told = |(code, expiry_timestamp_ms): (ErrorCode, i64)| ExpireDelegationTokenResponse {
+    let respond = |(code, expiry_timestamp_ms): (ErrorCode, i64)| ExpireDelegationTokenResponse {
         error_code: code.code(),
         expiry_timestamp_ms,
         ..ExpireDelegationTokenResponse::default()
     };
     let mut command = match change(&context, &request.hmac, request.expiry_time_period_ms) {
         Ok(command) => command,
-        Err(code) => return told((code, -1)),
+        Err(code) => return respond((code, -1)),
     };
-    // Otherwise nobody could end the tokens of a deleted user. A period could also extend a token.
+    // Otherwise the tokens of a deleted user could never be revoked. A period could also extend a token.
     if command.period_ms < 0
         && context.is_administrator()
         && let Some(token) = context.node.cluster.image().delegation_tokens().get(&command.token_id)
     {
         command.requester = token.0.owner.clone();
     }
-    told(match context.ask_controller(Command::ExpireDelegationToken(command)).await {
+    respond(match context.ask_controller(Command::ExpireDelegationToken(command)).await {
         Ok(Answer::ExpireDelegationToken(Ok(until_ms))) => (ErrorCode::None, until_ms),
         Ok(Answer::ExpireDelegationToken(Err(refusal))) => (refusal.code, -1),
         Ok(_) => (ErrorCode::UnknownServerError, -1),

@@ -1,9 +1,10 @@
-//! SaslAuthenticate (36), versions 0–2: a token of the mechanism, and the answer to it (KIP-152, KIP-368).
+//! SaslAuthenticate (36), versions 0–2: exchanges the tokens of a SASL mechanism (KIP-152, KIP-368).
 //!
-//! Behaviour: a failure is answered after `connection.failed.authentication.delay.ms`, and the connection ends. The client hears
-//! why only where that gives nothing away. OAUTHBEARER has words of its own for that (RFC 7628 §3.2.2), which count as an answer; the failure
-//! follows when the client has taken note. Version notes: 1+ how long the session lasts (`connections.max.reauth.ms`).
-//! A broker that lacks the keys to judge a token closes the connection without a response, because clients give up at any error code.
+//! Behaviour: a failure is reported after `connection.failed.authentication.delay.ms`, and the connection is closed.
+//! The client gets the reason only if that reveals nothing. OAUTHBEARER first sends its own error message as a
+//! challenge (RFC 7628 §3.2.2), and the failure follows the client's acknowledgement. Version notes: 1+ the session
+//! lifetime (`connections.max.reauth.ms`). A broker that lacks the keys to validate a token closes the connection
+//! without a response, because clients give up at any error code.
 //! Authorization: none.
 
 use std::sync::Arc;
@@ -24,15 +25,16 @@ use security::sasl::{ScramCredential, ScramHash, ScramName};
 use types::{ErrorCode, Str};
 use wire::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 
-/// Among so many credentials one is looked for whose form that of a user who does not exist can have: anybody can ask for this.
-const LOOKED_AT: usize = 1_000;
+/// The maximum number of credentials that are searched for a model of an unknown user's decoy. The search is limited
+/// because unauthenticated clients can trigger it.
+const MAX_SEARCHED_CREDENTIALS: usize = 1_000;
 
 pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -> Outcome<SaslAuthenticateResponse> {
     let session = &context.session;
     session.security().prepare_for(&request.auth_bytes).await;
     session.authentication().verify_ticket(session.security(), &request.auth_bytes).await;
     let now = context.node.clock.monotonic();
-    match hear(&context.node, session, &request.auth_bytes, now, context.version() > 0) {
+    match process_token(&context.node, session, &request.auth_bytes, now, context.version() > 0) {
         Heard::Challenge(token) | Heard::RefusedByMechanism { token, .. } => Outcome::Respond(answer(token, None)),
         Heard::Done { token, lifetime } => {
             let mut response = answer(token, lifetime);
@@ -49,7 +51,7 @@ pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -
             }
             Outcome::Respond(response)
         }
-        Heard::NotNow => Outcome::Respond(refusal(
+        Heard::NotNow => Outcome::Respond(error_response(
             ErrorCode::IllegalSaslState,
             "SaslAuthenticate request received after successful authentication".into(),
         )),
@@ -60,16 +62,17 @@ pub(crate) async fn handle(context: Context, request: SaslAuthenticateRequest) -
         }
         Heard::Refused { told, .. } => {
             tasks::sleep(session.security().failure_delay).await;
-            Outcome::RespondLast(refusal(ErrorCode::SaslAuthenticationFailed, told.into()))
+            Outcome::RespondLast(error_response(ErrorCode::SaslAuthenticationFailed, told.into()))
         }
     }
 }
 
-/// A token without header, as it follows SaslHandshake 0: its answer is a token too, and there is no word for a failure.
+/// Handles a token without a request header, as sent after SaslHandshake 0. The response is a bare token too, so it
+/// cannot report a failure.
 pub(crate) fn bare_token(node: NodeRef, session: Arc<Session>, token: Bytes, now: Duration) -> Reply {
     Box::pin(async move {
         session.authentication().verify_ticket(session.security(), &token).await;
-        match hear(&node, &session, &token, now, false) {
+        match process_token(&node, &session, &token, now, false) {
             // GSSAPI ends without a last token, and its clients would read an empty one as their next response.
             Heard::Done { .. } if session.authentication().uses_gssapi() => Answer::Nothing,
             Heard::Challenge(token) | Heard::RefusedByMechanism { token, .. } | Heard::Done { token, .. } => {
@@ -87,8 +90,9 @@ pub(crate) fn bare_token(node: NodeRef, session: Arc<Session>, token: Bytes, now
     })
 }
 
-/// Gives a token to the connection's exchange, and counts how it ends. `can_renew`: the client knows how to go on when its session ends.
-fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration, can_renew: bool) -> Heard {
+/// Passes a token to the connection's SASL exchange, and counts the result. `can_renew` means that the client can
+/// re-authenticate when its session expires.
+fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, can_renew: bool) -> Heard {
     let image = node.cluster.image();
     let token = |id: &str| {
         let record = &image.delegation_tokens().get(id)?.0;
@@ -104,10 +108,10 @@ fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration, can_renew: 
             ScramName::User(user) => user,
             ScramName::Token(id) => return token(id).and_then(|_| node.tokens.credential(hash, id)),
         };
-        // Made for everybody: it must not show in the time that the answer takes who exists.
-        let nobody = of_nobody(node, &image, hash, user);
+        // Compute the decoy for every user, so that the response time does not reveal which users exist.
+        let decoy = decoy_credential(node, &image, hash, user);
         let key = ScramKey { user: user.into(), mechanism: hash.code() };
-        let Some(record) = image.scram_credentials().get(&key).map(|known| &known.0) else { return Some(nobody) };
+        let Some(record) = image.scram_credentials().get(&key).map(|known| &known.0) else { return Some(decoy) };
         Some(ScramCredential {
             salt: record.salt.to_vec(),
             stored_key: record.stored_key.to_vec(),
@@ -158,9 +162,11 @@ fn hear(node: &Node, session: &Session, bytes: &[u8], now: Duration, can_renew: 
     heard
 }
 
-/// What a user seems to have that does not exist. It is like what the first user has, and the same after a restart.
-fn of_nobody(node: &Node, image: &ClusterImage, hash: ScramHash, user: &str) -> ScramCredential {
-    let known = image.scram_credentials().iter().take(LOOKED_AT).find(|(key, _)| key.mechanism == hash.code());
+/// Returns the decoy credential of an unknown user. It resembles the first user's credential, and stays the same across
+/// restarts.
+fn decoy_credential(node: &Node, image: &ClusterImage, hash: ScramHash, user: &str) -> ScramCredential {
+    let known =
+        image.scram_credentials().iter().take(MAX_SEARCHED_CREDENTIALS).find(|(key, _)| key.mechanism == hash.code());
     let like = known.map(|(_, known)| (&known.0.salt[..], u32::try_from(known.0.iterations).unwrap_or(0)));
     // All brokers use the same secret. Otherwise two of them would return different salts for unknown users only.
     let secret =
@@ -168,7 +174,7 @@ fn of_nobody(node: &Node, image: &ClusterImage, hash: ScramHash, user: &str) -> 
     ScramCredential::of_nobody(hash, user, &secret.to_bytes(), like)
 }
 
-/// An authentication has failed.
+/// Records a failed authentication.
 pub(crate) fn note_failure(node: &Node, session: &Session, reason: &str) {
     node.metrics.logins.failed(session.authentication().principal().is_some());
     static LINE: RateLimitedLog = RateLimitedLog::new();
@@ -186,7 +192,7 @@ fn answer(token: Vec<u8>, lifetime: Option<Duration>) -> SaslAuthenticateRespons
     }
 }
 
-fn refusal(code: ErrorCode, message: Str) -> SaslAuthenticateResponse {
+fn error_response(code: ErrorCode, message: Str) -> SaslAuthenticateResponse {
     SaslAuthenticateResponse {
         error_code: code.code(),
         error_message: Some(message),

@@ -1,4 +1,4 @@
-//! What the APIs of delegation tokens share: who may ask, and which token is meant.
+//! The checks that the delegation token APIs share: which clients may call them, and which token a request refers to.
 
 use config::SecurityProtocol;
 use metadata::controller::ChangeDelegationToken;
@@ -6,10 +6,11 @@ use request_path::request::Context;
 use security::Principal;
 use types::ErrorCode;
 
-/// The first version of the answers that says who made a token (KIP-373).
-pub(super) const TELLS_REQUESTER_SINCE: i16 = 3;
+/// The first version whose responses name the requester of a token (KIP-373).
+pub(super) const REQUESTER_SINCE: i16 = 3;
 
-/// Has the client shown who it is, and not by a token? Tokens must not make others, or they would never end.
+/// Returns true if the client has authenticated, and not with a delegation token. If tokens could create tokens, access
+/// would never expire.
 pub(crate) fn may_ask(context: &Context) -> bool {
     let is_anonymous = context.principal().is_none_or(|principal| *principal == Principal::anonymous());
     if context.is_forwarded() {
@@ -28,7 +29,7 @@ pub(crate) fn is_admitted<R>(context: &Context, _: &R) -> bool {
     may_ask(context)
 }
 
-/// What is asked of the controller for the token with this secret.
+/// Builds the controller's command for the token with this HMAC.
 pub(super) fn change(context: &Context, hmac: &[u8], period_ms: i64) -> Result<ChangeDelegationToken, ErrorCode> {
     if !may_ask(context) {
         return Err(ErrorCode::DelegationTokenRequestNotAllowed);

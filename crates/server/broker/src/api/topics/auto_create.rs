@@ -1,4 +1,4 @@
-//! Topics that a broker creates on demand: those that clients ask for, and the internal topics.
+//! Topics that a broker creates on demand: those that clients request, and the internal topics.
 //!
 //! A client's topic goes to a remote controller in an Envelope, with the client's principal. An internal topic goes as
 //! the broker's own request, as in Kafka.
@@ -19,7 +19,7 @@ use wire::{Api, CreateTopicsRequest, CreateTopicsResponse};
 use super::create_topics::new_topic;
 use crate::api::changes;
 
-/// How long a client's request waits for the topic. After that the client asks again.
+/// How long a client's request waits for the topic. After that the client retries.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The smallest `segment.bytes` of a topic. The keys for the internal topics accept less, as they did before Kafka 4.0.
 const MIN_SEGMENT_BYTES: i32 = 1 << 20;

@@ -1,7 +1,8 @@
-//! CreatePartitions (37), versions 0–3: gives topics more partitions.
+//! CreatePartitions (37), versions 0–3: adds partitions to topics.
 //!
-//! Behaviour: every topic of the request is answered, also one that is named twice (INVALID_REQUEST).
-//! Version notes: 3+ THROTTLING_QUOTA_EXCEEDED (KIP-599), before that the client only pauses. Authorization: Alter on each topic.
+//! Behaviour: every topic of the request gets a result, also one that is named twice (INVALID_REQUEST).
+//! Version notes: 3+ THROTTLING_QUOTA_EXCEEDED (KIP-599), while older clients are only throttled. Authorization: Alter
+//! on each topic.
 
 use std::collections::HashMap;
 
@@ -12,10 +13,10 @@ use request_path::request::Mutations;
 use request_path::request::{Context, Outcome};
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
-use wire::create_partitions_response::Result as Told;
+use wire::create_partitions_response::Result as TopicResult;
 use wire::{CreatePartitionsRequest, CreatePartitionsResponse};
 
-/// The first version that is refused what exceeds the quota.
+/// The first version that fails with THROTTLING_QUOTA_EXCEEDED when it exceeds the quota.
 const STRICT_SINCE: i16 = 3;
 
 pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -> Outcome<CreatePartitionsResponse> {
@@ -26,7 +27,7 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
     let more = |topic: &wire::create_partitions_request::Topic| {
         let present = image.topic(&topic.name).map(|known| known.partitions.len());
         let more = present.map_or(0, |present| usize::try_from(topic.count).unwrap_or(0).saturating_sub(present));
-        // So many are refused anyway.
+        // The controller rejects this many anyway.
         if more > MAX_PARTITIONS_PER_REQUEST { 0 } else { more }
     };
     let counts: Vec<usize> = request.topics.iter().map(more).collect();
@@ -75,16 +76,16 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
     }
     let mut results = results.into_iter();
     let results = names.into_iter().zip(refusals).zip(counts).map(|((name, refusal), count)| match refusal {
-        Some((code, message)) => told(name, code, Some(message.into())),
+        Some((code, message)) => topic_result(name, code, Some(message.into())),
         None => {
             let result = results.next().map(|result| result.result);
             if !matches!(result, Some(Ok(()))) {
                 mutations.give_back(count);
             }
             match result {
-                Some(Ok(())) => told(name, ErrorCode::None, None),
-                Some(Err(refusal)) => told(name, refusal.code, Some(refusal.message)),
-                None => told(name, failure, Some("the controller did not respond".into())),
+                Some(Ok(())) => topic_result(name, ErrorCode::None, None),
+                Some(Err(refusal)) => topic_result(name, refusal.code, Some(refusal.message)),
+                None => topic_result(name, failure, Some("the controller did not respond".into())),
             }
         }
     });
@@ -92,6 +93,6 @@ pub(crate) async fn handle(context: Context, request: CreatePartitionsRequest) -
     mutations.answer(CreatePartitionsResponse { results, ..CreatePartitionsResponse::default() })
 }
 
-fn told(name: Str, code: ErrorCode, message: Option<Str>) -> Told {
-    Told { name, error_code: code.code(), error_message: message, ..Told::default() }
+fn topic_result(name: Str, code: ErrorCode, message: Option<Str>) -> TopicResult {
+    TopicResult { name, error_code: code.code(), error_message: message, ..TopicResult::default() }
 }

@@ -1,8 +1,9 @@
-//! CreateTopics (19), versions 2–7: makes topics.
+//! CreateTopics (19), versions 2–7: creates topics.
 //!
-//! Behaviour: every topic of the request is answered, also one that is named twice (INVALID_REQUEST). When the answer says
-//! success the topic is committed and usable on this node. Version notes: 4+ −1 for the defaults; 5+ the answer tells
-//! partitions, replicas and configuration; 6+ THROTTLING_QUOTA_EXCEEDED (KIP-599), before that the client only pauses; 7+ topic ids.
+//! Behaviour: every topic of the request gets a result, also one that is named twice (INVALID_REQUEST). After a
+//! successful response, the topic is committed and usable on this node. Version notes: 4+ −1 for the defaults; 5+ the
+//! response has the partitions, replicas and configuration; 6+ THROTTLING_QUOTA_EXCEEDED (KIP-599), while older clients
+//! are only throttled; 7+ topic ids.
 //! Authorization: Create on the cluster or on each topic; DescribeConfigs on the topic to see its configuration.
 
 use std::collections::HashMap;
@@ -17,7 +18,7 @@ use wire::create_topics_request::Topic as Asked;
 use wire::create_topics_response::{Config, Topic};
 use wire::{CreateTopicsRequest, CreateTopicsResponse};
 
-/// The first version that is refused what exceeds the quota.
+/// The first version that fails with THROTTLING_QUOTA_EXCEEDED when it exceeds the quota.
 const STRICT_SINCE: i16 = 6;
 
 pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Outcome<CreateTopicsResponse> {
@@ -58,15 +59,15 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
     }
     let mut results = results.into_iter();
     let answers = names.into_iter().zip(refusals).zip(counts).map(|((name, refusal), count)| match refusal {
-        Some((code, message)) => refused(name, code, message.into()),
+        Some((code, message)) => rejected(name, code, message.into()),
         None => {
             let result = results.next();
             if result.as_ref().is_none_or(|result| result.result.is_err()) {
                 mutations.give_back(count);
             }
             match result {
-                Some(result) => told(&context, result),
-                None => refused(name, failure, "the controller did not respond".into()),
+                Some(result) => to_topic(&context, result),
+                None => rejected(name, failure, "the controller did not respond".into()),
             }
         }
     });
@@ -74,12 +75,12 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
     mutations.answer(CreateTopicsResponse { topics, ..CreateTopicsResponse::default() })
 }
 
-/// How many partitions a topic would bring.
+/// The number of partitions that creating this topic would add.
 fn new_partitions(context: &Context, topic: &Asked) -> usize {
     match topic.assignments.len() {
         _ if context.node.cluster.image().topic(&topic.name).is_some() => 0,
         0 if topic.num_partitions < 0 => context.node.settings.get_int("num.partitions").max(1) as usize,
-        // So many are refused anyway.
+        // The controller rejects this many anyway.
         0 if topic.num_partitions as usize > MAX_PARTITIONS_PER_REQUEST => 0,
         0 => topic.num_partitions as usize,
         assigned => assigned,
@@ -99,10 +100,10 @@ pub(super) fn new_topic(topic: Asked) -> NewTopic {
     }
 }
 
-fn told(context: &Context, result: CreateTopicsResult) -> Topic {
+fn to_topic(context: &Context, result: CreateTopicsResult) -> Topic {
     let created = match result.result {
         Ok(created) => created,
-        Err(refusal) => return refused(result.name, refusal.code, refusal.message),
+        Err(refusal) => return rejected(result.name, refusal.code, refusal.message),
     };
     if !context.would_allow(Operation::DescribeConfigs, Resource::topic(&result.name)) {
         return Topic {
@@ -130,6 +131,6 @@ fn told(context: &Context, result: CreateTopicsResult) -> Topic {
     }
 }
 
-fn refused(name: Str, code: ErrorCode, message: Str) -> Topic {
+fn rejected(name: Str, code: ErrorCode, message: Str) -> Topic {
     Topic { name, error_code: code.code(), error_message: Some(message), ..Topic::default() }
 }

@@ -1,9 +1,10 @@
 //! DeleteTopics (20), versions 1–6: removes topics and their data.
 //!
-//! Behaviour: every topic of the request is answered; when it says success the topic is gone from this node, its files
-//! follow after `file.delete.delay.ms`. Version notes: 5+ error messages and THROTTLING_QUOTA_EXCEEDED (KIP-599), before that the
-//! client only pauses; 6 topics by id.
-//! Authorization: Delete on each topic, or on the cluster. The name of a topic that may not be deleted is not told to who knows its id.
+//! Behaviour: every topic of the request gets a result. After a successful response, the topic is gone from this node,
+//! and its files are removed after `file.delete.delay.ms`. Version notes: 5+ error messages and
+//! THROTTLING_QUOTA_EXCEEDED (KIP-599), while older clients are only throttled; 6 topics by id.
+//! Authorization: Delete on each topic, or on the cluster. A request by id does not reveal the name of a topic that the
+//! client may not delete.
 
 use metadata::controller::{DeleteTopics, TopicSelector};
 use metadata::{Answer, Command};
@@ -15,7 +16,7 @@ use types::{ErrorCode, Str, Uuid};
 use wire::delete_topics_response::Response;
 use wire::{DeleteTopicsRequest, DeleteTopicsResponse};
 
-/// The first version that is refused what exceeds the quota.
+/// The first version that fails with THROTTLING_QUOTA_EXCEEDED when it exceeds the quota.
 const STRICT_SINCE: i16 = 5;
 
 pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Outcome<DeleteTopicsResponse> {
@@ -31,13 +32,13 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Ou
     let mut mutations = Mutations::of(&context, STRICT_SINCE);
     let may_delete_all = context.would_allow(Operation::Delete, Resource::CLUSTER);
     for selector in selectors {
-        let refused = refusal(&context, &selector, may_delete_all);
-        let refused = refused.or_else(|| {
+        let rejected = refusal(&context, &selector, may_delete_all);
+        let rejected = rejected.or_else(|| {
             let exceeded = mutations.take(partitions(&context, &selector)).err();
             exceeded.map(|(code, message)| (code, Some(message.into())))
         });
-        responses.push(match refused {
-            Some((code, message)) => Some(told(selector.name, selector.topic_id, code, message)),
+        responses.push(match rejected {
+            Some((code, message)) => Some(topic_result(selector.name, selector.topic_id, code, message)),
             None => {
                 asked.push(selector);
                 None
@@ -66,10 +67,10 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Ou
             }
             Some(match result {
                 Some(result) => match result.result {
-                    Ok(()) => told(result.name, result.topic_id, ErrorCode::None, None),
-                    Err(refusal) => told(result.name, result.topic_id, refusal.code, Some(refusal.message)),
+                    Ok(()) => topic_result(result.name, result.topic_id, ErrorCode::None, None),
+                    Err(refusal) => topic_result(result.name, result.topic_id, refusal.code, Some(refusal.message)),
                 },
-                None => told(selector.name, selector.topic_id, failure, None),
+                None => topic_result(selector.name, selector.topic_id, failure, None),
             })
         })
     });
@@ -77,7 +78,7 @@ pub(crate) async fn handle(context: Context, request: DeleteTopicsRequest) -> Ou
     mutations.answer(DeleteTopicsResponse { responses, ..DeleteTopicsResponse::default() })
 }
 
-/// How many partitions would go.
+/// The number of partitions that the deletion would remove.
 fn partitions(context: &Context, selector: &TopicSelector) -> usize {
     let image = context.node.cluster.image();
     let topic = match &selector.name {
@@ -101,7 +102,7 @@ fn refusal(context: &Context, selector: &TopicSelector, may_delete_all: bool) ->
     Some((ErrorCode::PolicyViolation, Some(reason.into())))
 }
 
-fn told(name: Option<Str>, topic_id: Uuid, code: ErrorCode, message: Option<Str>) -> Response {
+fn topic_result(name: Option<Str>, topic_id: Uuid, code: ErrorCode, message: Option<Str>) -> Response {
     let message = message.or_else(|| (!code.is_none()).then(|| code.name().into()));
     Response { name, topic_id, error_code: code.code(), error_message: message, ..Response::default() }
 }

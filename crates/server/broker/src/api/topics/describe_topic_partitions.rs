@@ -1,7 +1,8 @@
 //! DescribeTopicPartitions (75), version 0: topics page by page, with eligible leader replicas (KIP-966).
 //!
-//! Behaviour: topics come sorted by name; an empty list means all; at most `max.request.partition.size.limit` partitions are
-//! told at once, and a cursor says where to go on. Authorization: Describe on each topic.
+//! Behaviour: topics are sorted by name, and an empty list means all. A response has at most
+//! `max.request.partition.size.limit` partitions, and a cursor for the next page. Authorization: Describe on each
+//! topic.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,7 @@ pub(crate) async fn handle(
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     if request.cursor.as_ref().is_some_and(|cursor| cursor.partition_index < 0) {
-        let topics = request.topics.into_iter().map(|topic| refused(topic.name, ErrorCode::InvalidRequest));
+        let topics = request.topics.into_iter().map(|topic| rejected(topic.name, ErrorCode::InvalidRequest));
         return DescribeTopicPartitionsResponse { topics: topics.collect(), ..Default::default() };
     }
     let image = context.node.cluster.image();
@@ -31,7 +32,7 @@ pub(crate) async fn handle(
         request.topics.iter().map(|topic| topic.name.clone()).collect()
     };
     let configured = context.node.settings.get_int("max.request.partition.size.limit").max(1);
-    let mut room = configured.min(request.response_partition_limit.max(1)) as usize;
+    let mut remaining = configured.min(request.response_partition_limit.max(1)) as usize;
     let mut answer = DescribeTopicPartitionsResponse::default();
     for name in names {
         let first = match &request.cursor {
@@ -41,25 +42,25 @@ pub(crate) async fn handle(
         };
         if !context.allows(Operation::Describe, Resource::topic(&name)) {
             if !all {
-                answer.topics.push(refused(name, ErrorCode::TopicAuthorizationFailed));
+                answer.topics.push(rejected(name, ErrorCode::TopicAuthorizationFailed));
             }
             continue;
         }
         let Some(topic) = image.topic(&name) else {
             let invalid = types::validate_topic_name(&name).is_err();
             let code = if invalid { ErrorCode::InvalidTopicException } else { ErrorCode::UnknownTopicOrPartition };
-            answer.topics.push(refused(name, code));
+            answer.topics.push(rejected(name, code));
             continue;
         };
-        if room == 0 {
+        if remaining == 0 {
             answer.next_cursor = Some(cursor(name, first));
             break;
         }
-        let told = describe(&context, &image, topic, first, room);
-        room -= told.partitions.len();
-        let next = first + told.partitions.len() as i32;
+        let described = describe(&context, &image, topic, first, remaining);
+        remaining -= described.partitions.len();
+        let next = first + described.partitions.len() as i32;
         let unfinished = (next as usize) < topic.partitions.len();
-        answer.topics.push(told);
+        answer.topics.push(described);
         if unfinished {
             answer.next_cursor = Some(cursor(name, next));
             break;
@@ -72,13 +73,13 @@ fn cursor(topic_name: Str, partition_index: i32) -> response::NextCursor {
     response::NextCursor { topic_name, partition_index, ..response::NextCursor::default() }
 }
 
-fn refused(name: Str, code: ErrorCode) -> response::Topic {
+fn rejected(name: Str, code: ErrorCode) -> response::Topic {
     response::Topic { error_code: code.code(), name: Some(name), ..response::Topic::default() }
 }
 
-fn describe(context: &Context, image: &ClusterImage, topic: &Topic, first: i32, room: usize) -> response::Topic {
+fn describe(context: &Context, image: &ClusterImage, topic: &Topic, first: i32, remaining: usize) -> response::Topic {
     let listener = context.session.listener();
-    let partitions = topic.partitions.iter_from(&first).take(room).map(|(&number, partition)| {
+    let partitions = topic.partitions.iter_from(&first).take(remaining).map(|(&number, partition)| {
         let error = placement::leader_error(image, partition, listener);
         response::Partition {
             error_code: error.code(),

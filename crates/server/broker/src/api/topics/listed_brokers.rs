@@ -2,8 +2,8 @@
 //!
 //! librdkafka destroys its handle of a broker that a response omits. If it has not moved away from that broker yet, it
 //! forgets the new leaders of the broker's partitions until its next scan. A transactional producer also keeps the
-//! destroyed handle as its group coordinator, and waits for it without a timeout. While the broker is listed, the client
-//! fails to connect and looks the coordinator up again.
+//! destroyed handle as its group coordinator, and waits for it without a timeout. While the broker is listed, the
+//! client fails to connect and looks the coordinator up again.
 //!
 //! Only requests that name topics get the longer list. Tools request all topics or none, and see the active brokers.
 

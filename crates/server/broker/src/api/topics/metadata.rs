@@ -1,12 +1,12 @@
 //! Metadata (3), versions 0–13: brokers, topics, partitions, leaders.
 //!
-//! Behaviour: `null` topics mean all (in version 0 an empty list does), unknown topics may be created when the request and
-//! `auto.create.topics.enable` allow it; a created topic is told with its leaders at once, because it is usable at once. A topic that is named
-//! twice is told once, as by Kafka.
-//! Version notes: from 4 the request says whether topics may be created; 8–10 cluster operations; 8+ topic operations; 10+
-//! topic ids; 12+ requests by id; 13 an error at the top.
-//! Authorization: Describe on each topic; Create on the topic or the cluster to create it. A topic that may not be seen
-//! gives the same answer whether it exists or not, and is left out of "all".
+//! Behaviour: `null` topics mean all (in version 0 an empty list does). Unknown topics may be created when the request
+//! and `auto.create.topics.enable` allow it. The same response lists a created topic with its leaders, because it is
+//! usable at once. A topic that is named twice is listed once, as in Kafka.
+//! Version notes: from 4 the request says whether topics may be created; 8–10 cluster operations; 8+ topic operations;
+//! 10+ topic ids; 12+ requests by id; 13 a top-level error.
+//! Authorization: Describe on each topic; Create on the topic or the cluster to create it. An unauthorized topic gets
+//! the same response whether it exists or not, and a request for all topics omits it.
 
 use metadata::ClusterImage;
 use metadata::image::Topic;
@@ -24,7 +24,7 @@ use super::listed_brokers::listed_brokers;
 use super::placement;
 use crate::api::once::once;
 
-/// Topics can be asked for by id from this version on.
+/// The first version that can request topics by id.
 const FIRST_BY_ID: i16 = 12;
 
 pub(crate) async fn handle(context: Context, request: MetadataRequest) -> Outcome<MetadataResponse> {
@@ -43,7 +43,7 @@ pub(crate) async fn handle(context: Context, request: MetadataRequest) -> Outcom
         topics.extend(visible.map(|topic| describe(&context, &image, topic, &request)));
     } else {
         let asked = request.topics.as_deref().unwrap_or_default();
-        // Beside an id, a name says nothing.
+        // The name is ignored if the topic has an id.
         let goes_by_name = |topic: &Asked| topic.topic_id.is_zero() || version < FIRST_BY_ID;
         for asked in once(asked, |topic| (topic.topic_id, topic.name.as_deref().filter(|_| goes_by_name(topic)))) {
             topics.push(one(&context, asked, &request, may_create).await);
@@ -62,13 +62,14 @@ pub(crate) async fn handle(context: Context, request: MetadataRequest) -> Outcom
 
 async fn one(context: &Context, asked: &Asked, request: &MetadataRequest, may_create: bool) -> response::Topic {
     let image = context.node.cluster.image();
-    // Java's consumers of a pattern ask by id and leave the name empty instead of null.
+    // Java consumers with a pattern subscription request topics by id, and send an empty name instead of null.
     let Some(name) = asked.name.as_ref().filter(|_| asked.topic_id.is_zero()) else {
         if context.version() < FIRST_BY_ID {
-            // These versions carry an id but must not be asked by it, and their answers know no null name.
-            return refused(Some(asked.name.clone().unwrap_or_default()), ErrorCode::InvalidRequest);
+            // These versions have the id field but do not support lookups by id, and the name in their responses is not
+            // nullable.
+            return rejected(Some(asked.name.clone().unwrap_or_default()), ErrorCode::InvalidRequest);
         }
-        // Ids are no secret; the names that belong to them are.
+        // Topic ids are not secret, but their names are.
         let code = match image.topic_by_id(asked.topic_id) {
             None => ErrorCode::UnknownTopicId,
             Some(topic) if context.allows(Operation::Describe, Resource::topic(&topic.name)) => {
@@ -76,50 +77,50 @@ async fn one(context: &Context, asked: &Asked, request: &MetadataRequest, may_cr
             }
             Some(_) => ErrorCode::TopicAuthorizationFailed,
         };
-        return response::Topic { topic_id: asked.topic_id, ..refused(None, code) };
+        return response::Topic { topic_id: asked.topic_id, ..rejected(None, code) };
     };
     if !context.allows(Operation::Describe, Resource::topic(name)) {
-        return refused(Some(name.clone()), ErrorCode::TopicAuthorizationFailed);
+        return rejected(Some(name.clone()), ErrorCode::TopicAuthorizationFailed);
     }
     if let Some(topic) = image.topic(name) {
         return describe(context, &image, topic, request);
     }
     if types::validate_topic_name(name).is_err() {
-        return refused(Some(name.clone()), ErrorCode::InvalidTopicException);
+        return rejected(Some(name.clone()), ErrorCode::InvalidTopicException);
     }
     if !(may_create && context.node.settings.get_bool("auto.create.topics.enable")) {
-        return refused(Some(name.clone()), ErrorCode::UnknownTopicOrPartition);
+        return rejected(Some(name.clone()), ErrorCode::UnknownTopicOrPartition);
     }
     if !context.would_allow(Operation::Create, Resource::CLUSTER)
         && !context.allows(Operation::Create, Resource::topic(name))
     {
-        return refused(Some(name.clone()), ErrorCode::TopicAuthorizationFailed);
+        return rejected(Some(name.clone()), ErrorCode::TopicAuthorizationFailed);
     }
     if types::is_internal(name) && name != CONSUMER_OFFSETS || name == CATALOG_TOPIC {
-        return refused(asked.name.clone(), ErrorCode::UnknownTopicOrPartition);
+        return rejected(asked.name.clone(), ErrorCode::UnknownTopicOrPartition);
     }
     let partitions = context.node.settings.get_int("num.partitions").max(1) as usize;
     let mut mutations = Mutations::of(context, 0);
-    // Metadata has no word for it: the client asks again.
+    // Metadata has no error code for an exceeded quota, so the client retries.
     if mutations.take(partitions).is_err() {
-        return refused(Some(name.clone()), ErrorCode::UnknownTopicOrPartition);
+        return rejected(Some(name.clone()), ErrorCode::UnknownTopicOrPartition);
     }
     match auto_create(context, name).await {
         ErrorCode::None => {
             let image = context.node.cluster.image();
             match image.topic(name) {
                 Some(topic) => describe(context, &image, topic, request),
-                None => refused(Some(name.clone()), ErrorCode::UnknownTopicOrPartition),
+                None => rejected(Some(name.clone()), ErrorCode::UnknownTopicOrPartition),
             }
         }
         code => {
             mutations.give_back(partitions);
-            refused(Some(name.clone()), code)
+            rejected(Some(name.clone()), code)
         }
     }
 }
 
-fn refused(name: Option<Str>, code: ErrorCode) -> response::Topic {
+fn rejected(name: Option<Str>, code: ErrorCode) -> response::Topic {
     let is_internal = name.as_deref().is_some_and(types::is_internal);
     response::Topic {
         error_code: code.code(),

@@ -1,4 +1,4 @@
-//! Topics: what exists, where it is, making and removing.
+//! The APIs that describe, create and delete topics.
 
 pub(crate) mod auto_create;
 pub(crate) mod create_partitions;

@@ -1,4 +1,4 @@
-//! How answers describe a partition's replicas: Metadata and DescribeTopicPartitions say the same.
+//! The description of a partition's replicas that Metadata and DescribeTopicPartitions share.
 
 use metadata::ClusterImage;
 use metadata::image::Partition;

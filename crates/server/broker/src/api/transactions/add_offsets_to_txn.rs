@@ -4,8 +4,8 @@
 //! send this request before they look for the group's coordinator, so it creates the topic if necessary.
 //! Version notes: 2+ PRODUCER_FENCED. Authorization: Write on the transactional id, Read on the group.
 //!
-//! After this request, librdkafka may wait for a cached group coordinator whose handle it has destroyed, for example in a
-//! new bootstrap. It looks again only when one of its connections opens or closes. So its connection has a short idle
+//! After this request, librdkafka may wait for a cached group coordinator whose handle it has destroyed, for example in
+//! a new bootstrap. It looks again only when one of its connections opens or closes. So its connection has a short idle
 //! timeout until EndTxn. A client that was merely slow reconnects, and its transaction continues.
 
 use coordinators::coordinator::partition_of;

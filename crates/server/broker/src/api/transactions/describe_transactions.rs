@@ -1,6 +1,6 @@
-//! DescribeTransactions (65), version 0: transactional ids as they stand (KIP-664).
+//! DescribeTransactions (65), version 0: the current state of transactional ids (KIP-664).
 //!
-//! Behaviour: partitions of topics that the client may not describe are left out, the offsets topic among them as any other.
+//! Behaviour: partitions of topics that the client may not describe are omitted. That includes the offsets topic.
 //! Authorization: Describe on each transactional id, Describe on each topic.
 
 use request_path::api::transactions::ask;

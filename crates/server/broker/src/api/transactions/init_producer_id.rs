@@ -1,11 +1,11 @@
 //! InitProducerId (22), versions 0–5: an id and epoch for an idempotent or transactional producer (KIP-98, KIP-360).
 //!
-//! Behaviour: without a transactional id every request gets a new id with epoch 0, from a block that the controller handed
-//! out, so that no id is ever given twice. With one, its coordinator answers; a transaction that is still open is aborted first,
-//! and the request waits for that. An empty transactional id is INVALID_REQUEST.
-//! Version notes: 3+ a producer may say who it is, to recover; 4+ PRODUCER_FENCED.
+//! Behaviour: without a transactional id every request gets a new id with epoch 0, from a block that the controller
+//! allocated, so ids are never reused. With one, its coordinator responds. A transaction that is still open is aborted
+//! first, and the request waits for that. An empty transactional id is INVALID_REQUEST.
+//! Version notes: 3+ a producer may send its current id and epoch, to recover; 4+ PRODUCER_FENCED.
 //! Authorization: IdempotentWrite on the cluster, or Write on any topic; Write on the transactional id.
-//! Skipped: version 6 (two-phase commit, KIP-939), which Kafka has not finished either; what it would ask for is refused.
+//! Skipped: version 6 (two-phase commit, KIP-939), which Kafka has not finished either; requests for it are rejected.
 
 use request_path::api::transactions::ask;
 use request_path::request::Context;
@@ -41,7 +41,7 @@ fn allowed(context: &Context, request: &InitProducerIdRequest) -> Result<(), Err
         {
             Err(ErrorCode::ClusterAuthorizationFailed)
         }
-        // The two go together: an id without an epoch, or the other way round, comes from a broken client.
+        // Only a broken client sends an id without an epoch, or an epoch without an id.
         _ if (request.producer_id == -1) != (request.producer_epoch == -1) => Err(ErrorCode::InvalidRequest),
         _ if request.enable2_pc || request.keep_prepared_txn => Err(ErrorCode::UnsupportedVersion),
         _ => Ok(()),

@@ -1,11 +1,12 @@
 //! ListTransactions (66), versions 0–2: the transactional ids that this node coordinates (KIP-664).
 //!
-//! Behaviour: names of states that there are not are told back. While a coordinator is loading, COORDINATOR_LOAD_IN_PROGRESS
-//! instead of half a list. Version notes: 1+ only those open for longer (KIP-994); 2+ only those whose whole id matches a
-//! regular expression (KIP-1152). Authorization: Describe on each transactional id; others are left out.
+//! Behaviour: the response lists unknown state filters. While a coordinator is loading, the request fails with
+//! COORDINATOR_LOAD_IN_PROGRESS instead of returning a partial list. Version notes: 1+ only those open for longer
+//! (KIP-994); 2+ only those whose whole id matches a regular expression (KIP-1152). Authorization: Describe on each
+//! transactional id; others are left out.
 //!
-//! The right expression takes seconds on the right ids. So expressions are made and matched beside the threads that serve, one request at a time,
-//! and one that takes too long is INVALID_REGULAR_EXPRESSION.
+//! A crafted expression can take seconds on crafted ids. So expressions are compiled and matched on a blocking thread,
+//! one request at a time. One that takes too long fails with INVALID_REGULAR_EXPRESSION.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,17 +21,18 @@ use wire::{ListTransactionsRequest, ListTransactionsResponse};
 
 /// The most memory that a client's expression may take, in bytes.
 const PATTERN_BYTES: usize = 1024 * 1024;
-/// That limit holds for what it is made into. Before, each `\w` takes six kilobytes.
+/// The limit above applies to the compiled expression. Before compilation each `\w` takes 6 KB, so the length is
+/// limited too.
 const PATTERN_LENGTH: usize = 1024;
-/// No further id is matched after so long.
-const MATCHING: Duration = Duration::from_secs(5);
+/// Matching stops after this time.
+const MATCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -> ListTransactionsResponse {
-    let refused = |code: ErrorCode| ListTransactionsResponse { error_code: code.code(), ..Default::default() };
+    let rejected = |code: ErrorCode| ListTransactionsResponse { error_code: code.code(), ..Default::default() };
     let pattern = match expression(request.transactional_id_pattern) {
         Ok(Some(text)) => Some((text, context.node.memory.work.reserve_blocking_thread().await)),
         Ok(None) => None,
-        Err(code) => return refused(code),
+        Err(code) => return rejected(code),
     };
     let (known, unknown): (Vec<Str>, Vec<Str>) =
         request.state_filters.into_iter().partition(|name| State::from_name(name).is_some());
@@ -43,7 +45,7 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
     });
     let (answers, loading) = context.node.broker().transactions.ask_all(command).await;
     if loading {
-        return refused(ErrorCode::CoordinatorLoadInProgress);
+        return rejected(ErrorCode::CoordinatorLoadInProgress);
     }
     let listed = answers.into_iter().filter_map(|answer| match answer {
         Answer::Listed(listed) => listed.ok(),
@@ -55,13 +57,13 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
     if let Some((text, turn)) = pattern {
         let clock = context.node.clock.clone();
         let matched = tasks::blocking(move || {
-            let (_turn, until) = (turn, clock.monotonic() + MATCHING);
+            let (_turn, until) = (turn, clock.monotonic() + MATCH_TIMEOUT);
             matching(&text, listed, || clock.monotonic() > until)
         });
         match matched.await {
             Ok(Some(matched)) => listed = matched,
-            Ok(None) => return refused(ErrorCode::InvalidRegularExpression),
-            Err(_) => return refused(ErrorCode::UnknownServerError),
+            Ok(None) => return rejected(ErrorCode::InvalidRegularExpression),
+            Err(_) => return rejected(ErrorCode::UnknownServerError),
         }
     }
     let transaction_states = listed.into_iter().map(|it| TransactionState {
@@ -77,7 +79,7 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
     }
 }
 
-/// The text of the request's expression; none where it is empty.
+/// Returns the request's expression, or `None` if it is empty.
 fn expression(text: Option<Str>) -> Result<Option<Str>, ErrorCode> {
     match text.filter(|text| !text.is_empty()) {
         Some(text) if text.len() > PATTERN_LENGTH => Err(ErrorCode::InvalidRegularExpression),
@@ -85,7 +87,7 @@ fn expression(text: Option<Str>) -> Result<Option<Str>, ErrorCode> {
     }
 }
 
-/// Those whose id the expression matches; none where it is no expression, or time is up.
+/// Returns the transactions whose id matches; `None` if the expression is invalid or the time is up.
 fn matching(text: &str, listed: Vec<ListedTransaction>, is_late: impl Fn() -> bool) -> Option<Vec<ListedTransaction>> {
     let pattern = pattern(text)?;
     let mut matched = Vec::new();
@@ -103,7 +105,7 @@ fn matching(text: &str, listed: Vec<ListedTransaction>, is_late: impl Fn() -> bo
 /// The expression, which must match the whole id.
 fn pattern(text: &str) -> Option<Regex> {
     let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES).build().ok();
-    // Checked alone first: what is put around it must not close a group that it has left open.
+    // Compile it alone first, so that the wrapper cannot close a group that the expression leaves open.
     build(text).and_then(|_| build(&format!("^(?:{text})$")))
 }
 
@@ -123,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_gets_half_a_list_when_time_is_up() {
+    fn timeout_returns_no_partial_list() {
         let one = |id: &str| ListedTransaction { transactional_id: id.into(), producer_id: 0, state: State::Empty };
         assert_eq!(matching("a", vec![one("a"), one("b")], || false), Some(vec![one("a")]));
         assert_eq!(matching("a", vec![one("a"), one("b")], || true), None);

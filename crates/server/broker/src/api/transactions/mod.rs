@@ -1,4 +1,5 @@
-//! Transactions: who may write, and what is open. The APIs that every transaction calls are in `request-path`.
+//! The APIs that assign producer ids and describe transactions. The APIs that every transaction calls are in
+//! `request-path`.
 
 pub(crate) mod add_offsets_to_txn;
 pub(crate) mod describe_transactions;

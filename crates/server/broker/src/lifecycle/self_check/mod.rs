@@ -4,7 +4,8 @@
 //! The checks run on a thread of their own and never wait for what they check. Ages are sums of the intervals between
 //! checks, so a pause of the whole process is no symptom.
 //!
-//! `runtime/disk/calls.rs` counts the calls in flight in each directory, and `disks.rs` decides which of them are symptoms.
+//! `runtime/disk/calls.rs` counts the calls in flight in each directory, and `disks.rs` decides which of them are
+//! symptoms.
 
 mod disks;
 mod moved_leaders;
@@ -197,8 +198,8 @@ impl SelfCheck {
         let has_advanced = std::mem::replace(&mut self.published, published) != published;
         let is_stuck = self.has_served && published < node.fitness.committed_offset() && !is_working && !has_advanced;
         self.stuck_for = if is_stuck { self.stuck_for + elapsed } else { Duration::ZERO };
-        // A disk that hangs is reported as the cause. A saturated one gets more time, and so does a change that is being
-        // applied: it may create or delete thousands of logs.
+        // A disk that hangs is reported as the cause. A saturated one gets more time, and so does a change that is
+        // being applied: it may create or delete thousands of logs.
         let is_busy = node.cluster.applying_offset() > published || self.disks.iter().any(DiskCheck::is_late);
         let is_stale = is_stuck && !disk_hangs && (!is_busy || self.stuck_for >= MAX_SATURATED_WAIT);
         self.stale_for = if is_stale { self.stale_for + elapsed } else { Duration::ZERO };
@@ -240,7 +241,8 @@ impl SelfCheck {
         }
     }
 
-    /// From the first suspicion on, `acks=1` waits for the followers, so that a successor has every acknowledged record.
+    /// From the first suspicion on, `acks=1` waits for the followers, so that a successor has every acknowledged
+    /// record.
     fn suspend_lease(&self, problems: &[Problem]) {
         let may_be_replaced = |it: &Problem| match it.stage {
             Stage::Suspected => true,

@@ -1,5 +1,5 @@
-//! The problems of this broker's logs, for versions of `cluster health` that do not know conditions. They travel in a tagged
-//! field of the status.
+//! The problems of this broker's logs, for versions of `cluster health` that do not know conditions. They travel in a
+//! tagged field of the status.
 
 use std::collections::BTreeMap;
 

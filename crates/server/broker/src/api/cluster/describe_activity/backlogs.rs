@@ -1,7 +1,7 @@
-//! What lies behind the offsets of groups, for the lag in the console and on the command line.
+//! The unread records behind the offsets of groups, for the lag in the console and on the command line.
 //!
-//! The leader searches as it does for the lag metrics, and a coordinator adds since when those metrics count the
-//! record.
+//! The leader searches as it does for the lag metrics, and a coordinator adds the time from which those metrics count
+//! the record's age.
 //!
 //! Authorization: Read on each topic. Other queries get no report.
 
@@ -26,7 +26,7 @@ const MAX_GAP_BYTES_PER_QUERY: usize = 256 << 10;
 /// The gaps in one response.
 const MAX_GAPS: usize = 50_000;
 
-/// What is left for the other queries of a request.
+/// The limits that remain for the other queries of a request.
 struct Budget {
     skipped_batches: usize,
     bytes: usize,

@@ -1,7 +1,7 @@
 //! The conditions of this broker, and the reports of services. Both travel as JSON in tagged fields.
 //!
-//! Authorization: a caller sees the conditions of the subjects that it may describe. With Describe on the cluster, it also
-//! gets the number of the broker's others. A report needs Read on the service's group, or Write on its topic.
+//! Authorization: a caller sees the conditions of the subjects that it may describe. With Describe on the cluster, it
+//! also gets the number of the broker's others. A report needs Read on the service's group, or Write on its topic.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use wire::{DescribeActivityRequest, DescribeActivityResponse};
 
 /// Stands for a cause that can quote the node's configuration.
 pub(super) const HIDDEN_CAUSE: &str = "the broker's log has the details";
-/// The names divide this many conditions in one response. The rest is counted.
+/// The maximum number of conditions in one response, divided among their names. The rest are only counted.
 const MAX_LISTED: usize = 2 * MAX_PER_NAME;
 /// About the memory of one condition while it is listed.
 const CONDITION_BYTES: usize = 2_048;
@@ -57,7 +57,7 @@ pub(super) fn add_listing(
 fn listing(context: &Context, filter: &Subject) -> Listing {
     let all = context.node.conditions.list();
     let may_see_cluster = context.would_allow(Operation::Describe, Resource::CLUSTER);
-    // With a filter, a count would tell about a subject that the caller may not describe.
+    // With a filter, a count would reveal a subject that the caller may not describe.
     let counts_hidden = *filter == Subject::default() && may_see_cluster;
     let may_see_configs = context.would_allow(Operation::DescribeConfigs, Resource::CLUSTER);
     let mut unlisted: BTreeMap<String, usize> = BTreeMap::new();

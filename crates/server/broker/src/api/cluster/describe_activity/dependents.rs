@@ -1,5 +1,5 @@
-//! What needs a topic even while it has no traffic: groups, connectors, its table, its mirror, and services with state
-//! in it.
+//! The dependents of a topic, which need it even while it has no traffic: groups, connectors, its table, its mirror,
+//! and services with state in it.
 //!
 //! Each broker reports the groups that it coordinates and the connectors in those partitions of Connect that it
 //! leads. Its part is complete if it has searched all such partitions that its metadata gives it.

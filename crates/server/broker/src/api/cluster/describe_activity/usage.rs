@@ -1,7 +1,7 @@
 //! The writers, readers, rates and growth of topics, as far as this broker has served them.
 //!
-//! Authorization: Describe on each topic. Without Describe on the cluster, a caller gets the times of the last write and
-//! read, but only the clients of its own principal.
+//! Authorization: Describe on each topic. Without Describe on the cluster, a caller gets the times of the last write
+//! and read, but only the clients of its own principal.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! A page of the history of changes. `reports.rs` takes the entries that services report.
 //!
 //! Authorization: a change needs Describe on its topic or group, and otherwise on the cluster. Its values need
-//! DescribeConfigs, or Alter for a mirror. Who made it needs Describe on the cluster, unless the caller did.
+//! DescribeConfigs, or Alter for a mirror. Its author needs Describe on the cluster, unless that is the caller.
 
 mod reports;
 

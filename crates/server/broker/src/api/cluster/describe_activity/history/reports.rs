@@ -16,7 +16,7 @@ use types::{CHANGE_HISTORY, ErrorCode};
 use wire::DescribeActivityRequest;
 
 const MAX_REPORT_BYTES: usize = 1 << 20;
-/// That of a caller without the permission to report.
+/// The size limit of a report from a caller without the permission to report.
 const MAX_ACCESS_REPORT_BYTES: usize = 2 << 10;
 /// A report of many short keys grows by about this factor.
 const PARSED_FACTOR: usize = 16;
@@ -105,7 +105,7 @@ fn is_valid(change: &Change) -> bool {
     (is_of_service || is_denial || is_access(change)) && change.id.len() + change.outcome.len() <= MAX_ID_BYTES
 }
 
-/// Takes nothing from the caller that would let it speak for another user.
+/// Ignores every field with which the caller could impersonate another user.
 fn of_access(context: &Context, reported: Change) -> Change {
     let mut entry = Change::new(&reported.action, kind::TOPIC, &reported.name);
     entry.address = reported.address;
