@@ -47,10 +47,10 @@ use crate::authentication::{ListenerSecurity, Tokens};
 use crate::authorization::Authorization;
 use crate::telemetry::Telemetry;
 
-/// A request may wait so long at the most, whatever it says.
-const LONGEST_WAIT: Duration = Duration::from_secs(24 * 3_600);
+/// The maximum wait of a request, whatever its timeout.
+const MAX_WAIT: Duration = Duration::from_secs(24 * 3_600);
 
-/// A full disk is worth a line this often.
+/// The minimum interval between warnings about a full disk.
 const FULL_DISK_WARNING_EVERY_MS: TimestampMs = 60_000;
 
 /// A running node.
@@ -60,22 +60,22 @@ pub struct Node {
     pub cluster_id: Str,
     /// Identifies this process in its registrations.
     pub incarnation_id: Uuid,
-    /// That of the directory with the metadata log. Clients never see it, apart from those who may see all users as well: it serves as a
-    /// secret that outlives a restart.
+    /// The id of the metadata log's directory. It serves as a secret that survives restarts: only clients that may also
+    /// list all users can see it.
     pub directory_id: Uuid,
     pub settings: Arc<Settings>,
     pub clock: Clock,
     pub random: Random,
 
-    /// What requests may take.
+    /// The memory accounts.
     pub memory: Memory,
     pub authorization: Authorization,
-    /// What clients may take, and what they took.
+    /// The client quotas and their usage.
     pub quotas: Arc<Quotas>,
-    /// Who is connected.
+    /// The open connections and their limits.
     pub connections: Connections,
     pub tokens: Arc<Tokens>,
-    /// What each listener asks of those who connect.
+    /// The security settings of each listener.
     pub listener_security: Arc<[Arc<ListenerSecurity>]>,
     pub loggers: Loggers,
     pub metrics: Metrics,
@@ -97,7 +97,7 @@ pub struct Node {
     /// Absent on a node that is only a controller.
     pub broker: Option<Broker>,
     pub full_disk_warned_ms: AtomicI64,
-    /// Why the node cannot go on.
+    /// Why the node cannot continue.
     pub failed: Arc<Watched<Option<String>>>,
 }
 
@@ -154,7 +154,7 @@ pub struct Broker {
     pub markers: Arc<MarkerWriter>,
     pub persister: Arc<Persister>,
     pub share_partitions: Arc<SharePartitions>,
-    /// Asks the transaction coordinators of other brokers to verify or add partitions.
+    /// Sends requests to the transaction coordinators of other brokers to verify or add partitions.
     pub coordinators: BrokerClient,
     pub compaction: Arc<Compaction>,
     pub scrubber: Arc<Scrubber>,
@@ -193,7 +193,8 @@ impl Node {
         self.broker.as_ref().map(|broker| broker.partitions.all()).unwrap_or_default()
     }
 
-    /// For each kind of state that has no memory account: its name in the metrics, its bytes, and the key that limits them.
+    /// For each kind of state that has no memory account: its name in the metrics, its bytes, and the key that limits
+    /// them.
     pub fn memory_use(&self) -> [(&'static str, usize, &'static str); 6] {
         // A controller-only node has no coordinators.
         let (members, offsets, transactions) = self.broker.as_ref().map_or((0, 0, 0), |broker| {
@@ -224,17 +225,17 @@ impl Node {
         sources.into_iter().flat_map(Rejections::take).collect()
     }
 
-    /// Reports that the node cannot go on.
+    /// Reports that the node cannot continue.
     pub fn fail(&self, reason: String) {
         self.failed.set(Some(reason));
     }
 
-    /// Returns when the node cannot go on, with the reason.
+    /// Returns when the node cannot continue, with the reason.
     pub async fn failure(&self) -> String {
         self.failed.wait_for(Option::is_some).await.unwrap_or_default()
     }
 
-    /// The broker that clients are told is the controller. Every broker forwards, so any active one will do.
+    /// The broker that is advertised to clients as the controller. Every broker forwards, so any active one will do.
     pub fn advertised_controller(&self) -> NodeId {
         let image = self.cluster.image();
         let other = || image.brokers().values().find(|broker| broker.is_active()).map(|broker| broker.id);
@@ -244,13 +245,13 @@ impl Node {
     /// The moment until which a request with this timeout may wait.
     #[inline]
     pub fn deadline_in(&self, timeout_ms: i32) -> Instant {
-        tasks::now() + Duration::from_millis(timeout_ms.max(0) as u64).min(LONGEST_WAIT)
+        tasks::now() + Duration::from_millis(timeout_ms.max(0) as u64).min(MAX_WAIT)
     }
 
     /// The error for a partition of which a request has found no local replica.
     ///
     /// The publisher opens and removes replicas before it publishes their image. So a replica is offline (its directory
-    /// has failed, or its log is corrupt) only if the images before and after another look both place it here.
+    /// has failed, or its log is corrupt) only if the images before and after another lookup both place it here.
     pub fn why_missing(&self, topic: &str, partition: i32) -> ErrorCode {
         let is_here = |image: &metadata::ClusterImage| {
             image.partition(topic, partition).is_some_and(|it| it.replicas.contains(&self.id))
@@ -266,13 +267,13 @@ impl Node {
         if stays_here && local.is_none() { ErrorCode::KafkaStorageError } else { ErrorCode::NotLeaderOrFollower }
     }
 
-    /// The same for who wants to read, and is told of damage.
+    /// The same for a read, whose error also reports a corrupt log.
     pub fn why_unreadable(&self, topic: &str, partition: i32) -> ErrorCode {
         let is_damaged = self.directories.is_damaged(topic, partition);
         if is_damaged { ErrorCode::CorruptMessage } else { self.why_missing(topic, partition) }
     }
 
-    /// Says that a disk is full, once a minute however many producers are refused.
+    /// Logs that a disk is full, at most once a minute however many producers are rejected.
     pub fn warn_of_full_disk(&self, error: &StorageError) {
         let (now, last) = (self.clock.now_ms(), self.full_disk_warned_ms.load(Ordering::Relaxed));
         let due = last == NO_TIMESTAMP || !(0..FULL_DISK_WARNING_EVERY_MS).contains(&now.saturating_sub(last));

@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn timestamps_of_the_past_and_the_future_give_way_to_what_the_sampler_has_seen() {
+    fn past_and_future_timestamps_are_clamped_to_the_samplers_observations() {
         for (timestamp, minutes) in [(0, 3), (i64::MAX, 2)] {
             let mut backlogs = Backlogs::default();
             for (minute, end) in [(0, 10), (1, 20), (3, 20)] {

@@ -17,7 +17,7 @@ pub struct Census {
     pub unhealthy_topics: Vec<Str>,
 }
 
-/// The census of the last image that a request has asked about.
+/// The census of the last image that a request has used.
 #[derive(Debug, Default)]
 pub struct LastCensus(Mutex<(Weak<ClusterImage>, Arc<Census>)>);
 

@@ -54,7 +54,8 @@ struct Instance {
     service: String,
     sequence: u64,
     heard_ms: TimestampMs,
-    /// The highest epoch of an active broker at that time. The brokers up to it have heard the instance too.
+    /// The highest epoch of an active broker at that time. The brokers up to it have received the instance's heartbeats
+    /// too.
     heard_epoch: i64,
 }
 
@@ -144,7 +145,8 @@ impl Changes {
         self.push(state, json);
     }
 
-    /// Whether a service may hand over more changes. It keeps them itself otherwise, which leaves room for the node's own.
+    /// Whether a service may hand over more changes. It keeps them itself otherwise, which leaves capacity for the
+    /// node's own.
     pub fn has_room(&self) -> bool {
         self.state.lock().bytes < MAX_QUEUED_BYTES / 2
     }
@@ -266,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_stands_wherever_changes_are_missing() {
+    fn missing_changes_are_marked_by_a_gap() {
         let changes = Changes::new(1, Uuid::ZERO);
         let mut written = Vec::new();
         for number in 0..12_000 {

@@ -1,7 +1,7 @@
 //! Which client writes and reads which topic, and at what rate.
 //!
-//! A connection adds to its own [`Meter`], and joins the broker's list with its first records of each sample interval. So
-//! a sample visits no idle connection, and misses none that has closed since.
+//! A connection adds to its own [`Meter`], and joins the broker's list with its first records of each sample interval.
+//! So a sample visits no idle connection, and misses none that has closed since.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -167,7 +167,7 @@ impl ClientRates {
         sample.seconds = seconds;
         sample.end_ms = now_ms;
 
-        // Short-lived clients must not keep the active ones out.
+        // Short-lived clients must not displace the active ones.
         let pairs = &mut sample.pairs;
         let is_crowded = pairs.len() + used.counts > MAX_PAIRS;
         pairs.retain(|_, pair| {
@@ -214,7 +214,8 @@ impl ClientRates {
         pairs.len() >= MAX_PAIRS
     }
 
-    /// The same for the time from the last sample's start until now. A pair can be visited several times, with parts of its rates.
+    /// The same for the time from the last sample's start until now. A pair can be visited several times, with parts of
+    /// its rates.
     pub fn for_each_current(&self, now_ms: TimestampMs, visit: &mut dyn FnMut(&Identity, Uuid, &Pair)) -> bool {
         let sample = self.sample.lock();
         let seconds = (sample.seconds + (now_ms - sample.end_ms) as f32 / 1_000.0).max(1.0);

@@ -1,9 +1,9 @@
-//! What a broker remembers for DescribeActivity: its rates, the lag of its groups, its clients, the users of its topics and
-//! its recent denials.
+//! The state that a broker keeps for DescribeActivity: its rates, the lag of its groups, its clients, the users of its
+//! topics and its recent denials.
 //!
-//! Everything has a limit, and only the users of topics outlast a restart. Rates are differences of the metrics' counters;
-//! only `client_rates.rs` runs for each Produce and Fetch request. Elections are in `kraft/history.rs`, and rebalances in
-//! `coordinator/rebalances.rs`.
+//! Everything has a limit, and only the users of topics outlast a restart. Rates are differences of the metrics'
+//! counters; only `client_rates.rs` runs for each Produce and Fetch request. Elections are in `kraft/history.rs`, and
+//! rebalances in `coordinator/rebalances.rs`.
 
 mod backlogs;
 mod budgets;

@@ -1,4 +1,5 @@
-//! This broker's ledger of who has used each topic, and its file `vltava-usage` in the metadata log's directory.
+//! This broker's usage *ledger*: the record of which clients have used each topic, and when. It is stored in the file
+//! `vltava-usage` in the metadata log's directory.
 //!
 //! The file is fsynced only at a shutdown, and an error only delays it: no request waits for it.
 
@@ -89,7 +90,8 @@ impl TopicUsers {
         ledger.check_predecessor(incarnation, now_ms);
     }
 
-    /// Notes the topics without a replica on this broker, whose uses a crash cannot lose. The ledger must have all uses.
+    /// Notes the topics without a replica on this broker, whose uses a crash cannot lose. The ledger must have all
+    /// uses.
     pub(super) fn note_placements(&self, ledger: &mut Ledger, cluster: &Cluster) {
         let image = cluster.image();
         // An older image may lack a replica that the previous process had.

@@ -7,7 +7,7 @@ use types::{Str, TimestampMs};
 /// Further users share one pair of series.
 const MAX_USERS: usize = 200;
 const OTHER_USERS: &str = "(other)";
-/// A user that has been idle for this long leaves its place to a new one.
+/// A new user can replace one that has been idle for this long.
 const IDLE_MS: TimestampMs = 3_600_000;
 
 #[derive(Debug, Default)]
@@ -17,7 +17,7 @@ pub struct UserBytes {
 }
 
 impl UserBytes {
-    /// Makes room for new users, if it is needed.
+    /// Removes idle users if new ones need their entries.
     pub(super) fn expire(&mut self, now_ms: TimestampMs) {
         if self.by_principal.len() >= MAX_USERS {
             self.by_principal.retain(|_, (_, used_ms)| now_ms - *used_ms < IDLE_MS);

@@ -1,8 +1,8 @@
 //! `Bearer`: which tokens of identity providers a listener accepts, from the keys `sasl.oauthbearer.*`.
 //!
-//! Kafka accepts unsigned tokens unless it is told otherwise, and any issuer and audience that are not asked for. Here a token is signed, and issuer and
-//! audience are set (unless the audience check is turned off explicitly), or the node does not start;
-//! unsigned tokens are accepted only where Kafka's class for them is named.
+//! By default, Kafka accepts unsigned tokens, and any issuer and audience. Vltava requires signed tokens, and does not
+//! start without an issuer and an audience, unless the audience check is turned off explicitly. It accepts unsigned
+//! tokens only if the configuration names Kafka's class for them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,7 +20,7 @@ use security::strimzi;
 /// Kafka's class that accepts unsigned tokens.
 pub(super) const UNSECURED: &str =
     "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
-/// Kafka's classes that do what is done here, in `sasl.oauthbearer.jwt.validator.class`.
+/// The values of `sasl.oauthbearer.jwt.validator.class` that this module implements.
 const VALIDATORS: [&str; 2] = [
     "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
     "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",
@@ -48,7 +48,7 @@ fn keys_in_file(disk: &Disk, path: &Path) -> Result<KeySet, String> {
 }
 
 impl Bearer {
-    /// The error says which key does not fit.
+    /// Reads the listener's settings. The error names the invalid key.
     pub(super) fn of(
         settings: &Settings,
         listener: &str,
@@ -72,7 +72,7 @@ impl Bearer {
             let keys = oauth::strimzi::keys(strimzi::Options(options), disk).map_err(invalid)?;
             return Ok(Bearer::Strimzi(rules, Arc::new(keys)));
         }
-        let source = Settled { settings, listener };
+        let source = ListenerSettings { settings, listener };
         let validator = source.text("sasl.oauthbearer.jwt.validator.class")?;
         if !VALIDATORS.contains(&validator.as_str()) {
             return Err(format!(
@@ -128,7 +128,7 @@ impl Bearer {
         Ok(Bearer::Signed(rules, Arc::new(Keys::new(from, times))))
     }
 
-    /// Whom a token stands for.
+    /// Validates a token, and returns the identity that it proves.
     pub(super) fn judge(&self, token: &str, now_ms: i64) -> Result<Accepted, TokenError> {
         match self {
             Bearer::Signed(rules, keys) if rules.audiences.is_empty() => {
@@ -140,7 +140,7 @@ impl Bearer {
         }
     }
 
-    /// A message has come. If it holds a token whose key is not known yet, returns when the keys have been read once more.
+    /// If this message has a token whose signing key is unknown, waits until the keys have been refreshed once.
     pub(super) async fn prepare_for(&self, message: &[u8]) {
         let (Bearer::Signed(_, keys) | Bearer::Strimzi(_, keys)) = self else { return };
         if token_of(message).is_some_and(|token| keys.now().may_lack_key_of(token)) {
@@ -148,7 +148,8 @@ impl Bearer {
         }
     }
 
-    /// Whether the token may be signed with a key that the provider has not delivered. It is then neither valid nor invalid.
+    /// Whether the token may be signed with a key that the provider has not delivered. It is then neither valid nor
+    /// invalid.
     pub fn lacks_key_for(&self, token: &str) -> bool {
         let (Bearer::Signed(_, keys) | Bearer::Strimzi(_, keys)) = self else { return false };
         let known = keys.now();
@@ -169,13 +170,13 @@ impl Bearer {
     }
 }
 
-/// The settings as they are for OAUTHBEARER on a listener.
-struct Settled<'a> {
+/// The effective settings for OAUTHBEARER on one listener.
+struct ListenerSettings<'a> {
     settings: &'a Settings,
     listener: &'a str,
 }
 
-impl Settled<'_> {
+impl ListenerSettings<'_> {
     fn value(&self, key: &str) -> Value {
         self.settings.listener_value(self.listener, Some(Mechanism::OAuthBearer.name()), key)
     }

@@ -1,6 +1,8 @@
-//! `Encryption`: the TLS of a listener, from the keys `ssl.*` and the files they name, and again when these change.
+//! `Encryption`: loads a listener's TLS configuration from the `ssl.*` keys and their files, and reloads it when these
+//! change.
 //!
-//! Connections keep the settings they began with. What cannot be read later changes nothing: a broken file must not close a port.
+//! A connection keeps the configuration that it started with. A failed reload changes nothing, because a broken file
+//! must not close a port.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,10 +13,10 @@ use runtime::Disk;
 use tls::{Choice, ClientAuth, ServerTls, StoreKind, server_config, store};
 use types::TimestampMs;
 
-/// A certificate that ends within this time is told, in seconds.
-const SOON: i64 = 30 * 86_400;
+/// A certificate that expires within this many seconds is reported.
+const EXPIRY_WARNING_SECONDS: i64 = 30 * 86_400;
 
-/// The TLS of a listener.
+/// The TLS configuration of a listener.
 #[derive(Debug)]
 pub struct Encryption {
     listener: String,
@@ -24,14 +26,14 @@ pub struct Encryption {
     loaded: Mutex<Loaded>,
 }
 
-/// What the TLS in force was made of.
+/// The sources of the active TLS configuration.
 struct Loaded {
     settings: Arc<Settings>,
-    /// What it shall be made of, which may name files that are not there yet.
+    /// The latest settings, which may name files that do not exist yet.
     wanted: Arc<Settings>,
     files: Files,
     ends: Ends,
-    /// Why what is wanted cannot be used.
+    /// Why the latest settings cannot be used.
     failure: Option<String>,
 }
 
@@ -80,7 +82,7 @@ struct Files {
 }
 
 impl Encryption {
-    /// Reads keys and files; the error says which of them does not fit.
+    /// Reads the settings and their files. The error names the invalid key or file.
     pub(super) fn load(
         settings: &Arc<Settings>,
         listener: &str,
@@ -105,7 +107,7 @@ impl Encryption {
         })
     }
 
-    /// The settings for connections that begin.
+    /// The configuration for new connections.
     pub fn shared(&self) -> tls::Shared {
         self.shared.clone()
     }
@@ -122,7 +124,7 @@ impl Encryption {
         let verb = if left < 0 { "expired" } else { "expires" };
         let ending =
             || Ending { issuer, end: format!("{verb} on {}", tls::day(end)), place: source.place_of_certificate() };
-        (left < SOON).then(ending)
+        (left < EXPIRY_WARNING_SECONDS).then(ending)
     }
 
     /// Reloads the files if they have changed, and returns true if it did. Waits for the disk.
@@ -130,32 +132,32 @@ impl Encryption {
         self.renew(&mut self.loaded.lock())
     }
 
-    /// Does one of these keys speak of its TLS?
+    /// Returns true if one of these keys affects the listener's TLS.
     pub fn follows_any<'k>(&self, mut keys: impl Iterator<Item = &'k str>) -> bool {
         let own = format!("listener.name.{}.", self.listener.to_lowercase());
         keys.any(|key| key.strip_prefix(&own).unwrap_or(key).starts_with("ssl."))
     }
 
-    /// Would these settings do, with the files as they are? Changes nothing; waits for the disk.
+    /// Validates these settings against the current files without applying them. Blocks on disk I/O.
     pub fn try_out(&self, settings: &Settings, now_ms: TimestampMs) -> Result<(), String> {
         let tried = Source { settings, listener: &self.listener, with_sasl: self.with_sasl };
         let (_, ends) = tried.config(&tried.files(&self.disk)?)?;
         match ends.own.filter(|&end| end < now_ms / 1000) {
-            // It would shut out those who could take it back.
+            // Such a certificate would lock out the administrators who could revert the change.
             Some(end) => Err(tried
                 .failed(&tried.place_of_certificate(), format_args!("the certificate expired on {}", tls::day(end)))),
             None => Ok(()),
         }
     }
 
-    /// Takes up settings that were changed at run time; waits for the disk.
+    /// Applies settings that were changed at run time. Blocks on disk I/O.
     pub fn take_up(&self, settings: Arc<Settings>) {
         let mut loaded = self.loaded.lock();
         loaded.wanted = settings;
         self.renew(&mut loaded);
     }
 
-    /// Puts in force what is wanted, if it can be read.
+    /// Activates the latest settings if their files can be read.
     fn renew(&self, loaded: &mut Loaded) -> bool {
         let listener = self.listener.as_str();
         let wanted = Source { settings: &loaded.wanted, listener, with_sasl: self.with_sasl };
@@ -173,7 +175,7 @@ impl Encryption {
                 *loaded = Loaded { settings: wanted.clone(), wanted, files, ends, failure: None };
                 tracing::info!(listener, "reloaded the TLS settings and certificates");
             }
-            // Said once, and not each time that the files are looked at.
+            // Log a failure once, and not at every check of the files.
             Err(error) if loaded.failure.as_ref() == Some(&error) => {}
             Err(error) => {
                 tracing::warn!(listener, %error, "cannot reload TLS; keeping the current certificates");
@@ -184,7 +186,7 @@ impl Encryption {
     }
 }
 
-/// The keys that the TLS of a listener follows, beside `ssl.client.auth`; the stores themselves are looked into.
+/// The keys that affect a listener's TLS, besides `ssl.client.auth`. The stores are compared by their content.
 const FOLLOWED: &[&str] = &[
     "ssl.cipher.suites",
     "ssl.enabled.protocols",
@@ -198,7 +200,7 @@ const FOLLOWED: &[&str] = &[
     "ssl.truststore.type",
 ];
 
-/// Where the TLS of a listener comes from.
+/// The source of a listener's TLS configuration.
 #[derive(Clone, Copy)]
 struct Source<'a> {
     settings: &'a Settings,
@@ -223,7 +225,7 @@ impl Source<'_> {
         format!("listener {}: {key}: {error}", self.listener)
     }
 
-    /// What is wrong with the file that the keys `ssl.keystore.*` or `ssl.truststore.*` name.
+    /// The error message for the file that `ssl.keystore.*` or `ssl.truststore.*` names.
     fn unreadable(&self, store: &str, error: impl std::fmt::Display) -> String {
         let key = format!("ssl.{store}.location");
         let location = self.text(&key).unwrap_or_default();
@@ -245,7 +247,7 @@ impl Source<'_> {
             .ok_or_else(|| self.failed(key, format_args!("{name} is not supported: use PEM, PKCS12 or JKS")))
     }
 
-    /// What connections need, and when the certificates expire.
+    /// Returns the server configuration, and the expiry times of the certificates.
     fn config(&self, files: &Files) -> Result<(Arc<tls::rustls::ServerConfig>, Ends), String> {
         let client_auth = self.client_auth();
         let roots = if client_auth == ClientAuth::None { Vec::new() } else { self.roots(files)? };
@@ -264,7 +266,7 @@ impl Source<'_> {
     }
 
     fn ends(&self, identity: &tls::Identity, files: &Files) -> Ends {
-        // A listener that asks for no client certificate needs no trust store.
+        // A listener that requests no client certificate needs no trust store.
         let trusted = self.roots(files).unwrap_or_default();
         let known: Vec<&[u8]> = identity.chain.iter().chain(&trusted).map(|it| &it[..]).collect();
         let own = identity.chain.first();
@@ -274,7 +276,7 @@ impl Source<'_> {
         }
     }
 
-    /// On listeners with SASL only the key with the listener in front counts, as in Kafka (KIP-684).
+    /// On listeners with SASL only the listener-prefixed key applies, as in Kafka (KIP-684).
     fn client_auth(&self) -> ClientAuth {
         let own = format!("listener.name.{}.ssl.client.auth", self.listener.to_lowercase());
         if self.with_sasl && self.settings.explicit(&own).is_none() {
@@ -283,12 +285,12 @@ impl Source<'_> {
         self.text("ssl.client.auth").and_then(|text| ClientAuth::parse(&text)).unwrap_or_default()
     }
 
-    /// Key and certificates where they stand in the configuration itself.
+    /// The private key and the certificates, if they are inline in the configuration.
     fn inline_identity(&self) -> Option<(String, String)> {
         self.text("ssl.keystore.key").zip(self.text("ssl.keystore.certificate.chain"))
     }
 
-    /// The file or the key that holds the own certificate.
+    /// The file or the key that holds the node's certificate.
     fn place_of_certificate(&self) -> String {
         let file = self.text("ssl.keystore.location").filter(|_| self.inline_identity().is_none());
         file.unwrap_or_else(|| "ssl.keystore.certificate.chain".to_owned())
@@ -346,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_may_come_after_the_setting_that_names_it() {
+    fn certificate_file_may_appear_after_its_setting() {
         let disk = Disk::memory();
         disk.create_dir_all(Path::new("/")).unwrap();
         disk.write_replacing(Path::new("/first"), FIRST).unwrap();
@@ -354,7 +356,7 @@ mod tests {
         let first = encryption.shared().now();
         encryption.take_up(settings("/second"));
         assert!(Arc::ptr_eq(&first, &encryption.shared().now()), "a file that is missing closes no port");
-        assert!(encryption.loaded.lock().failure.as_ref().is_some_and(|told| told.contains("/second")));
+        assert!(encryption.loaded.lock().failure.as_ref().is_some_and(|reason| reason.contains("/second")));
         disk.write_replacing(Path::new("/second"), SECOND).unwrap();
         encryption.look_at_files();
         assert!(!Arc::ptr_eq(&first, &encryption.shared().now()));

@@ -17,7 +17,7 @@ use super::bearer::{self, Bearer};
 use super::encryption::Encryption;
 use super::gssapi::Gssapi;
 
-/// What a listener asks of those who connect.
+/// The TLS and SASL settings of one listener.
 #[derive(Debug)]
 pub struct ListenerSecurity {
     listener: String,
@@ -25,23 +25,23 @@ pub struct ListenerSecurity {
     /// `connection.failed.authentication.delay.ms`.
     pub failure_delay: Duration,
     mechanisms: Vec<Enabled>,
-    /// Who may log in with PLAIN.
+    /// The users who may authenticate with PLAIN.
     plain_users: ArcSwap<PlainUsers>,
-    /// Where OAUTHBEARER is enabled.
+    /// Present if OAUTHBEARER is enabled.
     bearer: Option<Bearer>,
-    /// Where GSSAPI is enabled.
+    /// Present if GSSAPI is enabled.
     gssapi: Option<Gssapi>,
-    /// The TLS of the listener, if it has it.
+    /// Present if the listener uses TLS.
     encryption: Option<Encryption>,
     mapping: MappingRules,
-    /// Makes up salts for users that do not exist.
+    /// The secret from which the decoy salts of unknown users are derived.
     decoy_secret: [u8; 16],
 }
 
 #[derive(Debug)]
 struct Enabled {
     mechanism: Mechanism,
-    /// How long a session lasts; none: for good.
+    /// The session lifetime; `None` if it is unlimited.
     lifetime: Option<Duration>,
 }
 
@@ -108,7 +108,8 @@ impl ListenerSecurity {
         Ok(())
     }
 
-    /// Takes up what can change at run time: the TLS, Kerberos, and the PLAIN users. Whoever is logged in stays so. Waits for the disk.
+    /// Applies the settings that can change at run time: TLS, Kerberos and the PLAIN users. Authenticated connections
+    /// stay authenticated. Blocks on disk I/O.
     pub fn take_up(&self, settings: &Arc<Settings>) {
         if let Some(encryption) = &self.encryption {
             encryption.take_up(settings.clone());
@@ -137,18 +138,18 @@ impl ListenerSecurity {
         }
     }
 
-    /// Does the listener ask for SASL?
+    /// Returns true if the listener requires SASL.
     pub fn has_sasl(&self) -> bool {
         self.protocol.has_sasl()
     }
 
-    /// The TLS of the listener, if it has it.
+    /// The listener's TLS configuration, if it uses TLS.
     pub fn encryption(&self) -> Option<&Encryption> {
         self.encryption.as_ref()
     }
 
-    /// Who connects to a listener without SASL: whom the certificate names, or anybody. None for a certificate that no rule of
-    /// `ssl.principal.mapping.rules` fits.
+    /// The principal of a client on a listener without SASL: the one that its certificate names, or the anonymous one.
+    /// `None` if no rule of `ssl.principal.mapping.rules` matches the certificate.
     pub(super) fn principal_of(&self, certificate: Option<&[u8]>) -> Option<Principal> {
         match certificate {
             Some(certificate) => self.mapping.apply(&tls::subject(certificate)?).map(|name| Principal::user(&name)),
@@ -156,7 +157,7 @@ impl ListenerSecurity {
         }
     }
 
-    /// The names of the mechanisms, as the answer to a handshake carries them.
+    /// The names of the enabled mechanisms, for the SaslHandshake response.
     pub fn mechanism_names(&self) -> Vec<Str> {
         self.mechanisms.iter().map(|enabled| Str::from_static(enabled.mechanism.name())).collect()
     }
@@ -166,7 +167,7 @@ impl ListenerSecurity {
         Mechanism::parse(name).filter(|mechanism| self.mechanisms.iter().any(|enabled| enabled.mechanism == *mechanism))
     }
 
-    /// How long a session of this mechanism lasts; none: for good.
+    /// The session lifetime for this mechanism; `None` if it is unlimited.
     pub(super) fn lifetime(&self, mechanism: Mechanism) -> Option<Duration> {
         self.mechanisms.iter().find(|enabled| enabled.mechanism == mechanism).and_then(|enabled| enabled.lifetime)
     }
@@ -185,22 +186,22 @@ impl ListenerSecurity {
         self.gssapi.is_some()
     }
 
-    /// Verifies Kerberos tickets, where GSSAPI is enabled.
+    /// Verifies Kerberos tickets, if GSSAPI is enabled.
     pub fn acceptor(&self) -> Option<Arc<kerberos::Acceptor>> {
         self.gssapi.as_ref().map(Gssapi::acceptor)
     }
 
-    /// Which tokens of identity providers are accepted, where OAUTHBEARER is enabled.
+    /// Which tokens of identity providers are accepted, if OAUTHBEARER is enabled.
     pub fn bearer(&self) -> Option<&Bearer> {
         self.bearer.as_ref()
     }
 
-    /// Whom the token of an identity provider stands for.
+    /// Validates an identity provider's token, and returns the identity that it proves.
     pub fn judge(&self, token: &str, now_ms: i64) -> Result<Accepted, TokenError> {
         self.bearer.as_ref().ok_or(TokenError::Algorithm)?.judge(token, now_ms)
     }
 
-    /// A message of an exchange has come. Returns when all is there that it takes to answer it.
+    /// Waits until everything that is needed to respond to this SASL message is available.
     pub async fn prepare_for(&self, message: &[u8]) {
         if let Some(bearer) = &self.bearer {
             bearer.prepare_for(message).await;
@@ -226,7 +227,8 @@ fn unserved(name: &str, listener: &str) -> String {
     }
 }
 
-/// The login module that `sasl.jaas.config` names for a mechanism; only the key with listener and mechanism in front counts, as in Kafka.
+/// The login module that `sasl.jaas.config` names for a mechanism. As in Kafka, the key must have the listener and
+/// mechanism prefix.
 fn login_module(settings: &Settings, listener: &str, mechanism: Mechanism) -> Result<Option<LoginModule>, String> {
     let key = format!("listener.name.{}.{}.sasl.jaas.config", listener.to_lowercase(), mechanism.name().to_lowercase());
     let Some(text) = settings.explicit(&key) else { return Ok(None) };
@@ -239,7 +241,7 @@ fn login_module(settings: &Settings, listener: &str, mechanism: Mechanism) -> Re
     Ok(Some(module.clone()))
 }
 
-/// Who may log in at a listener with PLAIN.
+/// The users who may authenticate with PLAIN on a listener.
 fn plain_users(settings: &Settings, listener: &str) -> Result<PlainUsers, String> {
     let module = login_module(settings, listener, Mechanism::Plain)?;
     module.as_ref().map(PlainUsers::of).ok_or_else(|| {
@@ -250,8 +252,8 @@ fn plain_users(settings: &Settings, listener: &str) -> Result<PlainUsers, String
     })
 }
 
-/// Kafka's class that answers a mechanism's questions; only the key with listener and mechanism in front counts, as in Kafka. One of somebody's own would let
-/// in others than this program does.
+/// The configured callback handler class of a mechanism. As in Kafka, the key must have the listener and mechanism
+/// prefix. A custom class would admit other clients than Vltava does.
 fn callback_handler<'a>(settings: &'a Settings, listener: &str, mechanism: Mechanism) -> Result<&'a str, String> {
     let (listener, name) = (listener.to_lowercase(), mechanism.name().to_lowercase());
     let key = format!("listener.name.{listener}.{name}.sasl.server.callback.handler.class");
@@ -273,7 +275,8 @@ fn callback_handler<'a>(settings: &'a Settings, listener: &str, mechanism: Mecha
     }
 }
 
-/// Somebody's own class would give users other names than they get here, and entries that deny would miss them.
+/// Rejects a custom principal builder. It would name users differently than Vltava does, so DENY ACLs would not match
+/// them.
 fn check_principal_builder(settings: &Settings, listener: &str) -> Result<(), String> {
     const KEY: &str = "principal.builder.class";
     let own = config::find(config::Scope::Broker, KEY).and_then(config::Key::default_text);
@@ -311,7 +314,7 @@ mod tests {
     );
 
     #[test]
-    fn mechanisms_come_from_the_listener_or_from_all() {
+    fn mechanisms_come_from_the_listener_key_or_the_global_one() {
         let of_all = security(&[("sasl.enabled.mechanisms", "SCRAM-SHA-256,PLAIN"), USERS]).unwrap();
         assert_eq!(of_all.mechanism_names(), ["SCRAM-SHA-256", "PLAIN"]);
         let key = "listener.name.sasl_plaintext.sasl.enabled.mechanisms";
@@ -321,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_last_as_the_narrowest_key_says() {
+    fn most_specific_key_sets_the_session_lifetime() {
         let scram = Mechanism::parse("SCRAM-SHA-256").unwrap();
         let mut pairs = vec![("sasl.enabled.mechanisms", "SCRAM-SHA-256"), ("connections.max.reauth.ms", "3000")];
         assert_eq!(security(&pairs).unwrap().lifetime(scram), Some(Duration::from_secs(3)));
@@ -332,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_served_is_said_with_a_way_out() {
+    fn unsupported_settings_are_rejected_with_a_remedy() {
         assert!(security(&[]).unwrap_err().contains("SCRAM-SHA-512"), "GSSAPI is Kafka's default");
         let builder = [("sasl.enabled.mechanisms", "SCRAM-SHA-256"), ("principal.builder.class", "com.example.Mine")];
         assert!(security(&builder).unwrap_err().contains("principal.builder.class is com.example.Mine"));
@@ -340,8 +343,8 @@ mod tests {
         assert!(security(&[("sasl.enabled.mechanisms", "PLAIN")]).unwrap_err().contains("plain.sasl.jaas.config"));
         let broken =
             (USERS.0, "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"a-secret\"");
-        let refused = security(&[("sasl.enabled.mechanisms", "PLAIN"), broken]).unwrap_err();
-        assert!(refused.contains("semicolon") && !refused.contains("a-secret"), "{refused}");
+        let rejected = security(&[("sasl.enabled.mechanisms", "PLAIN"), broken]).unwrap_err();
+        assert!(rejected.contains("semicolon") && !rejected.contains("a-secret"), "{rejected}");
         assert!(!format!("{:?}", security(&[("sasl.enabled.mechanisms", "PLAIN"), USERS])).contains("a-secret"));
     }
 
@@ -354,19 +357,19 @@ mod tests {
             ("sasl.oauthbearer.expected.audience", "kafka"),
             ("sasl.oauthbearer.jwks.endpoint.url", "id.test/keys"),
         ] {
-            let refused = security(&pairs).unwrap_err();
-            assert!(refused.contains(key) && refused.contains("SASL_PLAINTEXT"), "{refused}");
+            let rejected = security(&pairs).unwrap_err();
+            assert!(rejected.contains(key) && rejected.contains("SASL_PLAINTEXT"), "{rejected}");
             pairs.push((key, value));
         }
         assert!(security(&pairs).unwrap_err().contains("id.test/keys"));
-        let refused = security(&[&pairs[..], &[(keys, "file:///keys.json")]].concat()).unwrap_err();
-        assert!(refused.contains("file:///keys.json"), "{refused}");
+        let rejected = security(&[&pairs[..], &[(keys, "file:///keys.json")]].concat()).unwrap_err();
+        assert!(rejected.contains("file:///keys.json"), "{rejected}");
         pairs.push((keys, "http://localhost/keys"));
         assert!(matches!(security(&pairs).unwrap().bearer(), Some(Bearer::Signed(..))));
     }
 
     #[test]
-    fn classes_of_ones_own_are_refused_and_the_unsecured_one_must_be_named() {
+    fn custom_classes_are_rejected_and_the_unsecured_one_must_be_named() {
         let of_listener = "listener.name.sasl_plaintext.oauthbearer.sasl.server.callback.handler.class";
         let enabled = ("sasl.enabled.mechanisms", "OAUTHBEARER");
         assert!(matches!(
@@ -380,7 +383,7 @@ mod tests {
         );
         assert!(security(&[enabled, (of_listener, "com.example.Mine")]).unwrap_err().contains("com.example.Mine"));
         let of_plain = "listener.name.sasl_plaintext.plain.sasl.server.callback.handler.class";
-        let refused = security(&[("sasl.enabled.mechanisms", "PLAIN"), USERS, (of_plain, "com.example.Mine")]);
-        assert!(refused.unwrap_err().contains("com.example.Mine"));
+        let rejected = security(&[("sasl.enabled.mechanisms", "PLAIN"), USERS, (of_plain, "com.example.Mine")]);
+        assert!(rejected.unwrap_err().contains("com.example.Mine"));
     }
 }

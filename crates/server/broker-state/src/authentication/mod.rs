@@ -6,8 +6,8 @@
 //!  other listener: Open from the beginning, as the certificate says or as User:ANONYMOUS
 //! ```
 //!
-//! Until a connection is open it may ask for ApiVersions, SaslHandshake and SaslAuthenticate alone, in frames of
-//! `sasl.server.max.receive.size` at the most, and for `vltava.unauthenticated.timeout.ms` at the longest.
+//! Until a connection has authenticated, it may send only ApiVersions, SaslHandshake and SaslAuthenticate. Its frames
+//! are limited to `sasl.server.max.receive.size`, and it must finish within `vltava.unauthenticated.timeout.ms`.
 
 mod bearer;
 mod encryption;

@@ -1,4 +1,4 @@
-//! `Authentication`: how far a connection has come in showing who it is.
+//! `Authentication`: the authentication state of one connection.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,22 +13,23 @@ use security::sasl::{Mechanism, SaslServer, ScramCredential, ScramHash, ScramNam
 use super::ListenerSecurity;
 use super::gssapi::GssapiExchange;
 
-/// A session that has just begun is not authenticated again (Kafka's rule).
-const LEAST_BETWEEN: Duration = Duration::from_secs(1);
+/// The minimum time between two authentications of a connection, as in Kafka.
+const MIN_REAUTHENTICATION_INTERVAL: Duration = Duration::from_secs(1);
 /// Characters of the Kerberos library's message that are logged. It may quote names from the token.
 const MAX_DETAIL_CHARS: usize = 500;
 /// In `expires_us`: never.
 const NEVER: u64 = u64::MAX;
 
-/// How far a connection has come. Times are the node's monotonic clock.
+/// The authentication state of a connection. It is *open* once the client has authenticated. Times are on the node's
+/// monotonic clock.
 #[derive(Debug)]
 pub struct Authentication {
     phase: Mutex<Phase>,
-    /// Is the phase `Open`? For the path of every request.
+    /// Whether the phase is `Open`, so that each request can check that without the lock.
     open: AtomicBool,
     /// Does the client send tokens without headers (after SaslHandshake 0)?
     bare: AtomicBool,
-    /// Did it show a delegation token?
+    /// Whether the client has authenticated with a delegation token.
     by_token: AtomicBool,
     principal: OnceLock<Principal>,
     expires_us: AtomicU64,
@@ -38,7 +39,7 @@ pub struct Authentication {
 enum Phase {
     Waiting,
     Exchanging(Exchange),
-    /// The client has been refused in the words of its mechanism, and will say that it has heard it.
+    /// The client has been sent its mechanism's error message, and must acknowledge it.
     Refused {
         told: String,
     },
@@ -67,53 +68,54 @@ enum Server {
 struct Exchange {
     server: Server,
     mechanism: Mechanism,
-    /// The exchange cannot succeed: on an open connection another mechanism was asked for than the one it was opened with.
+    /// Set if a re-authentication requested a different mechanism than the first authentication. The exchange then
+    /// fails.
     other_mechanism: Option<Mechanism>,
 }
 
-/// Whom a delegation token stands for.
+/// The owner of a delegation token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenOwner {
     pub principal: Principal,
-    /// For how long it is valid.
+    /// The remaining validity of the token.
     pub valid_for: Duration,
 }
 
-/// The answer to a handshake.
+/// The result of a SASL handshake.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Handshake {
-    /// Tokens may come.
+    /// The client may send tokens.
     Agreed,
-    /// The mechanism is not enabled: the connection ends.
+    /// The mechanism is not enabled, and the connection is closed.
     Unsupported,
-    /// A handshake in the middle of an exchange: the connection ends.
+    /// The handshake arrived during an exchange, and the connection is closed.
     OutOfPlace,
-    /// There is nothing to shake hands for; the connection goes on.
+    /// No handshake is expected now. The connection stays open.
     NotNow,
 }
 
-/// The answer to a token.
+/// The result of processing a SASL token.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Heard {
-    /// The exchange goes on.
+    /// The exchange continues with this challenge.
     Challenge(Vec<u8>),
-    /// The connection is open.
+    /// The client has authenticated.
     Done {
-        /// What the client hears last.
+        /// The final token for the client.
         token: Vec<u8>,
-        /// How long the session lasts; none: for good.
+        /// The session lifetime; `None` if it is unlimited.
         lifetime: Option<Duration>,
     },
-    /// The connection ends, and the client hears this.
+    /// The authentication has failed, and the connection is closed after the response.
     Refused {
-        /// For the client.
+        /// The error message for the client.
         told: String,
-        /// For the log; none where that is written already.
+        /// The reason for the log; `None` if it is already logged.
         reason: Option<String>,
     },
-    /// The client hears this token, answers, and then the connection ends.
+    /// The client gets this token and acknowledges it, and then the connection is closed.
     RefusedByMechanism {
-        /// What the client hears.
+        /// The mechanism's error message for the client.
         token: Vec<u8>,
         /// For the log.
         reason: String,
@@ -123,9 +125,9 @@ pub enum Heard {
         /// For the log.
         reason: String,
     },
-    /// No exchange is under way.
+    /// No exchange is in progress.
     OutOfPlace,
-    /// The connection is open already.
+    /// The connection has already authenticated.
     NotNow,
 }
 
@@ -153,13 +155,13 @@ impl Authentication {
         authentication
     }
 
-    /// Who it is, once that is known. It never changes afterwards.
+    /// The client's principal, once it is known. It never changes afterwards.
     #[inline]
     pub fn principal(&self) -> Option<&Principal> {
         self.principal.get()
     }
 
-    /// Did it show a delegation token, and not who it is?
+    /// Returns true if the client has authenticated with a delegation token.
     pub fn is_by_token(&self) -> bool {
         self.by_token.load(Ordering::Acquire)
     }
@@ -169,13 +171,13 @@ impl Authentication {
         matches!(*self.phase.lock(), Phase::Open { mechanism: Some(Mechanism::Gssapi), .. })
     }
 
-    /// May it ask for everything?
+    /// Returns true if the client has authenticated, and may use all APIs.
     #[inline]
     pub fn is_open(&self) -> bool {
         self.open.load(Ordering::Acquire)
     }
 
-    /// Are frames tokens, without headers?
+    /// Returns true if frames are SASL tokens without a request header.
     #[inline]
     pub fn takes_bare_tokens(&self) -> bool {
         !self.is_open() && self.bare.load(Ordering::Acquire)
@@ -188,12 +190,14 @@ impl Authentication {
         expires_us != NEVER && micros(now) >= expires_us
     }
 
-    /// The client asks for a mechanism.
+    /// Handles the client's request for a mechanism.
     pub fn shake_hands(&self, security: &ListenerSecurity, name: &str, version: i16, now: Duration) -> Handshake {
         let mut phase = self.phase.lock();
         let earlier = match &*phase {
             Phase::Waiting => None,
-            Phase::Open { mechanism: Some(mechanism), since } if now.saturating_sub(*since) >= LEAST_BETWEEN => {
+            Phase::Open { mechanism: Some(mechanism), since }
+                if now.saturating_sub(*since) >= MIN_REAUTHENTICATION_INTERVAL =>
+            {
                 Some(*mechanism)
             }
             Phase::Open { .. } => return Handshake::NotNow,
@@ -223,8 +227,8 @@ impl Authentication {
         }
     }
 
-    /// The client sends a token. `credential` finds the SCRAM credential of a user or a delegation token, `owner` whom such a token stands for,
-    /// `judge` whom the token of an identity provider stands for.
+    /// Handles a token from the client. `credential` looks up the SCRAM credential of a user or a delegation token,
+    /// `owner` looks up the owner of a delegation token, and `judge` validates an identity provider's token.
     pub fn hear(
         &self,
         security: &ListenerSecurity,
@@ -368,7 +372,7 @@ impl Authentication {
     }
 }
 
-/// The shorter of two times, of which each may be missing.
+/// The shorter of two optional durations.
 fn shorter(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
     one.into_iter().chain(other).min()
 }

@@ -1,7 +1,8 @@
-//! Delegation tokens as this node knows them: their secrets, and the credentials that follow from them.
+//! The secrets of delegation tokens, and the SCRAM credentials that are derived from them.
 //!
-//! Nothing of this is in the metadata log: it follows from a token's id and from `delegation.token.secret.key`. A credential takes thousands of
-//! hashes, so it is made at the first login and kept as long as its token.
+//! The metadata log stores neither: both are derived from the token's id and `delegation.token.secret.key`. A
+//! credential takes thousands of hashes, so it is computed at the first authentication and cached while the token
+//! exists.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -15,14 +16,14 @@ use security::sasl::{MIN_ITERATIONS, ScramCredential, ScramHash};
 use security::token_hmac;
 use types::Str;
 
-/// Delegation tokens as this node knows them.
+/// This node's cache of delegation token secrets and credentials.
 pub struct Tokens {
-    /// None: tokens are not enabled.
+    /// `None` if delegation tokens are disabled.
     secret_key: Option<String>,
     known: Mutex<Known>,
 }
 
-/// No more than there are tokens.
+/// The cached values. The number of tokens bounds their size.
 #[derive(Default)]
 struct Known {
     ids: HashMap<Vec<u8>, Str>,
@@ -41,12 +42,12 @@ impl Tokens {
         Tokens { secret_key: secret_key.map(str::to_owned), known: Mutex::default() }
     }
 
-    /// Can tokens be made and used?
+    /// Returns true if delegation tokens are enabled.
     pub fn are_enabled(&self) -> bool {
         self.secret_key.is_some()
     }
 
-    /// Tokens have come or gone.
+    /// Applies the creations and removals of tokens in a metadata change.
     pub fn follow(&self, changes: &Changes, image: &ClusterImage) {
         for id in &changes.delegation_tokens {
             let Some(hmac) = self.hmac(id) else { return };
@@ -61,7 +62,7 @@ impl Tokens {
         }
     }
 
-    /// A token's secret; none where tokens are not enabled.
+    /// A token's secret; `None` if delegation tokens are disabled.
     pub fn hmac(&self, id: &str) -> Option<Vec<u8>> {
         Some(token_hmac(self.secret_key.as_ref()?, id))
     }
@@ -71,14 +72,14 @@ impl Tokens {
         self.known.lock().ids.get(hmac).cloned()
     }
 
-    /// With what a token that exists logs in.
+    /// The SCRAM credential with which an existing token authenticates.
     pub fn credential(&self, hash: ScramHash, id: &str) -> Option<ScramCredential> {
         let made = self.known.lock().credentials.get(id).and_then(|made| made.get(&hash.code()).cloned());
         made.or_else(|| {
             let password = STANDARD.encode(self.hmac(id)?);
             let salt = runtime::random_bytes::<16>();
             let credential = ScramCredential::of_password(hash, &password, &salt, MIN_ITERATIONS);
-            // It may have ended meanwhile.
+            // The token may have been removed meanwhile.
             if let Some(made) = self.known.lock().credentials.get_mut(id) {
                 made.insert(hash.code(), credential.clone());
             }
@@ -93,7 +94,7 @@ mod tests {
     use records::{DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord};
 
     #[test]
-    fn a_token_is_found_by_its_secret_until_it_ends() {
+    fn token_is_found_by_its_secret_until_it_is_removed() {
         let mut properties = Settings::zero_configuration_properties();
         properties.push(("delegation.token.secret.key".to_owned(), "the-key-of-the-nodes".to_owned()));
         let (settings, _) = Settings::from_properties(&properties).expect("valid");

@@ -1,6 +1,8 @@
-//! `Audit`: what a request was allowed and denied, in the words and under the name of Kafka's authorizer.
+//! `Audit`: logs the operations that a request was allowed and denied, with the format and logger name of Kafka's
+//! authorizer.
 //!
-//! What a request names several times gets one line, which says how often it was named. So the lines are written when the request is done.
+//! A resource that a request names several times gets one line with a count. So the lines are written when the request
+//! is complete.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,10 +13,10 @@ use tracing::Level;
 
 use crate::authorization::{Asked, Question};
 
-/// The name under which Kafka's authorizer writes its audit lines; filters of the log know it.
+/// The name under which Kafka's authorizer writes its audit lines. Existing log filters match it.
 const AUDIT: &str = "kafka.authorizer.logger";
-/// So many things of one request get lines of their own: a few bytes would make a long line each.
-const MOST_LINES: usize = 1_000;
+/// The maximum number of lines for one request. Otherwise every few bytes of a request could cause a long line.
+const MAX_LINES: usize = 1_000;
 
 /// The audit lines of one request, written when this is dropped. Most requests have none.
 #[derive(Debug, Default)]
@@ -26,7 +28,7 @@ struct Notes {
     left_out: usize,
 }
 
-/// What was asked of the authorizer.
+/// Identifies an authorization check.
 type Key = (Asked, Operation, ResourceType, Box<str>);
 
 /// An audit line, word for word as Kafka's authorizer writes it.
@@ -39,13 +41,13 @@ struct Line {
 }
 
 impl Audit {
-    /// Does the log want a line for each allowed operation too?
+    /// Returns true if allowed operations are logged too.
     #[inline]
     pub fn logs_allowed() -> bool {
-        is_read(true, Asked::ToDo)
+        is_logged(true, Asked::ToDo)
     }
 
-    /// The authorizer was asked. Which rule has decided is looked up only where somebody reads it.
+    /// Records an authorization check. The deciding rule is looked up only if the line will be logged.
     pub fn note<'d>(
         &self,
         question: &Question<'_>,
@@ -53,15 +55,16 @@ impl Audit {
         allowed: bool,
         decision: impl FnOnce() -> Decision<'d>,
     ) {
-        if is_read(allowed, asked) {
+        if is_logged(allowed, asked) {
             self.0.lock().get_or_insert_default().add(question, asked, decision);
         }
     }
 }
 
-/// Denials are told, and what is allowed to those who look for mistakes. To be denied what was asked for by the way is nothing special.
+/// Returns true if this result is logged. Denials are logged at INFO and allowed operations at DEBUG. A denial in a
+/// check that only filters is routine, and is logged at TRACE.
 #[inline]
-fn is_read(allowed: bool, asked: Asked) -> bool {
+fn is_logged(allowed: bool, asked: Asked) -> bool {
     match (allowed, asked) {
         (false, Asked::ToDo) => tracing::enabled!(target: AUDIT, Level::INFO),
         (true, _) => tracing::enabled!(target: AUDIT, Level::DEBUG),
@@ -97,7 +100,7 @@ impl Notes {
         let key = (asked, question.operation, question.resource.kind, question.resource.name.into());
         if let Some(line) = self.lines.get_mut(&key) {
             line.times += question.times;
-        } else if self.lines.len() < MOST_LINES {
+        } else if self.lines.len() < MAX_LINES {
             self.lines.insert(key, Line::of(question, &decision()));
         } else {
             self.left_out += 1;
@@ -109,15 +112,15 @@ impl Line {
     fn of(question: &Question<'_>, decision: &Decision<'_>) -> Line {
         let words = format!(
             "Principal = {} is {} operation = {} from host = {} on resource = {}:LITERAL:{} for request = {}",
-            Shown(question.principal),
+            Escaped(question.principal),
             if decision.allowed { "Allowed" } else { "Denied" },
             question.operation.name(),
             question.host.to_canonical(),
             question.resource.kind.name(),
-            Shown(question.resource.name),
+            Escaped(question.resource.name),
             question.api.name(),
         );
-        Line { question: words, times: question.times, rule: Shown(decision).to_string(), allowed: decision.allowed }
+        Line { question: words, times: question.times, rule: Escaped(decision).to_string(), allowed: decision.allowed }
     }
 }
 
@@ -127,10 +130,10 @@ impl fmt::Display for Line {
     }
 }
 
-/// Text from outside, with control characters made visible: nobody writes lines of his own into the log.
-struct Shown<T>(T);
+/// Displays untrusted text with its control characters escaped, so that a client cannot forge log lines.
+struct Escaped<T>(T);
 
-impl<T: fmt::Display> fmt::Display for Shown<T> {
+impl<T: fmt::Display> fmt::Display for Escaped<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for character in self.0.to_string().chars() {
             match character.is_control() {
@@ -163,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn an_audit_line_reads_as_kafkas_and_stays_one_line() {
+    fn audit_line_has_kafkas_format_and_stays_one_line() {
         let principal = Principal::user("alice\nPrincipal = User:root");
         let line = Line::of(&question(&principal, "orders"), &DENIED).to_string();
         assert_eq!(
@@ -173,16 +176,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_named_again_is_counted_and_a_request_has_so_many_lines() {
+    fn repeated_resources_are_counted_and_lines_per_request_are_limited() {
         let (alice, mut notes) = (Principal::user("alice"), Notes::default());
         let orders = question(&alice, "orders");
         notes.add(&orders, Asked::ToDo, || DENIED);
         notes.add(&Question { times: 4, ..orders }, Asked::ToDo, || DENIED);
-        let told: Vec<String> = notes.lines.values().map(Line::to_string).collect();
-        assert!(told.len() == 1 && told[0].contains("resourceRefCount = 5 "), "{told:?}");
-        for number in 0..MOST_LINES {
+        let logged: Vec<String> = notes.lines.values().map(Line::to_string).collect();
+        assert!(logged.len() == 1 && logged[0].contains("resourceRefCount = 5 "), "{logged:?}");
+        for number in 0..MAX_LINES {
             notes.add(&question(&alice, &number.to_string()), Asked::ToDo, || DENIED);
         }
-        assert_eq!((notes.lines.len(), notes.left_out), (MOST_LINES, 1));
+        assert_eq!((notes.lines.len(), notes.left_out), (MAX_LINES, 1));
     }
 }

@@ -1,7 +1,7 @@
-//! Who may do what on this node: the authorizer in force, kept up with the metadata log.
+//! Authorization on this node: the active authorizer, which follows the metadata log.
 //!
-//! A decision takes a look-up in an index (`security::AclIndex`), which gets each change before its image is
-//! published. Until then, a connection remembers what it may do (`security::DecisionCache`).
+//! A decision takes a look-up in an index (`security::AclIndex`), which gets each change before its image is published.
+//! Until then, a connection caches its permissions (`security::DecisionCache`).
 
 mod audit;
 pub mod groups;
@@ -21,10 +21,10 @@ use security::jwt::GroupsClaim;
 use security::{AclIndex, Authorizer, DecisionCache, Operation, Principal, Resource, StandardAuthorizer};
 use wire::Api;
 
-/// The authorizer that is served.
+/// The supported authorizer class.
 const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-/// The authorizer in force; clones share it.
+/// The active authorizer. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Authorization {
     current: Arc<ArcSwap<Authorizer>>,
@@ -36,17 +36,17 @@ pub struct Authorization {
     pub claim_usage: Arc<groups::ClaimUsage>,
 }
 
-/// Why somebody is asked about.
+/// The purpose of an authorization check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Asked {
-    /// The request wants this very thing: a denial is worth a line.
+    /// The request needs this permission, so a denial is logged.
     ToDo,
-    /// To leave out what may not be seen, or because another right would do as well: a denial is nothing special.
+    /// The check filters a list, or another permission would also suffice, so a denial is routine.
     ToFilter,
 }
 
 impl Authorization {
-    /// The authorizer that the configuration asks for; until the first image is published, it allows super users only.
+    /// Creates the configured authorizer. Until the first image is published, it allows only super users.
     pub fn of(settings: &Settings) -> Result<Authorization, String> {
         let authorizer = match settings.get_str("authorizer.class.name") {
             "" => Authorizer::AllowEveryone,
@@ -74,7 +74,7 @@ impl Authorization {
         })
     }
 
-    /// The authorizer as it is now.
+    /// The current authorizer.
     #[inline]
     pub fn now(&self) -> arc_swap::Guard<Arc<Authorizer>> {
         self.current.load()
@@ -141,8 +141,8 @@ impl Authorization {
             return true;
         }
         let Question { principal, host, operation, resource, .. } = *question;
-        // What is asked to make a list would push out what the connection does all the time. Its requests are worked on by one task,
-        // so the lock is free; were it not, the rules would be asked.
+        // Checks that filter a list bypass the cache, because they would evict the connection's frequent entries. One
+        // task handles a connection's requests, so the lock is free. If it is not, the ACLs are evaluated directly.
         let allowed = match cache.and_then(Mutex::try_lock).filter(|_| asked == Asked::ToDo) {
             Some(mut cache) => authorizer.allows_cached(&mut cache, principal, host, operation, resource),
             None => authorizer.allows(principal, host, operation, resource),
@@ -152,7 +152,7 @@ impl Authorization {
     }
 }
 
-/// What is asked of the authorizer.
+/// One authorization check.
 #[derive(Clone, Copy)]
 pub struct Question<'a> {
     pub principal: &'a Principal,

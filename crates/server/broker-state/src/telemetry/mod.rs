@@ -1,4 +1,5 @@
-//! Client metrics (KIP-714, Kafka's `ClientMetricsManager`): tells clients what to push, and keeps what they pushed.
+//! Client metrics (KIP-714, Kafka's `ClientMetricsManager`): sends clients their subscriptions, and stores the metrics
+//! that they push.
 //!
 //! Subscriptions are in the metadata log. Everything else is in the memory of the broker that a client pushes to.
 

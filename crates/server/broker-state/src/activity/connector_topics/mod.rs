@@ -1,6 +1,7 @@
 //! The topics that connectors use, from the partitions of Connect's status and config topics that this broker leads.
 //!
-//! Those topics can have any name. So each compacted partition is read, until its first records show that it is none.
+//! Those topics can have any name. So each compacted partition is read, until its first records show that it is not
+//! Connect's.
 
 mod state;
 
@@ -16,14 +17,14 @@ use types::{Offset, TimestampMs, Uuid};
 use self::state::{ConnectState, is_of_connect};
 use super::PartitionId;
 
-/// The size of a read, and of one in a partition that may be none of Connect's.
+/// The size of a read, and of one in a partition that may not be Connect's.
 const READ_BYTES: u32 = 1 << 20;
 const PROBE_BYTES: u32 = 4 << 10;
 /// What one call reads. The next call continues from there.
 const MAX_READ_BYTES: usize = 64 << 20;
 /// The memory of all partitions.
 const MAX_STATE_BYTES: usize = 16 << 20;
-/// A partition that starts with this many other values is none of Connect's.
+/// A partition that starts with this many other values is not Connect's.
 const MAX_FOREIGN_VALUES: usize = 64;
 /// Compaction removes tombstones after a while, so a partition is read from its start again after such a pause.
 const MAX_PAUSE_MS: TimestampMs = 3_600_000;
