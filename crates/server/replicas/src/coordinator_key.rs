@@ -1,11 +1,12 @@
-//! Where a group lives: Java's hash of its id, by the number of partitions of the offsets topic.
+//! Maps a group to its partition of the offsets topic: Java's hash of the group id, modulo the number of partitions.
 
 /// `String.hashCode` of Java, over UTF-16 units.
 pub(crate) fn java_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 
-/// The partition of the offsets topic that holds a group. Kafka takes the absolute value, and 0 for the one number that has none.
+/// The partition of the offsets topic that holds a group. Kafka takes the absolute value, and 0 for the one number that
+/// has none.
 pub fn partition_of(group_id: &str, partitions: usize) -> i32 {
     java_hash(group_id).checked_abs().unwrap_or(0) % partitions.max(1) as i32
 }

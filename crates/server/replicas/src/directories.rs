@@ -33,7 +33,7 @@ pub struct Directories {
     all: LogDirectories,
     /// The metadata log and its directory, which may be one that holds nothing else.
     metadata: (Arc<LogDirectory>, Arc<Log>),
-    /// Logs that are damaged below what was synced, and in which directory: they stay as they are, and out of use.
+    /// Logs that are corrupt below their fsynced offset, each with its directory. They stay unchanged and offline.
     damaged: Mutex<HashMap<TopicPartition, usize>>,
     /// Logs among `loaded` that lack a closed segment, with its base offset.
     incomplete: BTreeMap<TopicPartition, Offset>,
@@ -41,13 +41,13 @@ pub struct Directories {
     incomplete_ends: Mutex<HashMap<TopicPartition, IncompleteEnd>>,
     /// Those of them that can be served as they are, if no replica has a whole log.
     usable: Mutex<HashMap<TopicPartition, UsableLog>>,
-    /// Logs that were found at the start and that nobody has asked for yet.
+    /// Logs that were found at startup and that no partition has claimed yet.
     loaded: Mutex<HashMap<TopicPartition, (Arc<Log>, usize)>>,
-    /// Topics of which the metadata log says that they were deleted, as far as the start has read it.
+    /// The topics whose deletion is in the part of the metadata log that the startup has read.
     deleted_topics: Mutex<HashSet<Uuid>>,
     /// Files that wait for their removal.
     removals: Arc<Mutex<Removals>>,
-    /// The metadata has said which of the loaded logs are in use.
+    /// Whether the metadata has determined which of the loaded logs are in use.
     are_claimed: AtomicBool,
     /// Present if a directory ignores case.
     spellings: Option<Spellings>,
@@ -62,7 +62,7 @@ pub struct Directories {
 pub struct Place {
     /// The directory that the cluster's metadata names for it (KIP-858).
     pub assigned: Uuid,
-    /// The replica has come while this node runs: it cannot have records yet.
+    /// The replica was assigned while this node was running, so it cannot have records yet.
     pub is_new: bool,
     /// Another broker leads and this replica is outside the ISR and the ELR, so an empty log loses nothing.
     pub can_be_fetched: bool,
@@ -96,7 +96,7 @@ pub fn is_electable(registration: &Registration, node: NodeId) -> bool {
     registration.isr.contains(&node) || registration.eligible_leader_replicas.contains(&node)
 }
 
-/// One directory, as answers describe it.
+/// One log directory, as responses describe it.
 pub struct Directory<'d>(&'d LogDirectory);
 
 impl Directory<'_> {
@@ -116,12 +116,12 @@ impl Directory<'_> {
         self.0.failure().is_some()
     }
 
-    /// Why it is offline; `None`: it is not.
+    /// Why it is offline; `None` if it is online.
     pub fn failure(&self) -> Option<Arc<str>> {
         self.0.failure()
     }
 
-    /// How many of the marks of a disk that fills up are passed: 0 to 3.
+    /// The number of low-space thresholds that the disk has passed, from 0 to 3.
     pub fn marks_passed(&self) -> u8 {
         self.0.space_level() as u8
     }
@@ -178,17 +178,18 @@ impl Directories {
         }
     }
 
-    /// Returns true if a directory takes names that differ only in case for the same.
+    /// Returns true if a directory is case-insensitive.
     pub fn ignores_case(&self) -> bool {
         self.spellings.is_some()
     }
 
-    /// These topics were deleted, perhaps a moment before an earlier process ended: what is left of them goes.
+    /// Records that these topics were deleted, perhaps just before an earlier process ended. Their remaining logs will
+    /// be removed.
     pub fn expect_deleted(&self, topics: impl Iterator<Item = Uuid>) {
         self.deleted_topics.lock().extend(topics);
     }
 
-    /// Has the metadata said which of the logs that the start found are in use?
+    /// Returns true once the metadata has determined which of the loaded logs are in use.
     pub fn are_claimed(&self) -> bool {
         self.are_claimed.load(Ordering::Acquire)
     }
@@ -198,7 +199,7 @@ impl Directories {
         self.all.all().iter().map(|directory| Directory(directory))
     }
 
-    /// The same and that of the metadata log, where it is another.
+    /// The same, plus the metadata log's directory if that is separate.
     pub fn with_metadata(&self) -> impl Iterator<Item = &Arc<LogDirectory>> {
         let all = self.all.all();
         let metadata = &self.metadata.0;
@@ -215,13 +216,14 @@ impl Directories {
         self.all.all().get(index)
     }
 
-    /// The ids of the directories that are offline, or of those that are not. One that failed before it could be read has none.
+    /// The ids of the directories that are offline, or of those that are not. One that failed before it could be read
+    /// has none.
     pub fn ids_where(&self, offline: bool) -> Vec<Uuid> {
         let all = self.all.all().iter().filter(|directory| directory.failure().is_some() == offline);
         all.map(|directory| directory.id()).filter(|id| !id.is_reserved()).collect()
     }
 
-    /// The log of a partition: the one that was found at the start, wherever that was, or a new one.
+    /// Returns a partition's log: the one that was found at startup in any directory, or a new one.
     pub fn open(
         &self,
         name: &TopicPartition,
@@ -249,7 +251,7 @@ impl Directories {
                 log.update_options(options);
                 return Ok((log, index));
             }
-            self.put_away(&log);
+            self.discard_or_set_aside(&log);
             self.forget(index, std::slice::from_ref(name));
         }
         let directory = self.directory_for(place).map_err(|reason| StorageError::Offline { reason })?;
@@ -260,8 +262,8 @@ impl Directories {
         Ok((directory.create_log(name.clone(), topic_id, options), index))
     }
 
-    /// Where the log of a replica begins that was not found, or why it must not: where it should have been found and its directory is not
-    /// here, an empty log would take the place of its records.
+    /// Chooses the directory for a replica whose log was not found. Fails if the log should exist and its directory is
+    /// unavailable, because an empty log would replace its records.
     fn directory_for(&self, place: Place) -> Result<&Arc<LogDirectory>, Arc<str>> {
         let assigned = self.all.by_id(place.assigned);
         let choose = || self.choose(place.is_copy).ok_or_else(|| "all log directories have failed".into());
@@ -274,7 +276,7 @@ impl Directories {
                 Err("the log was lost or corrupt; it is fetched again when another replica leads".into())
             }
             Some((_, Some(reason))) => Err(reason),
-            // Where nothing else is known, it may be in any that cannot be read.
+            // Without further information, the log may be in any unreadable directory.
             None => match self.all.all().iter().find_map(|directory| directory.failure()) {
                 Some(reason) => Err(reason),
                 None if place.assigned.is_reserved() || place.can_be_fetched => choose(),
@@ -289,7 +291,7 @@ impl Directories {
         }
     }
 
-    /// These partitions are gone: their directories are renamed at once and removed later.
+    /// Deletes these partitions. Their directories are renamed at once and removed later.
     pub fn delete(&self, partitions: &[Arc<Partition>]) {
         let mut gone: BTreeMap<usize, Vec<TopicPartition>> = BTreeMap::new();
         for partition in partitions {
@@ -315,7 +317,7 @@ impl Directories {
     pub fn remove_strays(&self, is_reassigned: impl Fn(&TopicPartition, Uuid) -> bool) {
         self.are_claimed.store(true, Ordering::Release);
         let mut gone: BTreeMap<usize, Vec<TopicPartition>> = BTreeMap::new();
-        // In their order, so that a simulation repeats it.
+        // Sort them, so that a simulation is repeatable.
         let strays: BTreeMap<_, _> = std::mem::take(&mut *self.loaded.lock()).into_iter().collect();
         for (name, (log, index)) in strays {
             if self.is_damaged(&name.topic, name.partition) {
@@ -334,16 +336,17 @@ impl Directories {
                 self.remove(&log);
                 gone.entry(index).or_default().push(name);
             } else if &*name.topic != CLUSTER_METADATA {
-                self.put_away(&log);
+                self.discard_or_set_aside(&log);
                 gone.entry(index).or_default().push(name);
             }
         }
         gone.iter().for_each(|(&index, names)| self.forget(index, names));
     }
 
-    /// Nobody needs a log whose topic was deleted. Any other may be all that there is of a topic: the metadata log can be older than it, after a
-    /// restore, or belong somewhere else.
-    fn put_away(&self, log: &Log) {
+    /// Disposes of an unclaimed log. It is removed only if it is empty or its topic was deleted. Any other may be the
+    /// last copy of a topic, because the metadata log can be older than it after a restore, or belong to another
+    /// cluster.
+    fn discard_or_set_aside(&self, log: &Log) {
         let partition = log.partition();
         if log.size() == 0 || self.deleted_topics.lock().contains(&log.topic_id()) {
             tracing::info!(%partition, "removing the remaining files of a deleted topic");
@@ -366,7 +369,7 @@ impl Directories {
         }
     }
 
-    /// Deletes the segments of a log that nobody needs any more.
+    /// Deletes the segments of a log that retention no longer keeps.
     pub fn retain(&self, log: &Log, now_ms: TimestampMs) {
         match log.retain(now_ms) {
             Ok(Some(removal)) => self.later(removal),
@@ -378,8 +381,8 @@ impl Directories {
         }
     }
 
-    /// Groups all logs by their directory, that of the metadata among them: what is written about a directory must speak of
-    /// every log in it.
+    /// Groups all logs by their directory, including the metadata log. A directory's checkpoint files must list every
+    /// log in it.
     pub fn grouped(&self, partitions: &[Arc<Partition>]) -> Vec<(Arc<LogDirectory>, Vec<Arc<Log>>)> {
         let mut grouped: Vec<_> = self.all.all().iter().map(|directory| (directory.clone(), Vec::new())).collect();
         for partition in partitions {
@@ -395,7 +398,7 @@ impl Directories {
             Some((_, logs)) => logs.push(log.clone()),
             None => grouped.push((directory.clone(), vec![log.clone()])),
         }
-        // Of one that could not be read at the start there is nothing to write down.
+        // A directory that was unreadable at startup has nothing to checkpoint.
         grouped.retain(|(directory, logs)| !logs.is_empty() || directory.failure().is_none());
         grouped
     }

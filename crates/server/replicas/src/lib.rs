@@ -1,7 +1,7 @@
 //! The replica core: partitions, their logs and roles, and their replication.
 //!
-//! `metadata-link`, `log-upkeep` and the features `controller`, `coordinators`, `object-storage` and `mirrors` build on this
-//! crate, and it names none of them. Where it needs one, it declares a trait, and `broker` connects the two.
+//! `metadata-link`, `log-upkeep` and the features `controller`, `coordinators`, `object-storage` and `mirrors` build on
+//! this crate, and it names none of them. Where it needs one, it declares a trait, and `broker` connects the two.
 #![allow(missing_docs, reason = "the items are public only for the broker's other crates")]
 
 pub mod cluster;

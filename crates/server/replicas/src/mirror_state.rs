@@ -1,7 +1,7 @@
 //! A replica's part in a mirror, without its log: who may write, and how much cleanup may delete.
 //!
 //! A copy has the source's offsets, so one local record in it would shift or hide all later ones. A copy may also be
-//! the last home of records, so it deletes nothing that the source still has.
+//! the last remaining copy of records, so it deletes nothing that the source still has.
 
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ pub enum Access<'s> {
     Writable,
     /// Only this mirror.
     ReadOnly(&'s MirroredTopic),
-    /// Nobody, until the log has its final markers.
+    /// No writer, until the log has its final markers.
     Unsealed,
 }
 

@@ -9,12 +9,12 @@ use super::{Directories, Place};
 use crate::partition::Partition;
 
 impl Directories {
-    /// Number of logs that a start found damaged.
+    /// The number of logs that were found corrupt at startup.
     pub fn damaged_count(&self) -> usize {
         self.damaged.lock().len()
     }
 
-    /// Did the start find the log of this partition damaged? It is there, and nobody may read or write it.
+    /// Returns true if this partition's log was found corrupt at startup. It exists, but must not be read or written.
     pub fn is_damaged(&self, topic: &str, partition: i32) -> bool {
         let damaged = self.damaged.lock();
         !damaged.is_empty() && damaged.contains_key(&TopicPartition::new(topic, partition))

@@ -1,4 +1,4 @@
-//! Removes the files of deleted logs and segments, after the delay that readers are granted.
+//! Removes the files of deleted logs and segments, after a delay that lets readers finish.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,18 +8,18 @@ use types::TopicPartition;
 
 use super::Directories;
 
-/// Removals that wait for their time, by number, and those whose time has come.
+/// The delayed removals by number, and those that are due.
 #[derive(Debug, Default)]
 pub(super) struct Removals {
     next: u64,
     waiting: BTreeMap<u64, Removal>,
     due: VecDeque<Removal>,
-    /// A thread is at work on those that are due.
+    /// A thread is running the removals that are due.
     under_way: bool,
 }
 
 impl Directories {
-    /// Removes files after the delay that readers are granted.
+    /// Removes files after a delay that lets readers finish.
     pub fn later(&self, removal: Removal) {
         let delay = removal.delay();
         let (number, may_wait) = self.removals.lock().add(removal);
@@ -46,7 +46,7 @@ impl Directories {
         !waiting.is_empty()
     }
 
-    /// Removes now what waits for it: nobody reads any more.
+    /// Runs all delayed removals now. Call it only when no reader is left.
     pub fn remove_waiting(&self) {
         let (waiting, due) = {
             let mut removals = self.removals.lock();
@@ -55,12 +55,13 @@ impl Directories {
         due.into_iter().chain(waiting.into_values()).for_each(run);
     }
 
-    /// Lets go of something that holds files open, on a thread that may wait.
+    /// Drops a value that holds open files, on a blocking thread.
     pub fn drop_later(&self, held: impl Send + 'static) {
         tasks::spawn_blocking(move || drop(held));
     }
 
-    /// Removes what an earlier process did not get to remove; gives back the partitions that were moving, and to which directory.
+    /// Removes the files that an earlier process left behind. Returns the partitions that were moving, by target
+    /// directory.
     pub fn remove_leftovers(&self) -> Vec<(usize, Vec<TopicPartition>)> {
         let mut moving = Vec::new();
         let all = self.all.all().iter().enumerate();
@@ -78,14 +79,14 @@ impl Directories {
 }
 
 impl Removals {
-    /// Each takes most of a kilobyte, for as long as its topic has said.
-    const MOST_WAITING: usize = 4_096;
+    /// The maximum number of delayed removals. Each takes almost 1 KB for as long as its topic's delay.
+    const MAX_WAITING: usize = 4_096;
 
-    /// Its number, and whether it may wait for its time.
+    /// Returns the removal's number, and whether it may be delayed.
     fn add(&mut self, removal: Removal) -> (u64, bool) {
         self.next += 1;
         self.waiting.insert(self.next, removal);
-        (self.next, self.waiting.len() <= Self::MOST_WAITING)
+        (self.next, self.waiting.len() <= Self::MAX_WAITING)
     }
 
     /// Marks a removal as due. Returns true if the caller must start a thread for the due removals.
@@ -102,8 +103,8 @@ impl Removals {
     }
 }
 
-/// One after the other: thousands of partitions that were deleted together would else take all threads that wait for the disk, and every
-/// acknowledgement would wait behind them.
+/// Runs the due removals one at a time. Otherwise thousands of partitions that were deleted together would occupy all
+/// blocking threads, and every acknowledgement would wait behind them.
 fn remove_due(removals: &Mutex<Removals>) {
     loop {
         let next = removals.lock().next_due();
@@ -132,7 +133,7 @@ mod tests {
 
     use super::*;
 
-    /// Removals of ever more deleted logs.
+    /// An endless sequence of removals of deleted logs.
     fn deleted_logs() -> impl Iterator<Item = Removal> {
         (0..).map(|number| {
             // A disk in memory becomes slow with thousands of files, so each log has its own.
@@ -146,14 +147,14 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_removals_wait() {
+    fn number_of_delayed_removals_is_limited() {
         let mut removals = Removals::default();
         let may_wait = deleted_logs().take(5_000).map(|removal| removals.add(removal).1);
-        assert_eq!(may_wait.take_while(|&may_wait| may_wait).count(), Removals::MOST_WAITING);
+        assert_eq!(may_wait.take_while(|&may_wait| may_wait).count(), Removals::MAX_WAITING);
     }
 
     #[test]
-    fn one_thread_removes_all_that_is_due() {
+    fn one_thread_runs_all_due_removals() {
         let mut removals = Removals { waiting: (0..3).zip(deleted_logs()).collect(), ..Removals::default() };
         assert!(removals.fall_due(0), "no thread runs yet");
         assert!(!removals.fall_due(1) && !removals.fall_due(7), "a thread runs");

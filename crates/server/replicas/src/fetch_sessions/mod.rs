@@ -1,10 +1,10 @@
 //! Incremental fetch sessions (KIP-227): a consumer names its partitions once, and then only what changes.
 //!
 //! A session has an id, and an epoch that rises with every fetch. Epoch 0 starts a session and ends the one that the
-//! request names. Epoch -1 asks for none.
+//! request names. Epoch -1 requests no session.
 //!
-//! The number of sessions and of their partitions is limited. A new session evicts another by Kafka's rules: that one is
-//! unused, or is old and has fewer partitions. A consumer without a session names every partition in each request.
+//! The number of sessions and of their partitions is limited. A new session evicts another by Kafka's rules: that one
+//! is unused, or is old and has fewer partitions. A consumer without a session names every partition in each request.
 
 mod consumer;
 mod replica;
@@ -53,7 +53,7 @@ impl TopicRef {
 /// One partition of a topic as the request names it.
 pub type PartitionRef = (TopicRef, i32);
 
-/// What is wanted of one partition.
+/// The fetch parameters of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
     pub fetch_offset: Offset,
@@ -78,7 +78,7 @@ impl Wanted {
 /// A consumer's state, in a session or with its connection.
 pub type SharedConsumer = Arc<Mutex<Consumer>>;
 
-/// What a connection keeps from its last Fetch.
+/// The state that a connection keeps from its last Fetch.
 #[derive(Debug, Default)]
 pub struct KeptConsumer {
     pub without_session: Option<SharedConsumer>,
@@ -138,7 +138,8 @@ impl Drop for Consumer {
     }
 }
 
-/// The sessions of a node, at most `max.incremental.fetch.session.cache.slots`, with at most `vltava.max.fetch.session.partitions`.
+/// The sessions of a node, at most `max.incremental.fetch.session.cache.slots`, with at most
+/// `vltava.max.fetch.session.partitions`.
 #[derive(Debug)]
 pub struct FetchSessions {
     slots: usize,
@@ -260,7 +261,7 @@ impl FetchSessions {
         consumer.lock().count_in(&self.in_connections)
     }
 
-    /// Starts a session after a full response. Returns 0 if there is no room.
+    /// Starts a session after a full response. Returns 0 if the cache is full.
     pub fn begin(&self, shared: &SharedConsumer, now: Duration) -> i32 {
         let mut consumer = shared.lock();
         let size = consumer.partitions.len();
@@ -272,7 +273,7 @@ impl FetchSessions {
             let is_old = |since: Duration| now.saturating_sub(since) > EVICTABLE_AFTER;
             let idle = sessions.iter().filter(|(_, entry)| is_old(*entry.used.lock()));
             let idle = idle.min_by_key(|(_, entry)| *entry.used.lock());
-            // A place is worth more to a client with more partitions.
+            // A session is worth more to a client with more partitions.
             let smaller = sessions.iter().filter(|(_, entry)| is_old(entry.begun) && entry.size < size);
             let smaller = smaller.min_by_key(|(_, entry)| entry.size).filter(|_| sessions.len() >= self.slots);
             let Some(id) = idle.or(smaller).map(|(&id, _)| id) else { return 0 };
@@ -375,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_session_gives_way_to_a_larger_one() {
+    fn larger_session_evicts_an_old_one() {
         let sessions = FetchSessions::new(2, 100, Random::seeded(1));
         let ids = [begin(&sessions, &[0], Duration::ZERO), begin(&sessions, &[0, 1, 2], Duration::ZERO)];
         let exist = |epoch| ids.map(|id| fetch(&sessions, request(id, epoch, &[], &[])).is_ok());

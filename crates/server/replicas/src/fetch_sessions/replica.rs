@@ -64,7 +64,8 @@ impl Slot {
 pub enum NextRead {
     /// By the next request, in its present order.
     InOrder,
-    /// By the next request, behind the others. It has sent records, and no partition may starve when responses are full.
+    /// By the next request, behind the others. It has sent records, and no partition may starve when responses are
+    /// full.
     Last,
     /// When its partition changes, or a request lists it.
     AfterChange,

@@ -46,7 +46,7 @@ pub struct Downloads {
     sharers: Arc<()>,
 }
 
-/// What one fetcher remembers between its downloads.
+/// The state that one fetcher keeps between its downloads.
 #[derive(Debug, Default)]
 pub(super) struct DownloadState {
     /// When the last response arrived, if it referred to all WAL sections that this follower lacked.

@@ -94,7 +94,7 @@ impl FetcherOptions {
     }
 }
 
-/// What the fetchers tell the failure detector, and ask of it. The crate `controller` implements it.
+/// The fetchers' interface to the failure detector. The crate `controller` implements it.
 pub trait Reachability: Debug + Send + Sync {
     /// A request to this broker failed or is late, so its address is probed until it responds.
     fn check(&self, broker: NodeId);

@@ -45,7 +45,8 @@ pub struct Memory {
     pub connections: OpenConnections,
     /// Received requests (`vltava.request.memory.bytes`).
     pub requests: Account,
-    /// The requests of unauthenticated clients (`vltava.unauthenticated.memory.bytes`), so that no other waits for them.
+    /// The requests of unauthenticated clients (`vltava.unauthenticated.memory.bytes`), so that no other waits for
+    /// them.
     pub unauthenticated: Account,
     /// Responses that wait to be read (`vltava.answer.memory.bytes`).
     pub responses: Account,

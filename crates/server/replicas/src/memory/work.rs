@@ -1,8 +1,9 @@
-//! Schedules work by the memory that it takes for a moment: to decode a request, decompress a batch or build a response.
+//! Schedules work by the memory that it takes for a moment: to decode a request, decompress a batch or build a
+//! response.
 //!
 //! The threads divide a quarter of `vltava.work.memory.bytes`, and work that fits into a thread's part runs at once.
-//! Larger work waits for its turn, and then has half. So a node with many cores and little memory serves requests as
-//! large as one with two. Work that needs more is rejected. The last quarter is the account `controller`.
+//! Larger work runs one piece at a time, and may use half. So a node with many cores and little memory serves requests
+//! as large as one with two. Work that needs more is rejected. The last quarter is the account `controller`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,7 +23,8 @@ const DECOMPRESSED_COPIES: usize = 6;
 pub struct WorkScheduler {
     small: WorkLimit,
     large: Account,
-    /// It is reentrant, because a large request may have a large batch.
+    /// The *turn*: the exclusive right to run large work. It is reentrant, because a large request may have a large
+    /// batch.
     turn: ReentrantMutex<()>,
     turns: AtomicU64,
     /// One for clients and one for other nodes.

@@ -1,4 +1,4 @@
-//! `Conversions`: what it costs to pack records anew, where a topic's `compression.type` is not the producer's.
+//! `Conversions`: the cost of recompressing records when a topic's `compression.type` differs from the producer's.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use observe::{Page, Summary};
 /// The cost of one batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Conversion {
-    /// The time of unpacking, checking and packing.
+    /// The time to decompress, validate and compress the batch.
     pub took: Duration,
     /// The length of the new batch, which exists beside the received one.
     pub bytes: usize,
@@ -21,7 +21,7 @@ pub struct Conversions {
 }
 
 impl Conversions {
-    /// A batch was packed anew.
+    /// Records that a batch was recompressed.
     pub fn record(&self, conversion: Conversion) {
         self.times.record(conversion.took.as_micros() as u64);
         self.memory.record(conversion.bytes as u64);
@@ -29,7 +29,7 @@ impl Conversions {
 
     /// Prints them under Kafka's names.
     pub fn print(&self, page: &mut Page) {
-        // What is fetched is sent as it is stored.
+        // Fetched records are sent as they are stored.
         let none = Conversions::default();
         for (request, conversions) in [("Produce", self), ("Fetch", &none)] {
             let labels = [("request", request)];

@@ -1,8 +1,8 @@
-//! `Delayed`: requests of one kind that wait: for records, for replicas, for the disk.
+//! `Delayed`: the metrics of one kind of delayed operation, which waits for records, replicas or the disk.
 
 use observe::{Counter, Page};
 
-/// Requests that wait, and how many have given up.
+/// Counts the waiting requests, and those that have timed out.
 #[derive(Debug, Default)]
 pub struct Delayed {
     /// Two counters, because all threads would write to one gauge.
@@ -11,7 +11,7 @@ pub struct Delayed {
     expired: Counter,
 }
 
-/// A request that waits, until this is dropped.
+/// Counts a request as waiting until this is dropped.
 #[derive(Debug)]
 pub struct Held<'d>(&'d Delayed);
 
@@ -22,21 +22,21 @@ impl Delayed {
         Held(self)
     }
 
-    /// Its time was over before what it waited for had come.
+    /// Counts a request that has timed out.
     pub fn expire(&self) {
         self.expired.add(1);
     }
 
-    /// How many have waited for too long.
+    /// The number of requests that have timed out.
     pub fn expired(&self) -> u64 {
         self.expired.value()
     }
 
-    /// Prints how many wait, under the name that Kafka gives the operation.
+    /// Prints the number of waiting requests, under Kafka's name for the operation.
     pub fn print(&self, operation: &str, page: &mut Page) {
         let ended = self.ended.value();
         let (labels, waiting) = ([("delayedOperation", operation)], self.begun.value().saturating_sub(ended) as f64);
-        // Kafka may keep an operation at several keys; here it is one thing.
+        // Kafka may watch an operation under several keys. Vltava counts it once.
         page.gauge("kafka_server_delayedoperationpurgatory_purgatorysize", &labels, waiting);
         page.gauge("kafka_server_delayedoperationpurgatory_numdelayedoperations", &labels, waiting);
     }

@@ -1,4 +1,4 @@
-//! `Logins`: how authentications over SASL ended, the first of a connection and those that renew its session (KIP-368).
+//! `Logins`: the results of SASL authentications and re-authentications (KIP-368).
 
 use observe::{Counter, Page};
 
@@ -9,12 +9,12 @@ pub struct Logins {
     failed: Counter,
     renewed: Counter,
     not_renewed: Counter,
-    /// Those of clients that cannot renew their session.
+    /// The authentications of clients that cannot re-authenticate.
     for_good: Counter,
 }
 
 impl Logins {
-    /// A client has shown who it is.
+    /// Counts a successful authentication.
     pub fn succeeded(&self, is_renewal: bool, can_renew: bool) {
         let count = if is_renewal { &self.renewed } else { &self.succeeded };
         count.add(1);
@@ -23,13 +23,13 @@ impl Logins {
         }
     }
 
-    /// It has not.
+    /// Counts a failed authentication.
     pub fn failed(&self, is_renewal: bool) {
         let count = if is_renewal { &self.not_renewed } else { &self.failed };
         count.add(1);
     }
 
-    /// Every count, under Kafka's name for what is counted.
+    /// Returns each counter with Kafka's name for it.
     pub fn named(&self) -> [(&'static str, u64); 4] {
         [
             ("successful_authentication", self.succeeded.value()),

@@ -1,11 +1,12 @@
 //! The node's metrics, under the names that the usual JMX exporter rules give Kafka's MBeans.
 //!
-//! What is counted on the paths that must be fast is here, in fields that are found without a look-up. Everything else is asked for
-//! where it is known when the metrics are printed: `gauges`.
+//! The counters of the hot paths are here, in fields that need no lookup. All other metrics are computed by `gauges`
+//! when they are printed.
 //!
-//! The rules: `kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec,topic=t` is `kafka_server_brokertopicmetrics_bytesin_total{topic="t"}`.
-//! Names become lower case, `…PerSec` becomes `…_total` and `…Percent` becomes `…_percent`, a share of 1. Labels keep the case of
-//! the bean's keys: `logDirectory`, `delayedOperation`.
+//! The rules: `kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec,topic=t` is
+//! `kafka_server_brokertopicmetrics_bytesin_total{topic="t"}`. Names become lower case, `…PerSec` becomes `…_total` and
+//! `…Percent` becomes `…_percent`, a fraction of 1. Labels keep the case of the bean's keys: `logDirectory`,
+//! `delayedOperation`.
 
 mod conversions;
 mod delayed;
@@ -34,27 +35,27 @@ use logins::Logins;
 use refusals::Refusals;
 use verifications::Verifications;
 
-/// What is counted while the node works.
+/// The counters that the node updates while it works.
 #[derive(Debug)]
 pub struct Metrics {
     pub registry: Registry,
     pub requests: Requests,
     pub replication: Arc<Replication>,
-    /// What it costs to pack records anew.
+    /// The cost of recompressing records.
     pub conversions: Conversions,
-    /// What was wrong with records that were not written.
+    /// The reasons for which records were rejected.
     pub refusals: Refusals,
     /// Fetches that wait for records.
     pub fetches: Delayed,
-    /// Produce requests whose records are not safe yet.
+    /// Produce requests that wait for replication or an fsync.
     pub produces: Delayed,
-    /// What transaction coordinators were asked before records were written.
+    /// The verifications by transaction coordinators that precede writes.
     pub verifications: Verifications,
-    /// Which clients are connected.
+    /// The software of the connected clients.
     pub software: Software,
-    /// Who has shown who he is, and who could not.
+    /// Successful and failed authentications.
     pub logins: Logins,
-    /// Connections that went on after their session had ended (KIP-368).
+    /// Connections that sent a request after their session had expired (KIP-368).
     pub expired_sessions: Counter,
 }
 
@@ -75,7 +76,7 @@ impl Metrics {
         }
     }
 
-    /// The bytes that came and went on a listener.
+    /// The bytes that a listener has received and sent.
     pub fn traffic(&self, listener: &str) -> Traffic {
         let counter = |name: &str| {
             let name = format!("kafka_server_socket_server_metrics_{name}_byte_total");

@@ -1,11 +1,11 @@
-//! `Refusals`: what was wrong with records that were not written.
+//! `Refusals`: counts the records that failed validation.
 
 use std::sync::Arc;
 
 use batch::BatchError;
 use observe::{Counter, Registry};
 
-/// Refused records by reason, as far as Kafka counts them.
+/// Rejected records, by the reasons that Kafka counts.
 #[derive(Debug)]
 pub struct Refusals {
     magic: Arc<Counter>,
@@ -25,7 +25,7 @@ impl Refusals {
         }
     }
 
-    /// Records were refused for this.
+    /// Counts a rejection with this error.
     pub fn count(&self, error: &BatchError) {
         match error {
             BatchError::Magic(_) | BatchError::OldFormat(_) => self.magic.add(1),

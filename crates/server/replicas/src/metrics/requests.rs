@@ -1,8 +1,8 @@
-//! Requests by API: how many in which version, what failed in them, how large they are, and where their time goes.
+//! Request metrics by API: counts by version, errors, sizes and times.
 //!
-//! Nothing is looked up and nothing is made while requests are answered, but for the first of each API. Most of them are answered
-//! without a wait: then one time says everything, and it is entered once. What the others waited for, who was told to pause, and
-//! what the socket did not take at once is entered where it happens; the zeros of all the rest are added when the page is printed.
+//! Recording a request needs no lookup, and allocates only for the first request of each API. Most requests complete
+//! without waiting, so one duration describes them and is recorded once. Waits, throttle times and delayed sends are
+//! recorded only for the requests that have them. The zeros for all other requests are added when the page is printed.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -15,42 +15,42 @@ use wire::{Api, UnregisterControllerResponse};
 const NEWER_ERROR: (i16, &str) =
     (UnregisterControllerResponse::CONTROLLER_ID_NOT_REGISTERED, "CONTROLLER_ID_NOT_REGISTERED");
 
-/// What is known of a request when it is answered.
+/// The measurements of a completed request.
 #[derive(Clone, Copy, Debug)]
 pub struct Answered {
     pub version: i16,
     /// The length of its frame.
     pub bytes: usize,
-    /// The time since the frame was whole.
+    /// The time since the frame was fully received.
     pub took: Duration,
     /// The part of it until the request first waited for something, if it did.
     pub worked: Option<Duration>,
-    /// How long the client was told to pause.
+    /// The throttle time of the response.
     pub pause: Duration,
 }
 
-/// The requests of a node, in the order of the numbers of their APIs.
+/// The request metrics of a node, indexed by API key.
 #[derive(Debug)]
 pub struct Requests(Vec<OnceLock<Box<OfApi>>>, FetchKinds);
 
-/// Fetch requests once more: those of clients, and those of other nodes.
+/// The Fetch metrics again, split into those of clients and those of other nodes.
 type FetchKinds = [OnceLock<Box<OfApi>>; 2];
 
 #[derive(Debug)]
 struct OfApi {
     api: Api,
     versions: Vec<Counter>,
-    /// In the order of the numbers, which begin at −1.
+    /// Indexed by error code, starting at −1.
     errors: Vec<Counter>,
-    /// Answers with at least one error.
+    /// Responses with at least one error.
     faulty: Counter,
     bytes: Summary,
-    /// Those that were answered without a wait.
+    /// The times of the requests that completed without waiting.
     at_once: Summary,
-    /// The others: all of their time, the part before the first wait, and the rest.
+    /// The times of the other requests: in total, before the first wait, and after it.
     waited: [Summary; 3],
     pauses: Summary,
-    /// Answers that the socket did not take at once.
+    /// Responses that the socket did not accept at once.
     sent_late: Summary,
 }
 
@@ -68,7 +68,7 @@ impl Requests {
         Some(slot.get_or_init(|| Box::new(OfApi::new(api))))
     }
 
-    /// A request was answered.
+    /// Records a completed request.
     #[cfg(test)]
     fn answered(&self, api: Api, answered: &Answered) {
         self.answered_to(false, api, answered);
@@ -101,7 +101,7 @@ impl Requests {
         }
     }
 
-    /// The socket did not take an answer at once: it was out after so long.
+    /// Records how long it took to send a response that the socket did not accept at once.
     pub fn sent_late(&self, api: i16, after: Duration) {
         let slot = usize::try_from(api).ok().and_then(|place| self.0.get(place));
         if let Some(counts) = slot.and_then(OnceLock::get) {
@@ -109,7 +109,7 @@ impl Requests {
         }
     }
 
-    /// How long the work on requests of these APIs took, without what they waited for.
+    /// The processing times of these APIs' requests, without their waits.
     pub fn work_on(&self, apis: &[Api]) -> Summary {
         let all = Summary::default();
         let slots = apis.iter().filter_map(|api| self.0.get(usize::try_from(api.code()).ok()?));
@@ -132,7 +132,7 @@ impl Requests {
         self.1[0].get().map(|counts| together(&counts.at_once, &counts.waited[1])).unwrap_or_default()
     }
 
-    /// Prints what is known of each API that was asked for.
+    /// Prints the metrics of each API that has been used.
     pub fn print(&self, page: &mut Page) {
         for counts in self.0.iter().filter_map(OnceLock::get) {
             counts.print(counts.api.name(), page);
@@ -155,7 +155,7 @@ fn place_of(code: i16) -> usize {
 
 impl OfApi {
     fn record(&self, answered: &Answered) {
-        // Versions that no request can have are not told apart.
+        // Versions outside the API's range share a counter with the nearest one.
         let version = usize::try_from(answered.version).unwrap_or(0).min(self.versions.len() - 1);
         self.versions[version].add(1);
         self.bytes.record(answered.bytes as u64);
@@ -212,7 +212,7 @@ impl OfApi {
         times("remotetimems", &with_zeros(remote));
         times("throttletimems", &with_zeros(&self.pauses));
         times("responsesendtimems", &with_zeros(&self.sent_late));
-        // A request is worked on where it was read, and its answer leaves from there: no queue stands in between.
+        // The thread that reads a request also handles it and sends the response, so there are no queue times.
         let never = with_zeros(&Summary::default());
         times("requestqueuetimems", &never);
         times("responsequeuetimems", &never);

@@ -1,4 +1,4 @@
-//! `Software`: which clients are connected, by what they say they are (KIP-511).
+//! `Software`: counts connections by the software name and version that their clients report (KIP-511).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,10 +7,10 @@ use observe::Page;
 use parking_lot::Mutex;
 use types::Str;
 
-/// So many kinds are told apart; clients of more kinds are one.
-const MOST_KINDS: usize = 1_000;
-/// Names and versions are told apart by so many characters.
-const LONGEST: usize = 64;
+/// The maximum number of distinct kinds of clients. Further kinds share one entry.
+const MAX_KINDS: usize = 1_000;
+/// Names and versions are truncated to this many characters.
+const MAX_NAME_CHARS: usize = 64;
 
 /// Open connections by listener, name and version.
 #[derive(Clone, Debug, Default)]
@@ -23,7 +23,7 @@ struct Kind {
     version: Str,
 }
 
-/// A connection that has said what it is; counted until this is dropped.
+/// A connection whose client has reported its software. It is counted until this is dropped.
 #[derive(Debug)]
 pub struct Introduced {
     all: Software,
@@ -32,12 +32,12 @@ pub struct Introduced {
 }
 
 impl Software {
-    /// A client says what it is.
+    /// Registers the software that a client reports.
     pub fn introduce(&self, listener: &Arc<str>, name: &str, version: &str) -> Introduced {
-        let short = |text: &str| Str::from(text.get(..LONGEST).unwrap_or(text));
+        let short = |text: &str| Str::from(text.get(..MAX_NAME_CHARS).unwrap_or(text));
         let mut kinds = self.0.lock();
         let mut kind = Kind { listener: listener.clone(), name: short(name), version: short(version) };
-        if kinds.len() >= MOST_KINDS && !kinds.contains_key(&kind) {
+        if kinds.len() >= MAX_KINDS && !kinds.contains_key(&kind) {
             (kind.name, kind.version) = (Str::from_static("other"), Str::EMPTY);
         }
         *kinds.entry(kind.clone()).or_default() += 1;
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_is_connected_counts_and_many_kinds_are_one() {
+    fn only_open_connections_count_and_excess_kinds_share_an_entry() {
         let (software, listener) = (Software::default(), Arc::from("PLAINTEXT"));
         let count = |name: &str| {
             let kinds = software.0.lock();
@@ -105,7 +105,7 @@ mod tests {
         assert_eq!((count("kgo"), clients[0].name()), (Some(2), "kgo"));
         drop(clients);
         assert_eq!(count("kgo"), None);
-        let versions = (0..MOST_KINDS + 5).map(|version| software.introduce(&listener, "x", &version.to_string()));
+        let versions = (0..MAX_KINDS + 5).map(|version| software.introduce(&listener, "x", &version.to_string()));
         let crowd: Vec<Introduced> = versions.collect();
         assert_eq!(count("other"), Some(5));
         drop(crowd);

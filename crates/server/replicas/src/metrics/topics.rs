@@ -1,4 +1,4 @@
-//! `TopicCounts`: what is written to a topic, read from it and refused.
+//! `TopicCounts`: the produced, fetched and rejected traffic of a topic.
 
 use std::sync::OnceLock;
 
@@ -26,7 +26,7 @@ impl ShareCounts {
     }
 }
 
-/// What is counted of a topic. Requests count once for each partition that they name, as in Kafka.
+/// The counters of a topic. Requests count once for each partition that they name, as in Kafka.
 #[derive(Debug, Default)]
 pub struct TopicCounts {
     pub messages_in: Counter,
@@ -40,14 +40,14 @@ pub struct TopicCounts {
     pub fetch_requests: Counter,
     pub failed_produce: Counter,
     pub failed_fetch: Counter,
-    /// Records that were packed anew for the topic's `compression.type`.
+    /// Records that were recompressed for the topic's `compression.type`.
     pub conversions: Counter,
     /// `share_partitions` prints these, with the broker's totals.
     pub shares: OnceLock<Box<ShareCounts>>,
 }
 
 impl TopicCounts {
-    /// Every count under Kafka's name for it.
+    /// Returns each counter with Kafka's name for it.
     fn named(&self) -> [(&'static str, &Counter); 9] {
         [
             ("messagesin", &self.messages_in),
@@ -62,7 +62,7 @@ impl TopicCounts {
         ]
     }
 
-    /// Adds what is counted elsewhere.
+    /// Adds another set of counters to these.
     pub fn add(&self, others: &TopicCounts) {
         for ((_, count), (_, more)) in self.named().into_iter().zip(others.named()) {
             count.add(more.value());

@@ -1,19 +1,20 @@
-//! `Verifications`: questions to transaction coordinators, whether a partition is part of the transaction that writes to it (KIP-890).
+//! `Verifications`: the metrics of the requests that check with a coordinator whether a transaction includes a
+//! partition (KIP-890).
 
 use std::time::Duration;
 
 use observe::{Counter, Page, Summary};
 
-/// What became of them.
+/// The results of the verifications.
 #[derive(Debug, Default)]
 pub struct Verifications {
     times: Summary,
-    /// Partitions that were not part of it, or of which the coordinator could not tell.
+    /// Partitions that the transaction did not include, or that the coordinator could not verify.
     failures: Counter,
 }
 
 impl Verifications {
-    /// A question was answered, after so long, and for so many partitions with an error.
+    /// Records a completed verification with its duration and its number of failed partitions.
     pub fn record(&self, took: Duration, failures: usize) {
         self.times.record(took.as_micros() as u64);
         self.failures.add(failures as u64);

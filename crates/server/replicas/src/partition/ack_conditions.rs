@@ -1,5 +1,6 @@
 //! When appended records may be acknowledged: they are committed in the term of their append, and on disk where
-//! `vltava.durability` or the topic requires that. A term is one unbroken period in which this broker leads the partition.
+//! `vltava.durability` or the topic requires that. A term is one unbroken period in which this broker leads the
+//! partition.
 //!
 //! [`Partition::wait_for_isr_and_disk`] is the whole rule, and [`Partition::wait_for_commit`] its first half.
 //! [`Partition::wait_for_commit_or_term_end`] is that half for a caller that has its own timer.

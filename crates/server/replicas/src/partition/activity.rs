@@ -1,4 +1,4 @@
-//! `Activity`: what has happened in any partition since a periodic task last looked. An idle broker skips those tasks,
+//! `Activity`: what has happened in any partition since a periodic task last checked. An idle broker skips those tasks,
 //! so it does no work per partition.
 
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -3,7 +3,7 @@
 //! The lease holds while the broker hears from the active controller. Without a controller it holds for each partition
 //! whose possible successors all still fetch it from here, because a replica that leads does not fetch.
 //!
-//! This lease only sends producers away. The much shorter one in `ack_lease.rs` limits the loss of records.
+//! This lease only redirects producers. The much shorter one in `ack_lease.rs` limits the loss of records.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,7 +14,8 @@ use replication::{Follower, Leader};
 use super::Partition;
 use super::ack_lease::AckLease;
 
-/// Until when the active controller vouches for this broker's leaderships, in milliseconds of the monotonic clock.
+/// The time until which the active controller guarantees this broker's leaderships, in milliseconds of the monotonic
+/// clock.
 #[derive(Debug)]
 pub struct Lease {
     by_heartbeat: AtomicU64,

@@ -32,8 +32,8 @@ impl Partition {
         Some(PurgedOffsetField { offset: self.purged_above(offset)?, cleaned_to: Some(self.log.cleaned_end()) })
     }
 
-    /// Nothing is missing from the records that come next. They are from the leader of `source`, which may have compacted
-    /// less than the earlier ones.
+    /// Nothing is missing from the records that come next. They are from the leader of `source`, which may have
+    /// compacted less than the earlier ones.
     pub(super) fn cap_purged_offset(&self, source: LeaderEpoch) -> Result<(), StorageError> {
         if self.log.purged_offset()? == 0 {
             return Ok(());
@@ -60,7 +60,8 @@ impl Partition {
         if own.copied_in == leader.copied_in && own.offset >= leader.offset {
             return Ok(true);
         }
-        // The records of this response may be older than the leader's compaction, so the next response is the first to count.
+        // The records of this response may be older than the leader's compaction, so the next response is the first to
+        // count.
         tasks::block_in_place(|| self.change_source(directory, leader_start, own, leader)).map(|()| false)
     }
 

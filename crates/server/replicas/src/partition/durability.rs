@@ -1,8 +1,9 @@
 //! When an acknowledgement waits for the disk.
 //!
 //! With two or more replicas in the ISR, `acks=all` means that all of them have the records. With one, no other machine
-//! has them, so this broker fsyncs first. A log has one fsync at a time, and the requests that arrive meanwhile share the
-//! next ([`handover::SyncRequests`]). Many logs of a directory share one fsync of its journal ([`handover::SyncTurns`]).
+//! has them, so this broker fsyncs first. A log has one fsync at a time, and the requests that arrive meanwhile share
+//! the next ([`handover::SyncRequests`]). Many logs of a directory share one fsync of its journal
+//! ([`handover::SyncTurns`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledgements_wait_for_the_disk_as_the_rule_and_the_topic_say() {
+    fn durability_mode_and_topic_decide_whether_acks_wait_for_the_disk() {
         use Durability::{Kafka, ReplicatedOrSynced, Synced};
         let awaits = |durability, for_all| partition(durability, LogOptions::default()).awaits_disk(for_all, 1_000);
         assert!(awaits(ReplicatedOrSynced, true) && awaits(Synced, true) && !awaits(Kafka, true));
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn one_replica_syncs_two_do_not() {
+    fn isr_of_one_needs_an_fsync_and_isr_of_two_does_not() {
         assert!(Durability::named("replicated-or-synced").needs_sync(1));
         assert!(!Durability::named("replicated-or-synced").needs_sync(2));
         assert!(Durability::named("synced").needs_sync(3));

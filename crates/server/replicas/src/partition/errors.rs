@@ -1,4 +1,4 @@
-//! Why a partition refuses.
+//! The errors of a partition's appends and reads.
 
 use batch::{BatchError, RecordError};
 use storage::StorageError;
@@ -7,10 +7,10 @@ use types::{ErrorCode, LeaderEpoch, Offset};
 /// Why records were not appended.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
-    /// What the client sent is not right.
+    /// The client's batch is invalid.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// The log refuses, or cannot be written.
+    /// The log has rejected the batch, or cannot be written.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The topic is a copy that this mirror maintains.
@@ -29,7 +29,7 @@ pub enum AppendError {
     /// `min.insync.replicas` is not met.
     #[error("the ISR has {in_sync} replica(s), but {required} are required")]
     NotEnoughReplicas {
-        /// In sync now.
+        /// The current size of the ISR.
         in_sync: usize,
         /// `min.insync.replicas`.
         required: usize,
@@ -47,7 +47,7 @@ impl AppendError {
         }
     }
 
-    /// What is wrong with single records.
+    /// The errors of individual records.
     pub fn record_errors(&self) -> &[RecordError] {
         match self {
             AppendError::Batch(error) => error.record_errors(),
@@ -59,13 +59,13 @@ impl AppendError {
 /// Why nothing was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadError {
-    /// With this code.
+    /// The read has failed with this error code.
     Refused(ErrorCode),
     /// The reader's log is not a prefix of this one.
     Diverging {
         /// The largest epoch not above the reader's.
         epoch: LeaderEpoch,
-        /// Where it ends.
+        /// The end offset of that epoch.
         end_offset: Offset,
     },
 }

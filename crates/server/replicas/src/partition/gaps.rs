@@ -1,5 +1,5 @@
-//! Gaps between offsets in replication. A leader tells its followers where its log may have gaps, and a follower takes
-//! no others.
+//! Gaps between offsets in replication. A leader reports to its followers where its log may have gaps, and a follower
+//! accepts no others.
 
 use std::ops::Range;
 

@@ -1,7 +1,8 @@
 //! Keeps the log start offsets of a partition's replicas equal.
 //!
 //! Only the leader deletes. A follower stores the leader's log start offset before it confirms it, so deleted records
-//! do not return after a crash. A follower can still start later than its leader, and then asks it (`scrub/log_start.rs`):
+//! do not return after a crash. A follower can still start later than its leader, and then queries it
+//! (`scrub/log_start.rs`):
 //!
 //! | The records in between | Result |
 //! |---|---|
@@ -42,7 +43,7 @@ impl LogStart {
 /// How far a follower has dealt with a log start offset above its leader's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LaterStart {
-    /// The leader has not been asked yet.
+    /// The leader has not been queried yet.
     Noticed,
     /// The leader does not compare log start offsets.
     Tolerated,

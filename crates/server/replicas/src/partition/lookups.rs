@@ -1,4 +1,4 @@
-//! Questions about a partition that move no record data.
+//! Queries about a partition that return no record data.
 
 use batch::BatchError;
 use storage::{ActiveProducer, OffsetAndTimestamp, StorageError};
@@ -23,7 +23,7 @@ impl Partition {
         self.log.high_watermark()
     }
 
-    /// Where what a reader may see ends.
+    /// The end of the offsets that a reader with this isolation level may see.
     pub fn readable_end(&self, isolation: Isolation) -> Offset {
         match isolation {
             Isolation::Uncommitted => self.log.high_watermark(),
@@ -31,12 +31,13 @@ impl Partition {
         }
     }
 
-    /// A new leader does not know what is committed before a record of its own epoch is (KIP-207).
+    /// Returns false while a new leader does not know what is committed, which lasts until its high watermark reaches
+    /// its own epoch (KIP-207).
     pub fn knows_high_watermark(&self) -> bool {
         self.as_leader(|leader| leader.knows_high_watermark()).unwrap_or(false)
     }
 
-    /// The first record that is not older.
+    /// Finds the first record whose timestamp is at least the given one.
     pub(crate) fn offset_for_timestamp(
         &self,
         timestamp: TimestampMs,
@@ -64,7 +65,8 @@ impl Partition {
         (offset, current.or_else(|| self.log.epoch_of(offset).ok().flatten()).unwrap_or(NO_EPOCH))
     }
 
-    /// The end of the largest epoch that is not above `epoch`; −1 and −1 when there is none. The present epoch ends with the log.
+    /// The end of the largest epoch that is not above `epoch`; −1 and −1 when there is none. The present epoch ends
+    /// with the log.
     ///
     /// The log knows only the epochs that have records, so the leader's own epoch and its start are added here.
     pub fn epoch_end(&self, epoch: LeaderEpoch) -> Result<(LeaderEpoch, Offset), ErrorCode> {
@@ -90,7 +92,7 @@ impl Partition {
         })
     }
 
-    /// Moves the log start ahead; says where it is now. −1 means everything that is committed.
+    /// Advances the log start offset, and returns the new one. −1 means the high watermark.
     pub fn delete_records(&self, before: Offset) -> Result<Offset, ErrorCode> {
         self.check_leader(NO_EPOCH)?;
         if !self.rules.load().deletes || self.check_writable(false).is_err() {
@@ -107,12 +109,13 @@ impl Partition {
         Ok(self.log.log_start_offset())
     }
 
-    /// The producers that the log remembers.
+    /// The producers in the log's producer state.
     pub fn producers(&self) -> Vec<ActiveProducer> {
         self.log.active_producers().unwrap_or_default()
     }
 
-    /// Is a transaction open whose producer has written nothing since then? Costs nothing where none is open.
+    /// Returns true if a transaction is open whose producer has written nothing since this time. It costs nothing if
+    /// none is open.
     pub fn has_transaction_before(&self, timestamp: TimestampMs) -> bool {
         let is_open = self.log.last_stable_offset() < self.log.high_watermark();
         is_open && self.producers().iter().any(|it| it.transaction_start.is_some() && it.last_timestamp < timestamp)
@@ -124,7 +127,8 @@ impl Partition {
     }
 }
 
-/// Looks into a batch, and again in turn with other large work where it unpacks to much. What is in a log is read however large it is.
+/// Searches a batch. If it decompresses to a large size, the search is repeated as large work. A stored batch is read
+/// whatever its size.
 fn search(
     work: &WorkScheduler,
     within: impl Fn(u64) -> Result<Option<OffsetAndTimestamp>, StorageError>,

@@ -1,4 +1,4 @@
-//! A partition as this node has it: its log, its role, and those who wait for it.
+//! A local replica of a partition: its log, its role, and the requests that wait for it.
 //!
 //! ```text
 //!  produce ─▶ validate ─▶ leader? enough in sync? ─▶ log ─▶ high watermark ─▶ wake waiters

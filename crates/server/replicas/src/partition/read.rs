@@ -8,21 +8,21 @@ use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset};
 
 use super::{Partition, ReadData, ReadError};
 
-/// What a reader wants to see.
+/// The isolation level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// Everything that is committed to the replicas.
+    /// All records below the high watermark.
     Uncommitted,
-    /// Only what belongs to no open transaction, and the list of the aborted ones.
+    /// Only records below the last stable offset, with the list of aborted transactions.
     Committed,
 }
 
-/// A reader's question.
+/// The parameters of a read.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRequest {
     pub offset: Offset,
     pub max_bytes: u32,
-    /// One batch is given even if it is larger than `max_bytes`.
+    /// One batch is returned even if it is larger than `max_bytes`.
     pub at_least_one: bool,
     pub isolation: Isolation,
     pub current_leader_epoch: LeaderEpoch,
@@ -33,7 +33,7 @@ pub struct ReadRequest {
     pub is_estimate: bool,
 }
 
-/// What was read.
+/// The result of a read.
 #[derive(Debug)]
 pub struct Read {
     pub data: Option<ReadData>,
@@ -42,14 +42,14 @@ pub struct Read {
     pub high_watermark: Offset,
     pub last_stable_offset: Offset,
     pub log_start_offset: Offset,
-    /// Producer id and first offset of the aborted transactions in the slice, for readers of what is committed.
+    /// Producer id and first offset of the aborted transactions in the slice, for `read_committed` readers.
     pub aborted: Option<Vec<(i64, Offset)>>,
     /// The follower from which the consumer should read instead.
     pub preferred_replica: Option<NodeId>,
 }
 
 impl Partition {
-    /// Reads from an offset up to what the reader may see.
+    /// Reads from an offset up to the limit of the reader's isolation level.
     pub fn read(&self, request: &ReadRequest) -> Result<Read, ReadError> {
         self.read_into(request, &mut ReadBuffer::default())
     }
@@ -117,8 +117,8 @@ impl Partition {
         })
     }
 
-    /// The log hands the worker's other tasks to another thread only if it misses the page cache. Doing that here for all
-    /// old records would start a thread for each consumer that catches up.
+    /// The log hands the worker's other tasks to another thread only if it misses the page cache. Doing that here for
+    /// all old records would start a thread for each consumer that catches up.
     fn read_log(
         &self,
         offset: Offset,
@@ -173,13 +173,14 @@ impl Partition {
         self.damaged.load(Ordering::Relaxed)
     }
 
-    /// Reads what this node wrote itself, whether it is committed or not.
+    /// Reads records that this node wrote itself, whether they are committed or not.
     pub fn read_own(&self, offset: Offset, max_bytes: u32) -> Result<Option<FileSlice>, ErrorCode> {
         let read = self.log.read(offset, max_bytes, true, storage::Isolation::LogEnd);
         read.inspect_err(|error| self.note_damage(error)).map(|read| read.slice).map_err(|error| error.code())
     }
 
-    /// A reader that says in which epoch its last record was written has another log, if that epoch ended earlier here.
+    /// Checks the epoch of the reader's last record. The reader's log has diverged if that epoch ends earlier in this
+    /// log.
     pub(super) fn check_divergence(&self, offset: Offset, last_fetched_epoch: LeaderEpoch) -> Result<(), ReadError> {
         if last_fetched_epoch == NO_EPOCH {
             return Ok(());

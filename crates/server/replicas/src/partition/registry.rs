@@ -11,7 +11,7 @@ use types::{Str, Uuid};
 use super::{Activity, Partition, StoreContext};
 use crate::metrics::TopicCounts;
 
-/// A topic as this node has it: the partitions of which it holds a replica.
+/// The local replicas of one topic.
 #[derive(Debug)]
 pub struct Topic {
     name: Arc<str>,
@@ -67,7 +67,7 @@ impl Topic {
         self.partitions.store(Arc::new(all));
     }
 
-    /// What is written to it, read from it and refused.
+    /// The topic's produced, fetched and rejected traffic.
     pub fn counts(&self) -> &TopicCounts {
         &self.counts
     }
@@ -86,7 +86,7 @@ pub struct Partitions {
     /// Held while the index is replaced. Requests read it without a lock.
     changing: Mutex<()>,
     version: AtomicU64,
-    /// What belongs to topics that are gone, or never were here.
+    /// The counters of deleted topics, and of topics without a local replica.
     elsewhere: TopicCounts,
     activity: Arc<Activity>,
     store: Arc<StoreContext>,
@@ -134,22 +134,22 @@ impl Partitions {
         }
     }
 
-    /// For what concerns a topic that is not here.
+    /// The counters for a topic without a local replica.
     pub fn elsewhere(&self) -> &TopicCounts {
         &self.elsewhere
     }
 
-    /// What all topics have counted together, those that are gone included. It never falls.
+    /// The sum of the counters of all topics, including deleted ones. It never decreases.
     pub fn counts_of_all(&self) -> TopicCounts {
         let all = TopicCounts::default();
-        // A topic goes under the same lock: it counts here or elsewhere, and not in between.
+        // A removal takes the same lock, so each topic is counted exactly once: in the index or in `elsewhere`.
         let (_changing, index) = (self.changing.lock(), self.index.load());
         all.add(&self.elsewhere);
         index.by_id.values().for_each(|topic| all.add(&topic.counts));
         all
     }
 
-    /// Enters partitions of a topic, which is made when it is new.
+    /// Adds partitions to a topic, and creates the topic's entry if it is new.
     pub fn enter(&self, name: &Str, id: Uuid, partitions: Vec<Arc<Partition>>) {
         let (_changing, mut index) = (self.changing.lock(), Index::clone(&self.index.load()));
         let topic = match index.by_id.get(&id) {
@@ -174,11 +174,11 @@ impl Partitions {
         self.publish(index);
     }
 
-    /// A topic is gone; its partitions, for whoever removes their files.
+    /// Removes a deleted topic, and returns it so that the caller can remove its files.
     pub fn remove(&self, id: Uuid) -> Option<Arc<Topic>> {
         let (_changing, mut index) = (self.changing.lock(), Index::clone(&self.index.load()));
         let topic = index.by_id.remove(&id)?;
-        // A new topic may bear the name already.
+        // A new topic may already have the same name.
         if index.by_name.get(topic.name()).is_some_and(|named| named.id == id) {
             index.by_name.remove(topic.name());
         }

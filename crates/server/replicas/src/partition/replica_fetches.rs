@@ -165,7 +165,8 @@ impl Partition {
         Subscription { partition: self, session: session.clone(), slot }
     }
 
-    /// Counts a follower's fetch offset towards the high watermark and the ISR. Returns whether the follower is in the ISR.
+    /// Counts a follower's fetch offset towards the high watermark and the ISR. Returns whether the follower is in the
+    /// ISR.
     pub fn follower_fetched(
         self: &Arc<Partition>,
         fetch: &FollowerFetch,

@@ -1,6 +1,6 @@
 //! `LostBrokers`: brokers whose process seems to have ended, as far as this node's own connections show.
 //!
-//! A client that loses a leader asks for metadata at once, and an unchanged response costs it a retry backoff. So a
+//! A client that loses a leader requests metadata at once, and an unchanged response costs it a retry backoff. So a
 //! broker that has lost the same peer delays that response until the controller has fenced the peer.
 
 use std::collections::BTreeMap;

@@ -1,5 +1,6 @@
-//! Connections to other nodes. `Transport` is the one seam: TCP implements it in production, and the simulation has
-//! its own. Framing, timeouts, pooling and retries are above the seam, so the simulation runs them too.
+//! Connections to other nodes. `Transport` is the only abstraction over the network: TCP implements it in production,
+//! and the simulation has its own. Framing, timeouts, pooling and retries are built on it, so the simulation runs them
+//! too.
 
 mod brokers;
 mod connection;

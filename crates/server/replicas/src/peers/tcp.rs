@@ -15,7 +15,7 @@ use wire::frame::{LENGTH_SIZE, frame_length};
 
 use super::{Address, Dialed, Link, PeerError, Role, SOFTWARE_NAME, Transport, security};
 
-/// The room for the first read of a frame. A small response arrives whole in it.
+/// The buffer size for the first read of a frame. A small response arrives whole in it.
 const FIRST_READ: usize = 32 * 1024;
 /// The buffer grows by at most this much ahead of the bytes that have arrived, whatever length a peer announces.
 const MAX_RESERVE: usize = 16 * 1024 * 1024;
@@ -129,7 +129,8 @@ impl TcpLink {
         Ok(Some((length, (LENGTH_SIZE + length).saturating_sub(self.buffer.len()))))
     }
 
-    /// Reads up to `max_bytes` into the buffer. The first read of a frame may fill the buffer that earlier frames have left.
+    /// Reads up to `max_bytes` into the buffer. The first read of a frame may fill the buffer that earlier frames have
+    /// left.
     fn poll_read(&mut self, context: &mut Context<'_>, mut max_bytes: usize) -> Poll<Result<(), PeerError>> {
         if self.buffer.is_empty() {
             // Start at the front of the allocation, so that the next large frame fits without a move.

@@ -1,9 +1,11 @@
-//! Who may connect: how many at once and how many a second, for the node, a listener and an address.
+//! Connection limits: the number of open connections and the creation rate, for the node, each listener and each
+//! address.
 //!
-//! Too many at once are sent away. Too many a second on a listener or the node wait to be accepted; from an address they are kept waiting
-//! and then sent away, as in Kafka. The limits change at run time; whoever is connected stays. Listeners for controllers are left out of
-//! what the node counts as a whole, so that a crowd of clients does not keep those away who could help.
-//! As in Kafka, so is the inter-broker listener if clients have another one.
+//! A connection above a count limit is closed. Above the rate of a listener or the node, new connections wait to be
+//! accepted. Above the rate of an address they are delayed and then closed, as in Kafka. The limits can change at run
+//! time, which does not affect open connections. Controller listeners are exempt from the node-wide limits, so that a
+//! flood of clients cannot lock out the administrators. As in Kafka, so is the inter-broker listener if clients have
+//! another one.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -34,7 +36,7 @@ struct Shared {
     from: Usage<IpAddr>,
 }
 
-/// What is allowed.
+/// The configured limits.
 #[derive(Debug)]
 struct Rules {
     node: Bounds,
@@ -51,7 +53,7 @@ struct Bounds {
     per_second: f64,
 }
 
-/// What is open, and what came lately.
+/// The open connections and the recent creation rates.
 #[derive(Debug, Default)]
 struct Open {
     node: Count,
@@ -78,18 +80,18 @@ pub struct Rejection {
 #[derive(Debug, Default)]
 struct Count {
     open: usize,
-    /// How many there were, those that are open included.
+    /// The number of connections so far, including the open ones.
     created: u64,
     rate: Rate,
-    /// How fast they end.
+    /// The recent rate at which connections close.
     ended: Recent,
-    /// How long the last one waited to be accepted.
+    /// How long the last connection waited to be accepted.
     waits: Duration,
-    /// How long the last one waited because too many came from its address.
+    /// How long the last connection was delayed by the rate limit of its address.
     waits_for_address: Duration,
 }
 
-/// The place of an open connection, free again when it is dropped.
+/// The slot of an open connection. Dropping it frees the slot.
 #[derive(Debug)]
 pub struct Place {
     shared: Arc<Shared>,
@@ -109,7 +111,7 @@ impl Connections {
         Connections(Arc::new(Shared { quotas, windows, rules, open: Mutex::default(), from }))
     }
 
-    /// The settings have changed.
+    /// Applies changed settings.
     pub fn take_up(&self, settings: &Settings) {
         self.0.rules.store(Arc::new(Rules::of(settings)));
         self.0.open.lock().rejection = None;
@@ -120,7 +122,7 @@ impl Connections {
         self.0.rules.load().protected.as_deref() == Some(listener)
     }
 
-    /// Somebody connects.
+    /// Checks a new connection against the limits.
     pub fn enter(
         &self,
         listener: &Arc<str>,
@@ -160,9 +162,9 @@ impl Connections {
         if !too_fast.is_zero() {
             return AcceptDecision::Throttle(place, too_fast);
         }
-        let mut pause = on_listener.came(bounds.per_second, now, shared.windows);
+        let mut pause = on_listener.record_arrival(bounds.per_second, now, shared.windows);
         if counts_for_node {
-            pause = pause.max(node.came(rules.node.per_second, now, shared.windows));
+            pause = pause.max(node.record_arrival(rules.node.per_second, now, shared.windows));
         }
         AcceptDecision::Accept(place, pause)
     }
@@ -177,7 +179,7 @@ impl Connections {
         self.0.open.lock().listeners.iter().map(|(listener, count)| (listener.clone(), count.open)).collect()
     }
 
-    /// Prints what is open and how fast connections come, under Kafka's names.
+    /// Prints the connection counts and rates, under Kafka's names.
     pub fn print(&self, now: Duration, page: &mut Page) {
         const GROUP: &str = "kafka_server_socket_server_metrics";
         let (mut open, windows) = (self.0.open.lock(), self.0.windows);
@@ -200,14 +202,14 @@ impl Connections {
 }
 
 impl Shared {
-    /// How long somebody waits before he is sent away because too many came from his address; zero: he is not.
+    /// The delay before a connection is closed because its address exceeds the rate. Zero means that it is accepted.
     fn pause_of(&self, address: IpAddr, now: Duration) -> Duration {
         let Some(limit) = self.quotas.connection_rate(address) else { return Duration::ZERO };
         self.from.of(&address, now, |used, windows| {
             used.rate.record(1.0, now, windows);
             let pause = used.rate.pause(limit, now, windows).min(windows.length());
             if !pause.is_zero() {
-                // He does not come in, so he does not count.
+                // A rejected connection does not count towards the rate.
                 used.rate.record(-1.0, now, windows);
             }
             pause
@@ -216,8 +218,8 @@ impl Shared {
 }
 
 impl Count {
-    /// One more came: how long the next one waits.
-    fn came(&mut self, per_second: f64, now: Duration, windows: Windows) -> Duration {
+    /// Records a new connection, and returns how long the next one must wait.
+    fn record_arrival(&mut self, per_second: f64, now: Duration, windows: Windows) -> Duration {
         self.rate.record(1.0, now, windows);
         self.waits = self.rate.pause(per_second, now, windows).min(windows.length());
         self.waits
@@ -228,7 +230,7 @@ impl Rules {
     fn of(settings: &Settings) -> Rules {
         let bounds = |value: &dyn Fn(&str) -> i32| Bounds {
             at_once: usize::try_from(value(key!("max.connections"))).unwrap_or(0),
-            // A limit of zero a second is one connection in every round of windows: a pause must end.
+            // A limit of zero is raised to a small rate, so that every delay ends.
             per_second: f64::from(value(key!("max.connection.creation.rate"))).max(0.01),
         };
         let of_listener = |name: &str| bounds(&|key| settings.listener_value(name, None, key).int() as i32);
@@ -289,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_free_again_when_its_connection_ends() {
+    fn slot_is_freed_when_its_connection_closes() {
         let few = connections(&[("max.connections", "1")], unlimited());
         let first = enter(&few, "PLAINTEXT", HERE).expect("empty");
         assert_eq!(enter(&few, "PLAINTEXT", HERE).unwrap_err(), "of the node");
@@ -316,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_too_fast_waits_and_an_address_with_a_quota_is_sent_away() {
+    fn connections_above_the_rate_wait_and_those_above_an_address_quota_are_closed() {
         let slow = connections(&[("max.connection.creation.rate", "1")], unlimited());
         let pauses: Vec<Duration> = (0..11).map(|_| enter(&slow, "PLAINTEXT", HERE).expect("in time").1).collect();
         assert!(pauses[..10].iter().all(Duration::is_zero) && pauses[10] == seconds(1), "{pauses:?}");

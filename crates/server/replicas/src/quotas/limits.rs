@@ -1,8 +1,8 @@
-//! Which limit holds for a client, and with whom he shares it.
+//! Finds the quota that applies to a client, and the clients that share it.
 //!
-//! The narrowest quota counts, in Kafka's order: user and client id, user and any client id, user; then the same for any user; then the
-//! client id, then any client id. A quota of a pair is had by each pair, one of a user by all his clients together, one of a client id
-//! by all who use it.
+//! The most specific quota applies, in Kafka's order: user and client id, user and default client id, user; then the
+//! same for the default user; then the client id, then the default client id. A quota for a pair applies to each pair
+//! separately. All clients of a user share that user's quota, and all users of a client id share that id's quota.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -12,21 +12,21 @@ use metadata::image::quota::{CLIENT_ID, IP, USER};
 use metadata::image::{QuotaEntity, QuotaKey};
 use types::Str;
 
-/// Who sends a request.
+/// The sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Client {
-    /// The user; empty where all users of a client id share a quota.
+    /// The user; empty if all users of a client id share a quota.
     pub user: Str,
-    /// What the client calls itself; empty where all clients of a user share a quota.
+    /// The client id; empty if all clients of a user share a quota.
     pub client_id: Str,
 }
 
-/// Whom a quota names on one side.
+/// The user or the client id of a quota entity.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Part {
-    /// The quota says nothing about it.
-    Nobody,
-    /// Everybody who has no quota of his own.
+    /// The entity does not have this part.
+    Absent,
+    /// The default, which applies to all names without their own quota.
     Others,
     One(Str),
 }
@@ -46,7 +46,8 @@ impl Limits {
     /// Takes an entity's quotas from the image.
     pub(crate) fn update(&mut self, entity: &QuotaEntity, image: &ClusterImage) {
         let quotas = image.client_quotas().get(entity);
-        // A log may hold what another version of Kafka knows; a limit of nothing would stop a client for good.
+        // The metadata log may have values that another Kafka version accepts. A limit of zero would block a client
+        // forever.
         let limit = |key: QuotaKey| quotas?.get(key.name()).copied().filter(|value| *value > 0.0);
         match entity.0.get(IP) {
             Some(None) => self.other_addresses = limit(QuotaKey::ConnectionCreationRate),
@@ -73,7 +74,7 @@ impl Limits {
 
     fn set_client(&mut self, entity: &QuotaEntity, key: QuotaKey, limit: Option<f64>) {
         let part = |kind: &str| match entity.0.get(kind) {
-            None => Part::Nobody,
+            None => Part::Absent,
             Some(None) => Part::Others,
             Some(Some(name)) => Part::One(name.clone()),
         };
@@ -87,7 +88,7 @@ impl Limits {
         *count = *count + usize::from(limit.is_some()) - usize::from(previous.is_some());
     }
 
-    /// Is anybody limited in this?
+    /// Returns true if any client has a quota of this kind.
     pub(crate) fn limit_any(&self, key: QuotaKey) -> bool {
         match key.is_of_addresses() {
             true => self.other_addresses.is_some() || !self.addresses.is_empty(),
@@ -95,7 +96,7 @@ impl Limits {
         }
     }
 
-    /// The limit of a client, and who shares it.
+    /// Returns a client's limit, and the identity under which it is shared.
     pub(crate) fn of_client(&self, key: QuotaKey, client: &Client) -> Option<(f64, Client)> {
         let (user, id) = (Part::One(client.user.clone()), Part::One(client.client_id.clone()));
         let of_user = || Client { client_id: Str::EMPTY, ..client.clone() };
@@ -103,23 +104,23 @@ impl Limits {
         let order: [(&Part, &Part, &dyn Fn() -> Client); 8] = [
             (&user, &id, &|| client.clone()),
             (&user, &Part::Others, &|| client.clone()),
-            (&user, &Part::Nobody, &of_user),
+            (&user, &Part::Absent, &of_user),
             (&Part::Others, &id, &|| client.clone()),
             (&Part::Others, &Part::Others, &|| client.clone()),
-            (&Part::Others, &Part::Nobody, &of_user),
-            (&Part::Nobody, &id, &of_id),
-            (&Part::Nobody, &Part::Others, &of_id),
+            (&Part::Others, &Part::Absent, &of_user),
+            (&Part::Absent, &id, &of_id),
+            (&Part::Absent, &Part::Others, &of_id),
         ];
         // As in Kafka, no quota of client ids applies to a client without one.
         let mut order =
-            order.into_iter().filter(|(_, id, _)| !client.client_id.is_empty() || matches!(id, Part::Nobody));
+            order.into_iter().filter(|(_, id, _)| !client.client_id.is_empty() || matches!(id, Part::Absent));
         order.find_map(|(user, id, shared)| {
             let limit = self.clients.get(&(key, user.clone(), id.clone()))?;
             Some((*limit, shared()))
         })
     }
 
-    /// New connections a second from an address.
+    /// The limit on new connections per second from an address.
     pub(crate) fn of_address(&self, address: IpAddr) -> Option<f64> {
         let own = self.addresses.get(&address.to_canonical()).and_then(|spellings| spellings.values().next_back());
         own.copied().or(self.other_addresses)
@@ -184,9 +185,9 @@ mod tests {
     }
 
     #[test]
-    fn the_narrowest_quota_counts_and_says_who_shares_it() {
+    fn most_specific_quota_applies_and_determines_who_shares_it() {
         let (a, c) = (Some("a"), Some("c"));
-        // From the widest to the narrowest: each one added takes the place of those before it.
+        // From the least to the most specific, so that each added quota overrides the earlier ones.
         let order: [(Parts<'_>, Client); 8] = [
             (&[(CLIENT_ID, None)], client("", "c")),
             (&[(CLIENT_ID, c)], client("", "c")),
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_counts_by_its_meaning() {
+    fn address_matches_in_any_spelling() {
         let key = QuotaKey::ConnectionCreationRate;
         let limits = limits(&[(&[(IP, Some("10.0.0.1"))], key, 5.0), (&[(IP, None)], key, 7.0)]);
         assert_eq!(limits.of_address("::ffff:10.0.0.1".parse().unwrap()), Some(5.0));

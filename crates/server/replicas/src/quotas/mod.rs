@@ -1,11 +1,13 @@
-//! Quotas: how much clients may send, fetch, ask for and change, and how long they pause when it was too much (KIP-13, KIP-219, KIP-599).
+//! Quotas on produced bytes, fetched bytes, request time and partition mutations, and the throttle times when a client
+//! exceeds them (KIP-13, KIP-219, KIP-599).
 //!
 //! ```text
-//!  request ─▶ handler ─▶ Charge: was it too much? ─▶ answer with throttle_time_ms ─▶ nothing is read from the connection for so long
+//!  request ─▶ handler ─▶ Charge: over the quota? ─▶ response with throttle_time_ms ─▶ the connection is muted
 //! ```
 //!
-//! An answer is never held back: the client is told, and whoever does not listen is not heard. While nobody is limited in something, one
-//! atomic load is all that it costs. What clients used is kept in bounded memory (`usage.rs`).
+//! A response is never delayed. It carries the throttle time, and the broker reads nothing from the connection until
+//! that has passed. A kind of quota that no client has costs one atomic load. The usage of clients is kept in bounded
+//! memory (`usage.rs`).
 
 mod connections;
 mod limits;
@@ -33,10 +35,10 @@ use limits::Limits;
 use rate::Windows;
 use usage::Usage;
 
-/// Client ids are told apart by so many characters.
+/// Client ids are truncated to this many characters.
 const MAX_CLIENT_ID_CHARS: usize = 256;
 
-/// What each kind of quota is called in metrics: Kafka's type, and its name for what is measured.
+/// The metric names of each kind of quota: Kafka's type, and the name of the measured value.
 const MEASURED: [(QuotaKey, &str, &str); 4] = [
     (QuotaKey::ProducerByteRate, "produce", "byte_rate"),
     (QuotaKey::ConsumerByteRate, "fetch", "byte_rate"),
@@ -44,10 +46,10 @@ const MEASURED: [(QuotaKey, &str, &str); 4] = [
     (QuotaKey::ControllerMutationRate, "controllermutation", "mutation_rate"),
 ];
 
-/// The quotas of a node's clients, and what they used of them.
+/// The client quotas of a node, and their usage.
 #[derive(Debug)]
 pub struct Quotas {
-    /// A bit for each key in which somebody is limited.
+    /// One bit for each kind of quota that any client has.
     limited: AtomicU8,
     limits: RwLock<Limits>,
     version: AtomicU64,
@@ -65,17 +67,17 @@ pub struct Quota {
     shared: Client,
 }
 
-/// May a fetch be answered with what it found?
+/// Whether a fetch may return the records that it has read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fetched {
-    /// Yes, and then the client pauses.
+    /// It may, and the client is then throttled for this time.
     Told(Duration),
-    /// Not before this pause.
+    /// It may not. The client must retry after this throttle time.
     Withheld(Duration),
 }
 
 impl Quotas {
-    /// Nobody is limited yet.
+    /// Starts without any quota.
     pub fn new(settings: &Settings) -> Quotas {
         let windows = |count: &str, seconds: &str| Windows::new(settings.get_int(count), settings.get_int(seconds));
         let mutation_windows =
@@ -83,13 +85,13 @@ impl Quotas {
         let client_windows = || windows(key!("quota.window.num"), key!("quota.window.size.seconds"));
 
         let used = MEASURED.map(|(key, ..)| match key {
-            QuotaKey::ControllerMutationRate => Usage::new(mutation_windows(), any_client_of_his),
-            _ => Usage::new(client_windows(), any_client_of_his),
+            QuotaKey::ControllerMutationRate => Usage::new(mutation_windows(), without_client_id),
+            _ => Usage::new(client_windows(), without_client_id),
         });
         Quotas { limited: AtomicU8::new(0), limits: RwLock::default(), version: AtomicU64::new(0), used }
     }
 
-    /// Quotas have changed. They hold from the next request on.
+    /// Applies changed quotas. They take effect with the next request.
     pub fn follow(&self, changes: &Changes, image: &ClusterImage) {
         if changes.client_quotas.is_empty() {
             return;
@@ -110,12 +112,12 @@ impl Quotas {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Is anybody limited in this?
+    /// Returns true if any client has a quota of this kind.
     pub fn limit(&self, key: QuotaKey) -> bool {
         self.limited.load(Ordering::Acquire) & bit(key) != 0
     }
 
-    /// Is anybody limited in anything that requests use up?
+    /// Returns true if any client has a quota that requests count towards.
     pub fn limit_requests(&self) -> bool {
         self.limited.load(Ordering::Acquire) & !bit(QuotaKey::ConnectionCreationRate) != 0
     }
@@ -125,7 +127,8 @@ impl Quotas {
         self.used[quota.index].of(&quota.shared, now, |used, windows| {
             used.rate.record(amount, now, windows);
             let pause = used.rate.pause(quota.limit, now, windows);
-            // Time is used in small pieces: a client that used too much of it is asked again soon.
+            // Request time is used in small amounts, so its throttle time is capped and the client is checked again
+            // soon.
             let pause = if quota.key == QuotaKey::RequestPercentage { pause.min(windows.length()) } else { pause };
             used.paused(pause, now, windows);
             pause
@@ -137,8 +140,9 @@ impl Quotas {
         self.used[quota.index].windows().burst(quota.limit).min(f64::from(u32::MAX)) as u32
     }
 
-    /// A fetch has read so many bytes. Withheld bytes are not counted, because the client asks for them again. A batch that is larger than
-    /// the whole window allows is sent if nothing came before it, or it could never be read.
+    /// Records the bytes that a fetch has read. Withheld bytes are not counted, because the client fetches them again.
+    /// A batch that exceeds the quota of all windows is sent if nothing preceded it, because it could otherwise never
+    /// be read.
     pub fn fetched(&self, quota: &Quota, bytes: usize, now: Duration) -> Fetched {
         self.used[quota.index].of(&quota.shared, now, |used, windows| {
             let is_first = used.rate.sum(now, windows) <= 0.0;
@@ -153,7 +157,7 @@ impl Quotas {
         })
     }
 
-    /// New connections a second from an address, if they are limited.
+    /// The limit on new connections per second from an address, if there is one.
     fn connection_rate(&self, address: IpAddr) -> Option<f64> {
         self.limit(QuotaKey::ConnectionCreationRate).then(|| self.limits.read().of_address(address)).flatten()
     }
@@ -164,7 +168,7 @@ impl Quotas {
             return None;
         }
         let (limit, mut shared) = self.limits.read().of_client(key, client)?;
-        // Clients choose their ids, and these are kept and printed: the beginning must do.
+        // Clients choose their ids, and the broker stores and prints them, so they are truncated.
         if let Some((end, _)) = shared.client_id.char_indices().nth(MAX_CLIENT_ID_CHARS) {
             shared.client_id = Str::from(&shared.client_id[..end]);
         }
@@ -172,7 +176,7 @@ impl Quotas {
         Some(Quota { key, index, limit, shared })
     }
 
-    /// Prints what is used, under Kafka's names.
+    /// Prints the usage, under Kafka's names.
     pub fn print(&self, now: Duration, page: &mut Page) {
         for ((key, kind, measure), usage) in MEASURED.iter().zip(&self.used) {
             usage.each(now, |client: &Client, used, windows| {
@@ -190,12 +194,12 @@ impl Quotas {
     }
 }
 
-/// Those of a user that find no place of their own.
-fn any_client_of_his(client: &Client) -> Client {
+/// The shared identity of a user's clients that get no usage entry of their own.
+fn without_client_id(client: &Client) -> Client {
     Client { client_id: Str::EMPTY, ..client.clone() }
 }
 
-/// A client as quotas know him.
+/// The identity of a client for quotas.
 pub fn client(user: &str, client_id: &str) -> Client {
     Client { user: Str::from(user), client_id: Str::from(client_id) }
 }
@@ -205,7 +209,8 @@ fn bit(key: QuotaKey) -> u8 {
 }
 
 impl Quotas {
-    /// Takes partitions off a client's credit: the pause that he owes, or, where he is refused, the one after which he may try again.
+    /// Charges partition mutations to a client's token bucket. Returns its throttle time or, if it is rejected, the
+    /// time after which it may retry.
     pub fn mutate(
         &self,
         client: &Client,
@@ -225,7 +230,7 @@ impl Quotas {
             used.rate.record(partitions, now, windows);
             used.bucket.take(partitions, limit, now, windows);
             let debt = used.bucket.pause(limit, now, windows);
-            // It is not forgotten before the debt is paid; what is given back may shorten that.
+            // The entry must not expire before the debt is paid. A refund may shorten that time.
             used.last = now + debt;
             if is_strict {
                 return Ok(Duration::ZERO);
@@ -251,7 +256,7 @@ mod tests {
         quotas.of(key, client).map_or(Duration::ZERO, |quota| quotas.use_up(&quota, amount, now))
     }
 
-    /// Every user is limited in this.
+    /// Quotas with this default for every user.
     pub(super) fn limited(key: QuotaKey, value: f64) -> Quotas {
         with_default(USER, key, value)
     }
@@ -269,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_limited_is_counted() {
+    fn usage_is_counted_only_under_a_quota() {
         let quotas = limited(QuotaKey::ProducerByteRate, 100.0);
         assert!(quotas.limit(QuotaKey::ProducerByteRate) && !quotas.limit(QuotaKey::RequestPercentage));
         let (alice, now) = (client("alice", "c"), seconds(1));
@@ -280,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn time_makes_short_pauses_only() {
+    fn request_time_throttle_is_capped() {
         let quotas = limited(QuotaKey::RequestPercentage, 1.0);
         assert_eq!(use_up(&quotas, QuotaKey::RequestPercentage, &client("a", ""), 1e6, seconds(1)), seconds(1));
     }
@@ -300,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_in_debt_is_refused_until_it_is_paid_or_pauses() {
+    fn client_in_debt_is_rejected_or_throttled_until_it_is_paid() {
         let quotas = limited(QuotaKey::ControllerMutationRate, 1.0);
         let (strict, now) = (client("a", ""), seconds(10));
         assert_eq!(quotas.mutate(&strict, 31.0, true, now), Ok(Duration::ZERO), "there is credit for eleven seconds");

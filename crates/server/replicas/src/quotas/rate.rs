@@ -1,15 +1,15 @@
-//! The arithmetic of quotas: how much a second over the last windows, and how long to pause until it is little enough again.
+//! The arithmetic of quotas: the rate over the last windows, and the throttle time that brings it back to the limit.
 //!
-//! Both measures are Kafka's. A [`Rate`] counts what came in each window and divides by the time that the windows span, which is all of
-//! them but one at the least: so much may come at once before a client is slowed down. A [`Bucket`] holds what may still come; it fills
-//! evenly, and only a debt keeps others out.
+//! Both algorithms are Kafka's. A [`Rate`] sums the amounts of its windows and divides by the time that they span. That
+//! time is at least all windows but one, which determines the burst that a client may send before it is throttled. A
+//! [`Bucket`] is a token bucket: it refills at a constant rate, and rejects requests only while it is in debt.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// What a client can be told at the most: the field has 31 bits of milliseconds.
-const LONGEST_PAUSE: Duration = Duration::from_millis(i32::MAX as u64);
-/// More windows than that are taken together, several in one: a rate takes little memory whatever the configuration says.
+/// The maximum throttle time. The protocol's field has 31 bits of milliseconds.
+const MAX_THROTTLE_TIME: Duration = Duration::from_millis(i32::MAX as u64);
+/// Above this number, several windows are merged into one, so that a rate takes little memory under any configuration.
 const MAX_WINDOWS: usize = 1_024;
 
 /// How rates are averaged: `quota.window.num` and `quota.window.size.seconds`.
@@ -27,23 +27,23 @@ impl Windows {
         Windows { count: count.div_ceil(together), length: length * together as u32 }
     }
 
-    /// One window.
+    /// The length of one window.
     pub fn length(&self) -> Duration {
         self.length
     }
 
-    /// All windows: what came before is forgotten.
+    /// The length of all windows. Older amounts are dropped.
     pub fn all(&self) -> Duration {
         self.length * self.count as u32
     }
 
-    /// What may come at once at this limit.
+    /// The burst that this limit allows.
     pub(crate) fn burst(&self, per_second: f64) -> f64 {
         per_second * self.length.as_secs_f64() * self.count.saturating_sub(1).max(1) as f64
     }
 }
 
-/// How much came in each of the last windows.
+/// The amount in each of the last windows.
 #[derive(Debug, Default)]
 pub struct Rate(VecDeque<Window>);
 
@@ -54,7 +54,7 @@ struct Window {
 }
 
 impl Rate {
-    /// Enters an amount; a negative one takes back what did not come after all.
+    /// Records an amount. A negative one refunds an earlier amount.
     pub fn record(&mut self, amount: f64, now: Duration, windows: Windows) {
         self.forget(now, windows);
         match self.0.back_mut().filter(|last| now.saturating_sub(last.began) < windows.length) {
@@ -63,18 +63,18 @@ impl Rate {
         }
     }
 
-    /// What came in all windows.
+    /// The sum of all windows.
     pub fn sum(&mut self, now: Duration, windows: Windows) -> f64 {
         self.forget(now, windows);
         self.0.iter().map(|window| window.amount).sum()
     }
 
-    /// How much a second.
+    /// The rate per second.
     pub(crate) fn per_second(&mut self, now: Duration, windows: Windows) -> f64 {
         self.sum(now, windows) / self.span(now, windows).as_secs_f64()
     }
 
-    /// How long nothing may come, so that the rate is the limit then.
+    /// The throttle time after which the rate is back at the limit.
     pub fn pause(&mut self, limit: f64, now: Duration, windows: Windows) -> Duration {
         let rate = self.per_second(now, windows);
         if rate <= limit {
@@ -83,7 +83,8 @@ impl Rate {
         pause_of((rate - limit) / limit * self.span(now, windows).as_secs_f64())
     }
 
-    /// The time over which is averaged: since the oldest window began, counted as if all but the present one had been full.
+    /// The time over which the rate is averaged. It starts with the oldest window, and covers at least all windows but
+    /// the current one.
     fn span(&self, now: Duration, windows: Windows) -> Duration {
         let elapsed = self.0.front().map_or(Duration::ZERO, |oldest| now.saturating_sub(oldest.began));
         let full = (elapsed.as_nanos() / windows.length.as_nanos()) as usize;
@@ -98,7 +99,7 @@ impl Rate {
     }
 }
 
-/// What may still come.
+/// A token bucket.
 #[derive(Debug, Default)]
 pub struct Bucket {
     tokens: f64,
@@ -106,7 +107,7 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// What is left; below zero it is a debt.
+    /// The remaining tokens. A negative number is a debt.
     pub fn left(&mut self, limit: f64, now: Duration, windows: Windows) -> f64 {
         let full = limit * windows.all().as_secs_f64();
         let since = self.filled.map_or(f64::INFINITY, |filled| now.saturating_sub(filled).as_secs_f64());
@@ -115,7 +116,7 @@ impl Bucket {
         self.tokens
     }
 
-    /// Takes an amount, into debt if need be; a negative one is given back.
+    /// Takes an amount, even if that causes a debt. A negative amount is a refund.
     pub fn take(&mut self, amount: f64, limit: f64, now: Duration, windows: Windows) {
         self.tokens = (self.left(limit, now, windows) - amount).min(limit * windows.all().as_secs_f64());
     }
@@ -126,10 +127,10 @@ impl Bucket {
     }
 }
 
-/// So many seconds, in whole milliseconds.
+/// Converts seconds to a throttle time in whole milliseconds.
 fn pause_of(seconds: f64) -> Duration {
     let ms = (seconds * 1_000.0).round();
-    if ms > 0.0 { Duration::from_millis(ms as u64).min(LONGEST_PAUSE) } else { Duration::ZERO }
+    if ms > 0.0 { Duration::from_millis(ms as u64).min(MAX_THROTTLE_TIME) } else { Duration::ZERO }
 }
 
 #[cfg(test)]
@@ -149,7 +150,7 @@ mod tests {
         assert_eq!(rate.pause(100.0, at(5_000), windows), Duration::ZERO);
         assert_eq!(windows.burst(100.0), 1_000.0);
         rate.record(100.0, at(5_000), windows);
-        // 110 a second over ten seconds: 100 a second after one more.
+        // A rate of 110 per second over ten seconds falls to 100 after one more second.
         assert_eq!(rate.pause(100.0, at(5_000), windows), at(1_000));
         assert_eq!(
             rate.pause(100.0, at(6_000), windows),
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_older_than_the_windows_is_forgotten() {
+    fn amounts_older_than_the_windows_expire() {
         let (mut rate, windows) = (Rate::default(), USUAL());
         rate.record(5_000.0, at(0), windows);
         assert!(rate.pause(100.0, at(10_999), windows) > Duration::ZERO);
@@ -168,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn an_even_stream_shows_its_rate() {
+    fn steady_traffic_is_measured_at_its_rate() {
         let (mut rate, windows) = (Rate::default(), USUAL());
         (0..3_000).for_each(|step| rate.record(5.0, at(step * 10), windows));
         let found = rate.per_second(at(30_000), windows);
@@ -177,10 +178,10 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_is_as_long_as_a_client_can_be_told() {
+    fn throttle_time_fits_the_protocol_field() {
         let (mut rate, windows) = (Rate::default(), USUAL());
         rate.record(1e300, at(0), windows);
-        assert_eq!(rate.pause(1e-300, at(0), windows), LONGEST_PAUSE);
+        assert_eq!(rate.pause(1e-300, at(0), windows), MAX_THROTTLE_TIME);
         let one = Windows::new(1, 1);
         let mut rate = Rate::default();
         rate.record(3.0, at(0), one);
@@ -188,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn many_windows_are_taken_together() {
+    fn excess_windows_are_merged() {
         let many = Windows::new(i32::MAX, 1);
         assert!(many.count <= MAX_WINDOWS && many.all() >= Duration::from_secs(i32::MAX as u64));
         assert_eq!(Windows::new(-1, 0), Windows::new(1, 1));

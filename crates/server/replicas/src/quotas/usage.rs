@@ -1,4 +1,4 @@
-//! What each client used of one kind of quota, in bounded memory.
+//! Each client's usage of one kind of quota, in bounded memory.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash};
@@ -9,29 +9,29 @@ use parking_lot::Mutex;
 
 use super::rate::{Bucket, Rate, Windows};
 
-/// So many clients are measured by themselves. Those beyond share one measure, as if they were one client.
+/// The maximum number of clients with their own entry. Further clients share one, as if they were a single client.
 pub(super) const MAX_CLIENTS: usize = 10_000;
-/// A client that used nothing for so long is forgotten; earlier, where others need the place and his windows are empty.
+/// An entry expires after this idle time. It expires earlier if the table is full and its windows are empty.
 pub(super) const IDLE: Duration = Duration::from_secs(3_600);
-/// How often places are looked for while there are none.
+/// The interval between searches for idle entries while the table is full.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// Clients are spread over this many locks.
 const SHARDS: usize = 64;
 
-/// What a client used.
+/// The usage of one client.
 #[derive(Debug, Default)]
 pub(super) struct Used {
     pub(super) rate: Rate,
-    /// For quotas that are a credit instead of a rate.
+    /// For quotas that use a token bucket instead of a rate.
     pub(super) bucket: Bucket,
     pauses: Rate,
     paused_ms: Rate,
-    /// Until then it was busy, or pauses for what it did.
+    /// The time of the client's last use, or the end of its throttle time.
     pub(super) last: Duration,
 }
 
 impl Used {
-    /// The client was told to pause, or not.
+    /// Records a throttle time, which may be zero.
     pub(super) fn paused(&mut self, pause: Duration, now: Duration, windows: Windows) {
         if !pause.is_zero() {
             self.last = self.last.max(now.saturating_add(pause));
@@ -40,17 +40,17 @@ impl Used {
         }
     }
 
-    /// How long the pauses of the last windows were, in milliseconds.
+    /// The average throttle time in the last windows, in milliseconds.
     pub(super) fn average_pause_ms(&mut self, now: Duration, windows: Windows) -> f64 {
         self.paused_ms.sum(now, windows) / self.pauses.sum(now, windows).max(1.0)
     }
 }
 
-/// What each client used of one kind of quota; `K` is how clients are told apart.
+/// Each client's usage of one kind of quota. `K` identifies a client.
 #[derive(Debug)]
 pub(super) struct Usage<K> {
     windows: Windows,
-    /// The name under which somebody is measured who has no place of his own.
+    /// Returns the shared key for a client that gets no entry of its own.
     others: fn(&K) -> K,
     shards: Box<[Shard<K>]>,
     /// The number of clients in all shards.
@@ -72,7 +72,7 @@ impl<K: Clone + Eq + Hash> Usage<K> {
         self.windows
     }
 
-    /// Works on what a client used.
+    /// Runs `work` on a client's usage.
     pub(super) fn of<T>(&self, client: &K, now: Duration, work: impl FnOnce(&mut Used, Windows) -> T) -> T {
         let work = |used: &mut Used| {
             used.last = used.last.max(now);
@@ -89,7 +89,7 @@ impl<K: Clone + Eq + Hash> Usage<K> {
         }))
     }
 
-    /// Shows what each client used, and forgets the idle ones.
+    /// Visits each client's usage, and removes the idle entries.
     pub(super) fn each(&self, now: Duration, mut show: impl FnMut(&K, &mut Used, Windows)) {
         self.forget_idle(now, IDLE);
         for shard in &self.shards {
@@ -116,7 +116,8 @@ impl<K: Clone + Eq + Hash> Usage<K> {
             && swept.is_none_or(|swept| now.saturating_sub(swept) >= SWEEP_EVERY)
         {
             *swept = Some(now);
-            // Nothing is lost with them: what they used is outside of all windows, and their credit is full again.
+            // Removing these entries loses nothing: their usage is outside all windows, and their buckets are full
+            // again.
             self.forget_idle(now, self.windows.all());
         }
         !is_full()
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn those_without_a_place_share_one_until_others_are_idle() {
+    fn clients_beyond_the_limit_share_an_entry_until_others_are_idle() {
         let usage = Usage::new(Windows::new(11, 1), |_| OTHERS);
         let start = Duration::from_secs(100);
         for number in 0..MAX_CLIENTS {
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_client_is_forgotten_in_the_end() {
+    fn idle_client_expires() {
         let usage = Usage::new(Windows::new(11, 1), |_| OTHERS);
         record(&usage, 1, Duration::ZERO);
         let mut shown = 0;

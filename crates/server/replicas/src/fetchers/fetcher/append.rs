@@ -16,7 +16,8 @@ use crate::fetchers::{Followed, Key, log_starts, messages};
 use crate::partition::{Diskless, Partition, Tiered};
 use crate::peers::PeerError;
 
-/// The logs have the records of a response. What remains is done once for all partitions, and the lists are usually empty.
+/// The logs have the records of a response. What remains is done once for all partitions, and the lists are usually
+/// empty.
 #[derive(Default)]
 pub(super) struct AppendedResponse {
     bytes: usize,
@@ -104,7 +105,8 @@ impl Fetcher {
         self.mailbox.write(key, || self.append(followed, fetched, stored_end)).unwrap_or(Ok(0))
     }
 
-    /// Returns the bytes appended. `stored_end` is the offset below which the bucket has a diskless partition's records.
+    /// Returns the bytes appended. `stored_end` is the offset below which the bucket has a diskless partition's
+    /// records.
     fn append(
         &self,
         (partition, epoch): &Followed,
@@ -186,7 +188,7 @@ impl Fetcher {
         }
     }
 
-    /// After OFFSET_OUT_OF_RANGE, asks the leader for its offsets. The outer error is that of the connection.
+    /// After OFFSET_OUT_OF_RANGE, queries the leader for its offsets. The outer error is that of the connection.
     async fn move_into_range(
         &mut self,
         key: &Key,

@@ -43,7 +43,7 @@ pub(super) struct Fetcher {
     /// Partitions that the follower throttle keeps out of the session, and when they are checked again.
     throttled: BTreeSet<Key>,
     throttled_until: Duration,
-    /// A download has failed, so the leader is asked for the records themselves until then.
+    /// A download has failed, so the fetcher requests the records from the leader until then.
     direct_until: Duration,
     download: DownloadState,
     window: FetchWindow,

@@ -1,8 +1,9 @@
-//! The points at which diskless topics, mirrors and tiering act on a partition. No other file of `partition` calls them.
+//! The points at which diskless topics, mirrors and tiering act on a partition. No other file of `partition` calls
+//! them.
 //!
-//! A feature's state is a plain type: `DisklessState`, `MirrorState` and [`Tier`]. Its handle, such as [`Diskless`], joins
-//! that state with the log. The uploader and the mirror fetcher hold such handles. A replica without a feature pays one
-//! atomic load for it at each point.
+//! A feature's state is a plain type: `DisklessState`, `MirrorState` and [`Tier`]. Its handle, such as [`Diskless`],
+//! joins that state with the log. The uploader and the mirror fetcher hold such handles. A replica without a feature
+//! pays one atomic load for it at each point.
 
 mod diskless;
 mod mirrored;

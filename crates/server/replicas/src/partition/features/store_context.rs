@@ -70,7 +70,8 @@ impl Uploads {
         }
     }
 
-    /// Returns when the bucket has the log start offsets of this broker's leaders. A restore can then tell expiry from loss.
+    /// Returns when the bucket has the log start offsets of this broker's leaders. A restore can then tell expiry from
+    /// loss.
     pub async fn log_starts_backed_up(&self) {
         let (sender, stored) = oneshot::channel();
         self.awaiting_marks.lock().push(sender);

@@ -155,7 +155,8 @@ impl<'p> Tiered<'p> {
     }
 
     /// The log now starts at its first segment, and the replicas' segments end at different offsets. If local retention
-    /// left that start, the leader deletes up to it too. A replica that skipped remote records is fetched again instead.
+    /// left that start, the leader deletes up to it too. A replica that skipped remote records is fetched again
+    /// instead.
     fn note_end_of_tiering(self) {
         let offset = self.0.log_start();
         // The leader of a compacted topic has the only values of many keys there.
