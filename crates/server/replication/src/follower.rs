@@ -25,7 +25,7 @@ pub struct Position {
 /// The content of one Fetch request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionFetch<K> {
-    /// The session id; 0 asks for a new session.
+    /// The session id; 0 requests a new session.
     pub session_id: i32,
     /// The session epoch; 0 in a full fetch.
     pub session_epoch: i32,
