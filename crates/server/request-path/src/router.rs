@@ -37,7 +37,7 @@ pub struct Router {
     pub node: NodeRefs,
     /// The listener is for controllers.
     pub for_controllers: bool,
-    /// What the listener asks of those who connect.
+    /// The listener's security settings.
     pub security: Arc<ListenerSecurity>,
     pub traffic: Traffic,
     /// The APIs that the listener supports.
@@ -85,7 +85,7 @@ impl Service for Router {
         login + session.cached_bytes() + session.peer().memory()
     }
 
-    /// The number of the API, with which every request begins.
+    /// The API key, with which every request starts.
     fn api_key(&self, frame: &[u8]) -> i16 {
         frame.first_chunk().map_or(-1, |number| i16::from_be_bytes(*number))
     }
@@ -237,7 +237,8 @@ fn close_unsupported(context: &Context, now: Duration) -> Reply {
     Box::pin(ready(Answer::Close))
 }
 
-/// The response to an ApiVersions request of a version that the node does not know: version 0, with the supported range.
+/// The response to an ApiVersions request of a version that the node does not know: version 0, with the supported
+/// range.
 fn unsupported_api_versions() -> Outcome<ApiVersionsResponse> {
     let versions = Api::ApiVersions.stable_versions();
     let own = api_versions_response::ApiKey {

@@ -1,4 +1,5 @@
-//! The APIs that carry records, offsets and transactions. `broker/api/mod.rs` has the other APIs, and the rules of a handler.
+//! The APIs that carry records, offsets and transactions. `broker/api/mod.rs` has the other APIs, and the rules of a
+//! handler.
 
 mod first_poll;
 pub mod groups;

@@ -1,5 +1,5 @@
-//! What happens to every request: it is decoded and handled, and its response is encoded. A request that may take much memory
-//! takes turns with other such work.
+//! What happens to every request: it is decoded and handled, and its response is encoded. A request that may take much
+//! memory runs as large work, one piece at a time.
 //!
 //! Only [`Undecoded::start`] has a copy for each API. Everything else is compiled once.
 
@@ -30,7 +30,8 @@ const MAX_ELEMENTS_PER_PARTITION: usize = 8;
 /// Calls [`Undecoded::start`] with the handler of one API.
 pub type Start = fn(Undecoded) -> Result<Reply, Box<NotStarted>>;
 
-/// Estimates the memory of a response beyond what its request suggests, from the request and the number of its elements.
+/// Estimates the memory of a response beyond what its request suggests, from the request and the number of its
+/// elements.
 pub type ResponseBytes = fn(&Node, Api, &dyn Any, usize) -> usize;
 
 /// One supported API.
@@ -85,7 +86,7 @@ impl Row {
         }
     }
 
-    /// Decodes the request again when it is its turn, with the higher limit of large work.
+    /// Decodes the request again when it may run, with the higher limit of large work.
     fn start_large(&'static self, context: Context, body: Reader) -> Reply {
         let node = context.node.clone();
         let session = context.session.clone();
@@ -138,10 +139,12 @@ pub struct NotStarted {
 }
 
 impl Undecoded {
-    /// Decodes the body and passes it to the handler. The body is dropped, because a request that waits must not hold the buffer
-    /// that it came in. Bytes behind it are skipped, as in Kafka: librdkafka 2.16 sends some behind a request for all topics.
+    /// Decodes the body and passes it to the handler. The body is dropped, because a request that waits must not hold
+    /// the buffer that it came in. Bytes behind it are skipped, as in Kafka: librdkafka 2.16 sends some behind a
+    /// request for all topics.
     ///
-    /// It is not an `async fn`, which would hold the context and the request twice, and copy the handler's future twice.
+    /// It is not an `async fn`, which would hold the context and the request twice, and copy the handler's future
+    /// twice.
     pub fn start<R, O, F>(mut self, handler: impl FnOnce(Context, R) -> F) -> Result<Reply, Box<NotStarted>>
     where
         R: wire::Request,
@@ -213,7 +216,7 @@ fn exclusive(session: Option<Arc<Session>>, reply: Reply) -> Reply {
     })
 }
 
-/// Does each piece of a request's work, from one wait to the next, in turn with other large work.
+/// Does each piece of a request's work, from one wait to the next, while no other large work runs.
 async fn in_turns(node: Arc<Node>, session: Arc<Session>, mut request: Reply) -> Answer {
     let postponed = session.postpone();
     let first_in_queue = node.memory.work.queue_large(session.peer().is_peer()).await;

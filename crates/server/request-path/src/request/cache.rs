@@ -1,10 +1,12 @@
 //! `ConnectionCache`: what the requests of a connection share, decided once.
 //!
-//! It holds the topics that the connection may read or write, and the client's quotas. A topic also carries its metrics.
+//! It holds the topics that the connection may read or write, and the client's quotas. A topic also carries its
+//! metrics.
 //!
-//! One number guards all of it: the sum of the versions of the local topics, the ACLs and the quotas. Each of those grows after
-//! its data has changed, and before the node publishes the change. A request that finds another sum empties the cache, so a change
-//! applies to the next request. A connection keeps its principal, so only a login that sets its groups empties the cache too.
+//! One number guards all of it: the sum of the versions of the local topics, the ACLs and the quotas. Each of those
+//! grows after its data has changed, and before the node publishes the change. A request that finds another sum empties
+//! the cache, so a change applies to the next request. A connection keeps its principal, so only a login that sets its
+//! groups empties the cache too.
 //!
 //! Only permissions are cached. A denial always reaches the authorizer, which writes the audit log.
 //!
@@ -38,7 +40,7 @@ pub enum TopicKey<'a> {
 /// Why a request cannot use a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unavailable {
-    /// This broker has no replica of such a topic. The authorizer was not asked.
+    /// This broker has no replica of such a topic. The authorizer was not called.
     NotHere,
     Denied,
 }
@@ -116,7 +118,8 @@ fn bit(operation: Operation) -> u32 {
 }
 
 impl Context {
-    /// The local topic, if the client may do this to it. `partitions` is the number that the request names, for the audit log.
+    /// The local topic, if the client may do this to it. `partitions` is the number that the request names, for the
+    /// audit log.
     pub(crate) fn allowed_topic(
         &self,
         key: TopicKey<'_>,

@@ -1,6 +1,7 @@
-//! `PendingChanges`: what a request wants to change, until its response says what became of it.
+//! `PendingChanges`: the changes that a request attempts, until its response gives their outcome.
 //!
-//! The node that the client is connected to records a change. It knows the client, whichever software the controller runs.
+//! The node that the client is connected to records a change. It knows the client, whichever software the controller
+//! runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -184,7 +185,7 @@ impl PendingChanges {
         self.session.repeated_requests() != self.repeated_before
     }
 
-    /// Records the change under this key, unless the error code says that it was not made for an ordinary reason.
+    /// Records the change under this key, unless the error code says that it was not applied for an ordinary reason.
     pub fn settle(&mut self, key: &str, code: i16) {
         if let Some(change) = self.changes.remove(key) {
             self.record(change, code);

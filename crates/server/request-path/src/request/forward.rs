@@ -83,7 +83,8 @@ impl Context {
     }
 
     /// Forwards a request to the active controller in this request's version. `None` means that the caller handles it
-    /// here: this node is the active controller, or forwarding failed and [`Context::ask_controller`] returns that error.
+    /// here: this node is the active controller, or forwarding failed and [`Context::ask_controller`] returns that
+    /// error.
     pub async fn forward<R: Request>(&mut self, request: &R) -> Option<R::Response> {
         self.forward_version(self.version(), request).await.unwrap_or_else(|code| {
             self.forwarding_error = Some(code);

@@ -1,4 +1,4 @@
-//! What a handler is given: the request's `Context` and its connection's `Session`.
+//! The arguments of a handler: the request's `Context` and its connection's `Session`.
 
 mod cache;
 mod changes;
@@ -36,14 +36,14 @@ use wire::{Api, RequestHeader};
 /// The denials of one request that are kept for DescribeActivity. A request can name many thousands of resources.
 const MAX_KEPT_DENIALS: usize = 10;
 
-/// A request on its way: where it came from, what it is.
+/// A request in progress: its header, its connection and its client.
 pub struct Context {
     pub node: NodeRef,
     pub session: Arc<Session>,
     header: RequestHeader,
     api: Api,
     bytes: usize,
-    /// About how much memory the request and its answer may take; known once it is read.
+    /// The estimated memory of the request and its response. It is set when the request is decoded.
     pub memory: usize,
     started: Duration,
     audit: Audit,
@@ -131,32 +131,32 @@ impl Context {
         self.bytes
     }
 
-    /// The version of the request, and so of the answer.
+    /// The version of the request, and so of the response.
     pub fn version(&self) -> i16 {
         self.header.request_api_version
     }
 
-    /// The client's name for itself; empty when it has none.
+    /// The client id; empty if the request has none.
     pub fn client_id(&self) -> &str {
         self.header.client_id.as_deref().unwrap_or("")
     }
 
-    /// Lets go of the buffer that the request came in.
+    /// Releases the buffer that the request arrived in.
     pub(crate) fn detach(&mut self) {
         self.header.client_id = self.header.client_id.as_ref().map(Str::detached);
     }
 
-    /// May the connection's user do this? A denial is worth a line in the audit log.
+    /// Returns true if the principal may perform this operation. A denial is written to the audit log.
     pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.ask(operation, resource, 1, Asked::ToDo)
     }
 
-    /// The same for a topic of which the request names so many partitions.
+    /// The same for a topic, with the number of its partitions that the request names.
     pub(crate) fn allows_partitions(&self, operation: Operation, topic: &str, partitions: usize) -> bool {
         self.ask(operation, Resource::topic(topic), partitions.max(1), Asked::ToDo)
     }
 
-    /// The same where nothing is refused by it: to leave out what may not be seen, or because another right would do as well.
+    /// The same for a check that rejects nothing: it filters a list, or another permission would also suffice.
     pub fn would_allow(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.ask(operation, resource, 1, Asked::ToFilter)
     }
@@ -182,19 +182,19 @@ impl Context {
         is_own && has_same_groups
     }
 
-    /// May the connection's user do this to any resource of a kind?
+    /// Returns true if the principal may perform this operation on any resource of a type.
     pub fn allows_any(&self, operation: Operation, kind: ResourceType) -> bool {
         let authorizer = self.node.authorization.now();
         self.principal().is_some_and(|it| authorizer.allows_any(it, self.host(), operation, kind))
     }
 
-    /// What the connection's user may do, as the bits that answers carry.
+    /// The principal's authorized operations, as the bit field that responses carry.
     pub fn allowed_bits(&self, resource: Resource<'_>) -> i32 {
         let authorizer = self.node.authorization.now();
         self.principal().map_or(0, |it| authorizer.allowed_bits(it, self.host(), resource))
     }
 
-    /// Who is on the connection; none before that is known.
+    /// The client's principal; `None` before it has authenticated.
     pub fn principal(&self) -> Option<&Principal> {
         match &self.forwarded {
             Some(client) => Some(&client.principal),
@@ -202,7 +202,7 @@ impl Context {
         }
     }
 
-    /// Submits a command to this node's controller, as soon as there is memory for the command and its answer.
+    /// Submits a command to this node's controller, as soon as there is memory for the command and its result.
     pub async fn ask_controller(&self, command: Command) -> Result<metadata::Answer, ErrorCode> {
         self.forwarding_error.map_or(Ok(()), Err)?;
         let memory = Arc::new(self.node.memory.controller.acquire(self.memory).await);

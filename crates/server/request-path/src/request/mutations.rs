@@ -1,4 +1,4 @@
-//! Partitions that a request creates or deletes, against the quota of who asks (KIP-599).
+//! Charges the partitions that a request creates or deletes to its client's quota (KIP-599).
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use wire::Message;
 
 use super::{Context, Outcome};
 
-/// What a request may still create or delete.
+/// The partition mutations of one request.
 ///
-/// New versions of the APIs are refused what comes while the client is in debt, topic by topic; old ones do not know the code for it, so all
-/// is done and they pause.
+/// In new versions of the APIs, each topic is rejected while the client is in debt. Old versions lack the error code,
+/// so all their mutations are applied and the client is throttled.
 pub struct Mutations<'c> {
     context: &'c Context,
-    /// None while nobody is limited.
+    /// `None` while no client has this quota.
     client: Option<Client>,
     is_strict: bool,
     pause: Duration,
@@ -30,7 +30,7 @@ impl<'c> Mutations<'c> {
         Mutations { context, client, is_strict: context.version() >= strict_since, pause: Duration::ZERO }
     }
 
-    /// So many partitions are to be created or deleted; or why they cannot be now.
+    /// Charges this many partitions to the quota. Fails if they cannot be created or deleted now.
     pub fn take(&mut self, partitions: usize) -> Result<(), (ErrorCode, &'static str)> {
         let Some(client) = self.client.as_ref().filter(|_| partitions > 0) else { return Ok(()) };
         let taken = self.context.node.quotas.mutate(client, partitions as f64, self.is_strict, self.now());
@@ -39,7 +39,7 @@ impl<'c> Mutations<'c> {
         taken.map(|_| ()).map_err(|_| (ErrorCode::ThrottlingQuotaExceeded, "The throttling quota has been exceeded."))
     }
 
-    /// They were not created or deleted after all.
+    /// Refunds partitions that were not created or deleted after all.
     pub fn give_back(&mut self, partitions: usize) {
         let Some(client) = self.client.as_ref().filter(|_| partitions > 0) else { return };
         let owed = self.context.node.quotas.mutate(client, -(partitions as f64), false, self.now());
@@ -48,7 +48,7 @@ impl<'c> Mutations<'c> {
         }
     }
 
-    /// The answer, with the pause that it brings.
+    /// Adds the throttle time to the response.
     pub fn answer<M: Message>(self, response: M) -> Outcome<M> {
         Outcome::Respond(response).and_pause(self.pause)
     }

@@ -121,7 +121,8 @@ impl Finish {
         matches!(self.api, Api::Produce | Api::OffsetCommit) && charge.expects_throttle(&self.session)
     }
 
-    /// Begins a piece of the request's work, which ends where the request is done or waits. Returns the time if a quota needs it.
+    /// Begins a piece of the request's work, which ends where the request is done or waits. Returns the time if a quota
+    /// needs it.
     #[inline]
     pub(crate) fn begin_work(&self) -> Option<Duration> {
         let is_timed = self.charge.is_some() && self.node.quotas.limit(QuotaKey::RequestPercentage);

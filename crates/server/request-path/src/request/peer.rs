@@ -1,4 +1,4 @@
-//! `PeerState`: what a connection remembers if another node is at its other end.
+//! `PeerState`: the state of a connection from another node.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

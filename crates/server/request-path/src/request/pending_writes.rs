@@ -34,7 +34,8 @@ impl PendingWrites {
         }
     }
 
-    /// Writes each partition's queue, and empties the list. The consumers and followers that this wakes are added to `readers`.
+    /// Writes each partition's queue, and empties the list. The consumers and followers that this wakes are added to
+    /// `readers`.
     pub(super) fn write(&mut self, readers: &Precedence) {
         if std::mem::take(&mut self.may_repeat) {
             let mut seen = HashSet::default();

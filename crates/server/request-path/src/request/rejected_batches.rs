@@ -28,7 +28,7 @@ const TRANSIT: Duration = Duration::from_secs(10);
 /// The longest request timeout that counts.
 const MAX_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The place of a batch among those of its producer.
+/// The position of a batch among those of its producer.
 #[derive(Clone, Copy, Debug)]
 pub struct Sequence {
     pub producer_id: i64,

@@ -1,4 +1,4 @@
-//! `Session`: what the node remembers of a connection.
+//! `Session`: the node's state for one connection.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
@@ -33,7 +33,7 @@ const GROUP_BYTES: usize = 64;
 /// A connection names its caller before it authenticates.
 const MAX_CALLER_BYTES: usize = 2_048;
 
-/// What the node remembers of a connection.
+/// The node's state for one connection.
 #[derive(Debug)]
 pub struct Session {
     info: ConnectionInfo,
@@ -47,9 +47,9 @@ pub struct Session {
     group_bytes: AtomicUsize,
     decisions: Mutex<DecisionCache>,
     cache: Mutex<ConnectionCache>,
-    /// What the client says it is, from its ApiVersions request.
+    /// The client's software name and version, from its ApiVersions request.
     software: OnceLock<Introduced>,
-    /// For whom a service says that it has opened the connection, from the same request.
+    /// The caller on whose behalf a service claims to have opened the connection, from the same request.
     caller: OnceLock<Box<Caller>>,
     /// The requests that may have reached a controller more than once.
     repeated_requests: AtomicUsize,
@@ -168,7 +168,7 @@ impl Session {
 
     /// The principal with its groups, or `None` if it has no groups.
     pub fn member(&self) -> Option<Arc<Principal>> {
-        // Most connections have none, and every request asks.
+        // Most connections have none, and every request checks.
         (self.group_bytes() > 0).then(|| self.member.load_full()).flatten()
     }
 
@@ -224,7 +224,7 @@ impl Session {
         self.software.get_or_init(|| clients.introduce(&self.info.listener, name, version));
     }
 
-    /// Records for whom a service has opened the connection. Only the first valid call counts.
+    /// Records the caller on whose behalf a service has opened the connection. Only the first valid call counts.
     pub fn set_caller(&self, json: &str) {
         if let Some(caller) = Some(json).filter(|json| json.len() <= MAX_CALLER_BYTES).and_then(Caller::from_json) {
             self.caller.get_or_init(|| Box::new(caller));
@@ -244,7 +244,7 @@ impl Session {
         self.repeated_requests.load(Ordering::Relaxed)
     }
 
-    /// What the client is, if it has said so (ApiVersions 3 and later).
+    /// The client's software name, if it has reported one (ApiVersions 3 and later).
     pub fn software(&self) -> Option<&str> {
         self.software.get().map(Introduced::name)
     }

@@ -7,14 +7,14 @@ use types::{CONSUMER_OFFSETS, ErrorCode};
 
 use crate::request::Context;
 
-/// Starts asking the coordinator of a group; what it decides is decided when this returns.
+/// Submits a command to the group's coordinator, which has handled it when this returns.
 pub fn start(context: &Context, group_id: &str, command: Command) -> Result<Asked<GroupCoordinator>, ErrorCode> {
     let image = context.node.cluster.image();
     let partitions = image.topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len());
     context.node.broker().groups.ask(group_id, partitions, command)
 }
 
-/// Asks the coordinator of a group and waits for its answer.
+/// Submits a command to the group's coordinator, and waits for the result.
 pub async fn ask(context: &Context, group_id: &str, command: Command) -> Result<Answer, ErrorCode> {
     match start(context, group_id, command)?.answer().await {
         Answer::Done(code) if !code.is_none() => Err(code),
@@ -22,10 +22,10 @@ pub async fn ask(context: &Context, group_id: &str, command: Command) -> Result<
     }
 }
 
-/// The answer was not of the kind that the command has: it cannot happen, and is an error of ours if it does.
+/// The error for a result whose type does not match its command. Only a bug in Vltava can cause it.
 pub const UNEXPECTED: ErrorCode = ErrorCode::UnknownServerError;
 
-/// Is the consumer protocol served here? Its feature is finalised, and the configuration does not leave it out.
+/// Returns true if the consumer protocol is enabled: its feature is finalized, and the configuration includes it.
 pub fn serves_consumer_protocol(context: &Context) -> bool {
     serves(context, GROUP_VERSION, "consumer")
 }
@@ -35,7 +35,7 @@ pub fn serves_streams_protocol(context: &Context) -> bool {
     serves(context, STREAMS_VERSION, "streams")
 }
 
-/// The error message when streams groups are not served.
+/// The error message when streams groups are disabled.
 pub const STREAMS_DISABLED: &str = "Streams groups are disabled. They need the feature streams.version=1, and \
                                            `streams` in group.coordinator.rebalance.protocols.";
 

@@ -1,4 +1,4 @@
-//! Offset commits, and the way to a group's coordinator.
+//! Offset commits, and access to a group's coordinator.
 
 pub mod ask;
 pub mod offset_changes;

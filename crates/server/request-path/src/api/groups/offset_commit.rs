@@ -1,8 +1,9 @@
-//! OffsetCommit (8), versions 2–10: a consumer says how far it has read.
+//! OffsetCommit (8), versions 2–10: stores the offsets up to which a consumer has read.
 //!
-//! Behaviour: partitions of unknown topics are refused one by one; the others are written in one batch and answered when it
-//! is committed. Version notes: 2–4 the request says how long to keep the offsets; 6+ leader epochs; 7+ static members; 9+
-//! GROUP_ID_NOT_FOUND for a missing group; 10 topics by id. Authorization: Read on the group, Read on each topic.
+//! Behaviour: partitions of unknown topics are rejected individually. The others are written in one batch, and the
+//! response is sent when that is committed. Version notes: 2–4 the request says how long to keep the offsets; 6+ leader
+//! epochs; 7+ static members; 9+ GROUP_ID_NOT_FOUND for a missing group; 10 topics by id. Authorization: Read on the
+//! group, Read on each topic.
 
 use std::collections::HashMap;
 
@@ -30,11 +31,11 @@ pub(crate) async fn handle(context: Context, request: OffsetCommitRequest) -> Of
 
 async fn commit(context: &Context, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let allowed = context.allows(Operation::Read, Resource::group(&request.group_id));
-    // Answers come topic by topic in the order of the request; what the coordinator says is filled in behind.
+    // The response lists the topics in the order of the request. The coordinator's results are filled in later.
     let mut topics: Vec<Topic> = request.topics.iter().map(|topic| echo(topic, ErrorCode::None)).collect();
     if !allowed {
-        let refused = request.topics.iter().map(|topic| echo(topic, ErrorCode::GroupAuthorizationFailed));
-        return OffsetCommitResponse { topics: refused.collect(), ..OffsetCommitResponse::default() };
+        let rejected = request.topics.iter().map(|topic| echo(topic, ErrorCode::GroupAuthorizationFailed));
+        return OffsetCommitResponse { topics: rejected.collect(), ..OffsetCommitResponse::default() };
     }
     let is_member = request.generation_id_or_member_epoch >= 0;
     let mut commits = Vec::new();
@@ -64,15 +65,17 @@ async fn commit(context: &Context, request: OffsetCommitRequest) -> OffsetCommit
     });
     let answer = ask::ask(context, &group_id, command).await;
     for (index, place) in places.into_iter().enumerate() {
-        let told: HashMap<i32, ErrorCode> = match &answer {
-            Ok(Answer::CommitOffsets(told)) => {
-                told.get(index).into_iter().flat_map(|t| t.partitions.iter().map(|p| (p.partition, p.error))).collect()
-            }
+        let outcome: HashMap<i32, ErrorCode> = match &answer {
+            Ok(Answer::CommitOffsets(outcome)) => outcome
+                .get(index)
+                .into_iter()
+                .flat_map(|t| t.partitions.iter().map(|p| (p.partition, p.error)))
+                .collect(),
             _ => HashMap::new(),
         };
         let otherwise = answer.as_ref().err().copied().unwrap_or(ask::UNEXPECTED);
         for partition in topics[place].partitions.iter_mut().filter(|partition| partition.error_code == 0) {
-            partition.error_code = told.get(&partition.partition_index).copied().unwrap_or(otherwise).code();
+            partition.error_code = outcome.get(&partition.partition_index).copied().unwrap_or(otherwise).code();
         }
     }
     OffsetCommitResponse { topics, ..OffsetCommitResponse::default() }
@@ -87,7 +90,7 @@ fn echo(topic: &Asked, code: ErrorCode) -> Topic {
     Topic { name: topic.name.clone(), topic_id: topic.topic_id, partitions: partitions.collect(), ..Topic::default() }
 }
 
-/// What of a topic goes to the coordinator; what does not is marked in the answer.
+/// Returns the offsets of a topic that go to the coordinator, and sets the errors of the others in the response.
 fn checked(context: &Context, asked: Asked, is_member: bool, answer: &mut Topic) -> Option<CommitTopic> {
     let image = context.node.cluster.image();
     let by_id = context.version() >= 10;
@@ -108,9 +111,9 @@ fn checked(context: &Context, asked: Asked, is_member: bool, answer: &mut Topic)
     }
     let topic = topic?;
     let mut partitions = Vec::with_capacity(asked.partitions.len());
-    for (partition, told) in asked.partitions.into_iter().zip(&mut answer.partitions) {
+    for (partition, outcome) in asked.partitions.into_iter().zip(&mut answer.partitions) {
         if !topic.partitions.contains_key(&partition.partition_index) {
-            told.error_code = ErrorCode::UnknownTopicOrPartition.code();
+            outcome.error_code = ErrorCode::UnknownTopicOrPartition.code();
             continue;
         }
         partitions.push(CommitPartition {

@@ -3,7 +3,8 @@
 //! Behaviour: records are acquired after the acknowledgements are stored, so that an idle member gets them first. The
 //! request waits for `MinBytes`, for at most `MaxWaitMs`, or until the next request of its session or connection. The
 //! response has the partitions that the request names, and those with records or an error. Acquired records are never
-//! withheld for a quota; the client is throttled afterwards. With `MaxBytes` 0 it waits and gets no records, as on Kafka.
+//! withheld for a quota; the client is throttled afterwards. With `MaxBytes` 0 it waits and gets no records, as on
+//! Kafka.
 //! Version notes: 2 adds the acquire mode (KIP-1206) and renewals (KIP-1222).
 //! Authorization: Read on the group and on each topic.
 

@@ -1,8 +1,9 @@
-//! AddPartitionsToTxn (24), versions 0–5: partitions become part of a transaction, or a broker asks whether they are (KIP-890).
+//! AddPartitionsToTxn (24), versions 0–5: adds partitions to a transaction, or lets a broker verify that it includes
+//! them (KIP-890).
 //!
-//! Behaviour: one partition that cannot be added keeps the others of its transaction out, with OPERATION_NOT_ATTEMPTED.
+//! Behaviour: if one partition cannot be added, the others of its transaction fail with OPERATION_NOT_ATTEMPTED.
 //! Version notes: 0–3 come from clients, for one transaction; 2+ PRODUCER_FENCED; 4+ come from brokers, for several
-//! transactions, and may only ask (`VerifyOnly`).
+//! transactions, and can verify without adding (`VerifyOnly`).
 //! Authorization: Write on the transactional id and on each topic; from version 4 ClusterAction on the cluster.
 
 use std::collections::HashSet;
@@ -27,7 +28,7 @@ struct Asked {
     topics: Vec<(Str, Vec<i32>)>,
 }
 
-/// What became of the partitions of a transaction, topic by topic.
+/// The result of each partition of a transaction, by topic.
 type Results = Vec<(Str, Vec<(i32, ErrorCode)>)>;
 
 pub(crate) async fn handle(context: Context, request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnResponse {
@@ -104,7 +105,8 @@ async fn transaction(context: &Context, asked: Asked) -> Results {
     }
 }
 
-/// May a client write to so many partitions of a topic in a transaction?
+/// Returns true if the client may write to this topic in a transaction. `partitions` is the number that the request
+/// names.
 fn may_write(context: &Context, topic: &str, partitions: usize) -> bool {
     !is_internal(topic) && context.allows_partitions(Operation::Write, topic, partitions)
 }

@@ -4,7 +4,8 @@ use broker_state::node::Node;
 use transactions::{Answer, Command, Producer};
 use types::{ErrorCode, TRANSACTION_STATE};
 
-/// Asks the coordinator of a transactional id and waits for its answer. What it decides is decided before the first wait.
+/// Submits a command to the coordinator of a transactional id, and waits for the result. The coordinator handles it
+/// before the first wait.
 pub async fn ask(node: &Node, transactional_id: &str, command: Command) -> Result<Answer, ErrorCode> {
     let partitions = node.cluster.image().topic(TRANSACTION_STATE).map(|topic| topic.partitions.len());
     match node.broker().transactions.ask(transactional_id, partitions, command)?.answer().await {
@@ -13,7 +14,7 @@ pub async fn ask(node: &Node, transactional_id: &str, command: Command) -> Resul
     }
 }
 
-/// Asks something that may take a producer id that was never given to anybody.
+/// Submits a command that may need an unused producer id.
 pub async fn ask_producer(
     node: &Node,
     transactional_id: &str,
@@ -31,7 +32,8 @@ pub async fn ask_producer(
     }
 }
 
-/// PRODUCER_FENCED came later than the APIs: older versions know INVALID_PRODUCER_EPOCH, and do the same on it.
+/// PRODUCER_FENCED is newer than these APIs. Older versions get INVALID_PRODUCER_EPOCH, which their clients handle in
+/// the same way.
 pub fn known_since(code: ErrorCode, version: i16, since: i16) -> ErrorCode {
     match code {
         ErrorCode::ProducerFenced if version < since => ErrorCode::InvalidProducerEpoch,
@@ -39,5 +41,5 @@ pub fn known_since(code: ErrorCode, version: i16, since: i16) -> ErrorCode {
     }
 }
 
-/// The answer was not of the kind that the command has: it cannot happen, and is an error of ours if it does.
+/// The error for a result whose type does not match its command. Only a bug in Vltava can cause it.
 pub const UNEXPECTED: ErrorCode = ErrorCode::UnknownServerError;

@@ -1,8 +1,9 @@
 //! EndTxn (26), versions 0–5: a transaction commits or aborts (KIP-98, KIP-890).
 //!
-//! Behaviour: answered when the decision is safe; the partitions hear of it afterwards. Version notes: 2+ PRODUCER_FENCED; 5+ the
-//! client speaks version 2 of transactions: the epoch goes up, and the answer says who writes from here on.
-//! A commit with a diskless topic in mode `never` also waits for its markers, because a restore would abort it without them.
+//! Behaviour: the response is sent when the decision is durable, and the markers are written afterwards. Version notes:
+//! 2+ PRODUCER_FENCED; 5+ the client uses version 2 of transactions: the epoch is bumped, and the response has the
+//! producer id and epoch for the next transaction. A commit with a diskless topic in mode `never` also waits for its
+//! markers, because a restore would abort it without them.
 //! Authorization: Write on the transactional id.
 
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! Is a partition part of the transaction in which a client writes to it? The coordinator knows (KIP-890).
+//! Checks with the coordinator that a transaction includes the partition to which its client writes (KIP-890).
 //!
-//! Clients of version 1 of transactions add their partitions beforehand, and the question is only whether they did: a record that
-//! arrives after its transaction has ended must not open another one that nobody would end. Clients of version 2 leave the
-//! adding to the first write.
+//! With version 1 of transactions, clients add their partitions beforehand, and the broker only verifies that they did.
+//! Otherwise a record that arrives after its transaction has ended would open a hanging transaction. With version 2,
+//! the first write adds the partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use wire::add_partitions_to_txn_request::{Topic, Transaction};
 
 use super::ask;
 
-/// What the version of a request says about its client.
+/// How a client adds partitions to its transaction, which follows from the version of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Inclusion {
     /// It adds partitions by itself, and does not know TRANSACTION_ABORTABLE.
@@ -50,17 +50,17 @@ impl Inclusion {
     }
 }
 
-/// What the coordinator said.
+/// The coordinator's result.
 #[derive(Debug)]
 pub(crate) enum Included {
-    /// The same of all partitions.
+    /// One error code for all partitions.
     All(ErrorCode),
-    /// Of each partition.
+    /// An error code for each partition.
     Each(BTreeMap<(Str, i32), ErrorCode>),
 }
 
 impl Included {
-    /// What it said of one partition; none means that it is part of the transaction.
+    /// The error code of one partition. `ErrorCode::None` means that the transaction includes it.
     pub(crate) fn code(&self, topic: &str, partition: i32) -> ErrorCode {
         match self {
             Included::All(code) => *code,
@@ -68,7 +68,7 @@ impl Included {
         }
     }
 
-    /// For how many of so many partitions it was an error.
+    /// How many of the request's `partitions` have failed.
     fn failures(&self, partitions: usize) -> usize {
         match self {
             Included::All(ErrorCode::None) => 0,
@@ -78,7 +78,7 @@ impl Included {
     }
 }
 
-/// Asks the coordinator, on this broker or on another.
+/// Queries the coordinator, on this broker or on another.
 pub(crate) async fn include(
     node: &Node,
     transactional_id: &Str,

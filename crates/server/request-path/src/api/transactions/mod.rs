@@ -1,4 +1,4 @@
-//! The APIs that every transaction calls: what belongs to it, and how it ends.
+//! The APIs that every transaction calls to add its partitions and offsets, and to end.
 
 pub(super) mod add_partitions_to_txn;
 pub mod ask;

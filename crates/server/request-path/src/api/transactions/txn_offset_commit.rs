@@ -1,9 +1,9 @@
 //! TxnOffsetCommit (28), versions 0–6: offsets are committed as part of a transaction (KIP-98, KIP-447, KIP-890).
 //!
-//! Behaviour: the offsets are pending until the transaction ends. The transaction's coordinator is asked first whether the group's
-//! partition of the offsets topic is part of it. Version notes: 2+ leader epochs, and COORDINATOR_LOAD_IN_PROGRESS is
-//! understood; 3+ members; 4+ TRANSACTION_ABORTABLE; 5+ the commit adds the partition by itself; 6+ topic ids,
-//! GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
+//! Behaviour: the offsets are pending until the transaction ends. The broker first checks with the transaction's
+//! coordinator that it includes the group's partition of the offsets topic. Version notes: 2+ leader epochs, and
+//! COORDINATOR_LOAD_IN_PROGRESS is understood; 3+ members; 4+ TRANSACTION_ABORTABLE; 5+ the commit adds the partition
+//! by itself; 6+ topic ids, GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
 //! Authorization: Write on the transactional id, Read on the group, Read on each topic.
 
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ const NO_SEQUENCE: i32 = -1;
 /// The first version with topic ids instead of names.
 const TOPIC_IDS_SINCE: i16 = 6;
 
-/// What became of the partitions, by topic and number.
+/// The error code of each partition, by topic and number.
 type Codes = BTreeMap<Str, BTreeMap<i32, ErrorCode>>;
 
 pub(crate) async fn handle(context: Context, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
@@ -53,15 +53,15 @@ async fn authorize_and_commit(context: &Context, mut request: TxnOffsetCommitReq
     if let Some(code) = refusal {
         return respond(context, &request, |_, _| code);
     }
-    let mut refused = Codes::new();
-    let topics = commits(context, &mut request, &mut refused);
-    let told = match topics.is_empty() {
+    let mut rejected = Codes::new();
+    let topics = commits(context, &mut request, &mut rejected);
+    let outcome = match topics.is_empty() {
         true => Ok(Codes::new()),
         false => commit(context, &request, topics).await,
     };
     respond(context, &request, |topic, number| {
         let among = |codes: &Codes| codes.get(topic)?.get(&number).copied();
-        match (among(&refused), &told) {
+        match (among(&rejected), &outcome) {
             (Some(code), _) => code,
             (None, Ok(codes)) => among(codes).unwrap_or(UNEXPECTED),
             (None, Err(code)) => *code,
@@ -69,8 +69,9 @@ async fn authorize_and_commit(context: &Context, mut request: TxnOffsetCommitReq
     })
 }
 
-/// The offsets that the coordinator may have; those that it may not are noted. Fills in the names of topic ids.
-fn commits(context: &Context, request: &mut TxnOffsetCommitRequest, refused: &mut Codes) -> Vec<CommitTopic> {
+/// Returns the offsets that go to the coordinator, and records the errors of the others. Fills in the names of topic
+/// ids.
+fn commits(context: &Context, request: &mut TxnOffsetCommitRequest, rejected: &mut Codes) -> Vec<CommitTopic> {
     let image = context.node.cluster.image();
     let mut commits = Vec::with_capacity(request.topics.len());
     for asked in &mut request.topics {
@@ -78,14 +79,14 @@ fn commits(context: &Context, request: &mut TxnOffsetCommitRequest, refused: &mu
             let Some(topic) = image.topic_by_id(asked.topic_id) else {
                 // All unknown ids keep the empty name.
                 let codes = asked.partitions.iter().map(|it| (it.partition_index, ErrorCode::UnknownTopicId));
-                refused.entry(Str::EMPTY).or_default().extend(codes);
+                rejected.entry(Str::EMPTY).or_default().extend(codes);
                 continue;
             };
             asked.name = topic.name.clone();
         }
         let allowed = context.allows(Operation::Read, Resource::topic(&asked.name));
         let topic = image.topic(&asked.name);
-        let refused = refused.entry(asked.name.clone()).or_default();
+        let rejected = rejected.entry(asked.name.clone()).or_default();
         let mut partitions = Vec::with_capacity(asked.partitions.len());
         for partition in &asked.partitions {
             let number = partition.partition_index;
@@ -95,7 +96,7 @@ fn commits(context: &Context, request: &mut TxnOffsetCommitRequest, refused: &mu
                 true => ErrorCode::UnknownTopicOrPartition,
             };
             if !code.is_none() {
-                refused.insert(number, code);
+                rejected.insert(number, code);
                 continue;
             }
             partitions.push(CommitPartition {
@@ -170,10 +171,11 @@ async fn open(
     let places = Partitions::from([(Str::from_static(CONSUMER_OFFSETS), [number].into())]);
     let included = include(&context.node, transactional_id, producer, places, inclusion).await;
     match included.code(CONSUMER_OFFSETS, number) {
-        // The question may have waited for the markers of the transaction before, and a marker ends every guard.
+        // The verification may have waited for the markers of the previous transaction, and a marker invalidates every
+        // guard.
         ErrorCode::None if inclusion.adds() => begin(),
         ErrorCode::None => Ok(guard),
-        // Clients that add partitions themselves do not expect this one here; on that they just come again.
+        // Clients that add partitions themselves do not expect this error here, so they get one that they retry.
         ErrorCode::ConcurrentTransactions if !inclusion.adds() => Err(ErrorCode::CoordinatorLoadInProgress),
         code => Err(code),
     }
@@ -184,15 +186,15 @@ fn respond(
     request: &TxnOffsetCommitRequest,
     code: impl Fn(&Str, i32) -> ErrorCode,
 ) -> TxnOffsetCommitResponse {
-    let told = |code| match code {
-        // Clients before Kafka 2.0 could not go on from this one (KAFKA-7296).
+    let for_version = |code| match code {
+        // Clients before Kafka 2.0 cannot recover from this error (KAFKA-7296).
         ErrorCode::CoordinatorLoadInProgress if context.version() < 2 => ErrorCode::CoordinatorNotAvailable,
         code => code,
     };
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| Partition {
             partition_index: partition.partition_index,
-            error_code: told(code(&topic.name, partition.partition_index)).code(),
+            error_code: for_version(code(&topic.name, partition.partition_index)).code(),
             ..Partition::default()
         });
         Topic {

@@ -1,8 +1,10 @@
-//! WriteTxnMarkers (27), versions 1–2: a coordinator, or an administrator who aborts a hanging transaction, tells partitions of
-//! this node how a transaction has ended (KIP-98, KIP-664).
+//! WriteTxnMarkers (27), versions 1–2: appends commit or abort markers to this broker's partitions. The sender is a
+//! coordinator, or an administrator who aborts a hanging transaction (KIP-98, KIP-664).
 //!
-//! Behaviour: every partition of a request gets its marker before the first wait; each is answered when its marker is safe.
-//! Version notes: 2+ says the version of transactions, on which depends whether the present epoch may come again (KIP-1228).
+//! Behaviour: every partition of a request gets its marker before the first wait, and succeeds when that marker is
+//! durable.
+//! Version notes: 2+ has the version of transactions, which decides whether a marker may repeat the current epoch
+//! (KIP-1228).
 //! Authorization: Alter or ClusterAction on the cluster.
 
 use coordinators::coordinator::{Marker, Written};
@@ -10,13 +12,13 @@ use security::{Operation, Resource};
 use transactions::Producer;
 use types::{CONSUMER_OFFSETS, ErrorCode, is_internal};
 use wire::write_txn_markers_request::Marker as Asked;
-use wire::write_txn_markers_response::{Marker as Told, Partition, Topic};
+use wire::write_txn_markers_response::{Marker as MarkerResult, Partition, Topic};
 use wire::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 use super::marker_changes;
 use crate::request::Context;
 
-/// One try waits so long for replicas and disks; the coordinator asks again.
+/// How long one attempt waits for replicas and disks. The coordinator retries after that.
 const TIMEOUT_MS: i32 = 30_000;
 
 pub(crate) async fn handle(context: Context, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
@@ -41,7 +43,7 @@ pub(crate) async fn handle(context: Context, request: WriteTxnMarkersRequest) ->
     response
 }
 
-/// A marker of the request: refused for all its partitions, or in the logs of those that took it.
+/// One marker of the request: either rejected for all its partitions, or appended to the logs that accepted it.
 enum Begun {
     Refused(ErrorCode),
     Written(Vec<Written>),
@@ -68,21 +70,21 @@ fn begin(context: &Context, asked: Asked, allowed: bool) -> (Asked, Begun) {
     (asked, begun)
 }
 
-fn respond(asked: Asked, codes: Vec<ErrorCode>) -> Told {
+fn respond(asked: Asked, codes: Vec<ErrorCode>) -> MarkerResult {
     let mut codes = codes.into_iter();
     let topics = asked.topics.into_iter().map(|topic| {
         let partitions = topic.partition_indexes.into_iter().map(|number| Partition {
             partition_index: number,
-            error_code: told(codes.next().unwrap_or(ErrorCode::UnknownServerError)).code(),
+            error_code: coordinator_code(codes.next().unwrap_or(ErrorCode::UnknownServerError)).code(),
             ..Partition::default()
         });
         Topic { partitions: partitions.collect(), name: topic.name, ..Topic::default() }
     });
-    Told { producer_id: asked.producer_id, topics: topics.collect(), ..Told::default() }
+    MarkerResult { producer_id: asked.producer_id, topics: topics.collect(), ..MarkerResult::default() }
 }
 
-/// Coordinators of transactions do not know the errors of group coordinators.
-fn told(code: ErrorCode) -> ErrorCode {
+/// Maps the errors of group coordinators to codes that transaction coordinators understand.
+fn coordinator_code(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::CoordinatorLoadInProgress | ErrorCode::CoordinatorNotAvailable | ErrorCode::NotCoordinator => {
             ErrorCode::NotLeaderOrFollower

@@ -36,7 +36,8 @@ impl<'s> RequestOrder<'s> {
         self.progress
     }
 
-    /// A broker in a controlled shutdown appends nothing while it hands over its leaderships, so that its followers catch up.
+    /// A broker in a controlled shutdown appends nothing while it hands over its leaderships, so that its followers
+    /// catch up.
     pub(super) async fn wait_for_leader_handover(&mut self, context: &Context) {
         let handing_over = &context.node.broker().handing_over;
         if handing_over.get() {

@@ -123,7 +123,8 @@ impl Results {
         mut error: PartitionResponse,
     ) {
         partition.into_iter().for_each(|partition| context.count_rejected(partition));
-        // This includes written batches: a truncation can remove one, and this broker can lead again before the next arrives.
+        // This includes written batches: a truncation can remove one, and this broker can lead again before the next
+        // arrives.
         if let Some(batch) = self.idempotent_batch(slot) {
             sequences::note_error(context, batch, partition, &mut error, tasks::millis(self.timeout_ms));
         }

@@ -1,6 +1,7 @@
 //! Keeps an idempotent producer's batches in order after one of them has failed with a retriable error.
 //!
-//! `request/rejected_batches.rs` explains the two dangers. While the connection has no such error, each function returns at once.
+//! `request/rejected_batches.rs` explains the two dangers. While the connection has no such error, each function
+//! returns at once.
 
 use std::time::Duration;
 
@@ -15,8 +16,8 @@ use crate::request::rejected_batches::{SentBatch, Sequence};
 
 /// Runs before a batch is queued. `is_unverified` means that its transaction failed the verification.
 ///
-/// A log accepts any sequence number from a producer that it does not know. So if this broker rejects a producer's first
-/// batch, for example because its metadata is behind, the log must learn of that before the second batch arrives.
+/// A log accepts any sequence number from a producer that it does not know. So if this broker rejects a producer's
+/// first batch, for example because its metadata is behind, the log must learn of that before the second batch arrives.
 pub(super) fn keep_order(context: &Context, results: &Results, slot: Slot, partition: &Partition, is_unverified: bool) {
     let rejected = context.session.rejected_batches();
     if rejected.is_empty() && !is_unverified {

@@ -1,10 +1,11 @@
 //! A step of Produce: verifies that the producer's transaction includes each partition (KIP-98, KIP-890).
 //!
-//! The batches say whether a request is transactional. If it has no transactional id that the client may write under, or has
-//! batches of several producers, nothing of it is written.
+//! The batches say whether a request is transactional. If it has no transactional id that the client may write under,
+//! or has batches of several producers, nothing of it is written.
 //!
-//! A partition in which the transaction is already open needs no verification. For the others, the broker asks the coordinator.
-//! A positive response gives the partition a guard, without which the log rejects a transaction's first batch.
+//! A partition in which the transaction is already open needs no verification. For the others, the broker queries the
+//! coordinator. A positive response gives the partition a guard, without which the log rejects a transaction's first
+//! batch.
 //!
 //! Version notes: 11+ TRANSACTION_ABORTABLE; 12+ writing to a partition adds it to the transaction.
 
@@ -45,7 +46,7 @@ impl Guards {
     }
 }
 
-/// A partition about which the coordinator is asked.
+/// A partition about which the coordinator is queried.
 struct Unverified {
     position: Position,
     topic: Str,
@@ -121,7 +122,8 @@ async fn verify(
     Ok(guards)
 }
 
-/// Returns the request's producer, and the partitions in which its transaction is not open yet. Adds the partitions' errors to `guards`.
+/// Returns the request's producer, and the partitions in which its transaction is not open yet. Adds the partitions'
+/// errors to `guards`.
 fn begin_verifications(
     request: &ProduceRequest,
     topics: &[AuthorizedTopic],
@@ -167,8 +169,9 @@ impl Unverified {
         inclusion: Inclusion,
     ) -> Result<Option<VerificationGuard>, ErrorCode> {
         match code {
-            // The coordinator may have waited for the markers of the previous transaction, and a marker invalidates every guard.
-            // A new guard is safe, because this transaction has an epoch of its own, which fences whatever came in between.
+            // The coordinator may have waited for the markers of the previous transaction, and a marker invalidates
+            // every guard. A new guard is safe, because this transaction has an epoch of its own, which fences whatever
+            // came in between.
             ErrorCode::None if inclusion.adds() => {
                 self.partition.begin_verification((producer.id, producer.epoch), self.base_sequence, true)
             }
@@ -178,7 +181,8 @@ impl Unverified {
     }
 }
 
-/// Producers do not expect a coordinator's errors from a partition. They retry NOT_ENOUGH_REPLICAS without a Metadata request.
+/// Producers do not expect a coordinator's errors from a partition. They retry NOT_ENOUGH_REPLICAS without a Metadata
+/// request.
 fn partition_error(code: ErrorCode, inclusion: Inclusion) -> ErrorCode {
     match code {
         ErrorCode::ConcurrentTransactions if inclusion.adds() => code,

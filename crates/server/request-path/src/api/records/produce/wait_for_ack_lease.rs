@@ -56,7 +56,8 @@ fn is_rejecting_writes(batch: &Pending) -> bool {
     batch.partition.term_to_append(None, false).is_err()
 }
 
-/// Removes the batches that fail, and returns the index of one that must wait. `give_up` may end a batch's wait with an error.
+/// Removes the batches that fail, and returns the index of one that must wait. `give_up` may end a batch's wait with an
+/// error.
 fn first_undecided(
     context: &Context,
     batches: &mut Vec<Pending>,

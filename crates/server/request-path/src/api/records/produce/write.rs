@@ -1,7 +1,7 @@
 //! A step of Produce: writes the queued batches to the leader's log, and works out what each must still wait for.
 //!
-//! The connection starts all requests that it has read before it writes. Requests that arrive together therefore cost one
-//! system call for each partition.
+//! The connection starts all requests that it has read before it writes. Requests that arrive together therefore cost
+//! one system call for each partition.
 
 use std::sync::Arc;
 

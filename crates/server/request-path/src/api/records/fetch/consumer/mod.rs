@@ -1,8 +1,9 @@
 //! Fetch from a consumer: reads up to the high watermark, or the last stable offset with `read_committed`.
 //!
-//! The response is sent when `min_bytes` are available, when a partition has an error or more records than fit, or after
-//! `max_wait_ms`. A FindCoordinator request behind a parked fetch ends its wait too (`groups/find_coordinator.rs`).
-//! From version 11 on, a leader can send a consumer to a follower in its rack (`read_replica.rs`).
+//! The response is sent when `min_bytes` are available, when a partition has an error or more records than fit, or
+//! after `max_wait_ms`. A FindCoordinator request behind a parked fetch ends its wait too
+//! (`groups/find_coordinator.rs`). From version 11 on, a leader can send a consumer to a follower in its rack
+//! (`read_replica.rs`).
 //!
 //! A consumer's partitions stay in its fetch session, or else with its connection. A partition that it has read to the
 //! end is not read again until the partition wakes its waiters, so every change of the high watermark, the log start

@@ -19,7 +19,7 @@ pub(super) enum Purpose {
     Estimate,
 }
 
-/// The results of one read.
+/// A *pass* reads each of the fetch's active partitions once. These are its results.
 #[derive(Default)]
 pub(super) struct Pass {
     pub(super) results: Vec<(SlotKey, PartitionResult)>,

@@ -11,7 +11,7 @@ use types::{ErrorCode, NodeId};
 use super::session::ReplicaFetch;
 use crate::api::records::fetch::response::{PartitionResult, copy_budget};
 
-/// What one read means for the wait.
+/// A *pass* reads each active slot once. This is what its results mean for the wait.
 #[derive(Default)]
 pub(super) struct Pass {
     pub(super) bytes: usize,

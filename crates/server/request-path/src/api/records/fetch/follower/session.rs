@@ -49,7 +49,7 @@ pub(super) struct ReplicaFetch<'c> {
     pub(super) min_bytes: usize,
     pub(super) max_bytes: u32,
     pub(super) max_wait: Duration,
-    /// The bytes that the follower may be told to download from the bucket.
+    /// The bytes that the follower may be directed to download from the bucket.
     pub(super) download_bytes: Option<u32>,
     /// The number of requests that the connection had received by this one.
     pub(super) arrivals: u64,
