@@ -11,7 +11,7 @@ use crate::primitives::{AtomicBool, Mutex, Ordering, planted};
 /// An empty list keeps memory for this many requests.
 const RETAINED_WAITERS: usize = 8;
 
-/// The end offset of a request's records, and a number that tells retries of one batch apart.
+/// The end offset of a request's records, and a number that distinguishes the retries of one batch.
 type Key = (Offset, u64);
 
 /// The requests that wait for offsets of one partition.
@@ -32,7 +32,7 @@ struct Entry<'w> {
     task: TaskId,
 }
 
-/// Tells whether a future has moved to another task, without a lock or a second clone of the waker.
+/// Detects whether a future has moved to another task, without a lock or a second clone of the waker.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct TaskId(usize, usize);
 

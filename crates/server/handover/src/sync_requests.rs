@@ -1,4 +1,4 @@
-//! Asking for an fsync of a log, and ending one.
+//! Requests and completes the fsyncs of a log.
 //!
 //! One fsync runs at a time. The request that finds none running must start it. Requests that arrive meanwhile leave
 //! their offset, and the thread that ends the fsync runs another if it has not covered them.

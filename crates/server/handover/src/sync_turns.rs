@@ -1,8 +1,8 @@
 //! `SyncTurns`: which logs of a directory are fsynced alone, and which share a round of its journal.
 //!
-//! A few logs are fsynced alone and at once, so they wait for nobody and are written once. With more, one thread takes
-//! all that are waiting into a round, and those that arrive meanwhile into the next. A log that has joined the journal
-//! in this way may prefer rounds from then on.
+//! A few logs are fsynced alone and at once, so they wait for no other log and are written once. With more, one thread
+//! takes all that are waiting into a round, and those that arrive meanwhile into the next. A log that has joined the
+//! journal in this way may prefer rounds from then on.
 //!
 //! The logs that a round leaves out are fsynced alone too. A device fsyncs several files in little more time than one,
 //! but hundreds gain nothing more and take a thread each, so the others wait for a turn, in their order.
@@ -11,12 +11,13 @@ use std::collections::VecDeque;
 
 use crate::primitives::{Mutex, planted};
 
-/// Logs of one directory that are synced at once.
+/// Logs of one directory that are fsynced at once.
 const AT_ONCE: usize = 64;
 /// Up to this many logs of a directory do not use its journal.
 const FEW: usize = 2;
 
-/// The turns of each directory, and the logs that wait for one.
+/// The turns of each directory, and the logs that wait for one. A *turn* is the right to fsync one log directly, and a
+/// directory has a limited number of them. A *round* makes many logs durable with one fsync of the directory's journal.
 #[derive(Debug)]
 pub struct SyncTurns<L>(Vec<Mutex<Turns<L>>>);
 

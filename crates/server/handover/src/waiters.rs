@@ -11,7 +11,7 @@ use crate::precedence::{Precedence, Preceding};
 use crate::primitives::{AtomicBool, Mutex, Ordering, planted};
 use crate::wakers::Wakers;
 
-/// Tells a waiter which of its watched partitions has changed.
+/// Identifies which of a waiter's watched partitions has changed.
 pub type WatchKey = (u32, i32);
 
 /// Waits for any of the partitions that it has entered or watches.

@@ -27,14 +27,14 @@ struct Writes<E> {
     failure: OnceLock<Outcome<E>>,
 }
 
-/// Stands for one write of a [`WriteQueue`].
+/// A *ticket* lets a request read the outcome of the [`WriteQueue`] write that includes its batch.
 #[derive(Debug)]
 pub struct Ticket<E> {
     write: u64,
     writes: Arc<Writes<E>>,
 }
 
-/// What has become of a write.
+/// The outcome of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome<E> {
     /// It has not ended.
@@ -117,10 +117,10 @@ impl<B, E> Drop for WriteQueue<B, E> {
 }
 
 impl<E: Clone> Ticket<E> {
-    /// What has become of the write so far.
+    /// The current outcome of the write.
     #[inline]
     pub fn outcome(&self) -> Outcome<E> {
-        // The failure is read first. Once there is one, the counter is final, and tells whose failure it is.
+        // The failure is read first. Once there is one, the counter is final, and shows which write has failed.
         let failure = self.writes.failure.get();
         let succeeded = self.writes.succeeded.load(Ordering::Acquire);
 
