@@ -1,7 +1,7 @@
 //! Runs tasks on one thread, in virtual time, in an order that follows from a seed.
 //!
-//! What this crate offers ends here as long as a thread is inside of an executor ([`Executor::enter`]). Every task has an owner, the
-//! clients or one run of the node: a node that is killed takes its tasks, timers and blocking work with it.
+//! While a thread is inside an executor ([`Executor::enter`]), this crate's functions use it instead of tokio. Every
+//! task has an owner: the clients, or one run of the node. Killing a node drops its tasks, timers and blocking work.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,13 +15,13 @@ use parking_lot::Mutex;
 use runtime::{Clock, Random};
 use tokio::time::Instant;
 
-/// Whose tasks: those of the clients, or of the n-th run of the node.
+/// The owner of a task: the clients, or the n-th run of the node.
 pub type Owner = u32;
 
 /// The clients and their network.
 pub const CLIENTS: Owner = 0;
 
-/// Blocking work is done after so long at the most, in microseconds; now and then the disk takes its time.
+/// The usual maximum duration of blocking work, in microseconds. Occasionally the simulated disk is slower.
 const QUICK_US: u64 = 3_000;
 const SLOW_US: u64 = 300_000;
 
@@ -57,7 +57,7 @@ struct State {
     last: Owner,
 }
 
-/// What became due while its owner was paused.
+/// The work that became due while its owner was paused.
 #[derive(Default)]
 struct Held {
     tasks: Vec<u64>,
@@ -68,7 +68,7 @@ thread_local! {
     static HERE: RefCell<Option<Here>> = const { RefCell::new(None) };
 }
 
-/// The executor that this thread is inside of, and for whom.
+/// The executor that this thread is inside, and the owner for which it works.
 #[derive(Clone)]
 pub struct Here {
     shared: Arc<Shared>,
@@ -76,7 +76,7 @@ pub struct Here {
     is_isolated: bool,
 }
 
-/// Where this thread is inside of an executor.
+/// Returns the current executor, if this thread is inside one.
 pub fn here() -> Option<Here> {
     HERE.with_borrow(Clone::clone)
 }
@@ -105,7 +105,7 @@ impl Wake for WakeTask {
     }
 }
 
-/// The moment at which every virtual clock began: only differences to it count.
+/// The origin of all virtual clocks. Only differences from it matter.
 fn beginning() -> Instant {
     static BEGINNING: OnceLock<Instant> = OnceLock::new();
     *BEGINNING.get_or_init(Instant::now)
@@ -165,7 +165,7 @@ impl State {
     }
 }
 
-/// Waits for a moment.
+/// Waits until a point in virtual time.
 pub struct Sleep {
     shared: Arc<Shared>,
     due: Duration,
@@ -223,7 +223,7 @@ impl Executor {
         Inside(HERE.with_borrow_mut(|before| before.replace(here)))
     }
 
-    /// Polls one task that is ready, whichever the seed says; false where none is.
+    /// Polls one ready task, chosen by the seed. Returns false if none is ready.
     pub fn step(&self) -> bool {
         let (id, owner, is_isolated, mut task) = {
             let mut state = self.0.state.lock();
@@ -264,7 +264,7 @@ impl Executor {
         true
     }
 
-    /// The next moment at which something happens by itself.
+    /// The time at which the next timer or blocking work is due.
     pub fn next_due(&self) -> Option<Duration> {
         let state = self.0.state.lock();
         let timer = state.timers.first_key_value().map(|(key, _)| key.0);
@@ -272,7 +272,7 @@ impl Executor {
         [timer, blocking].into_iter().flatten().min()
     }
 
-    /// Wakes who waits for a moment that has come, and does the blocking work that is due.
+    /// Fires the expired timers, and runs the blocking work that is due.
     pub fn ring(&self) {
         let now = self.0.clock.monotonic();
         loop {
@@ -340,12 +340,12 @@ impl Executor {
         self.0.state.lock().stalled.insert((owner, name.to_owned()), self.0.clock.monotonic() + time);
     }
 
-    /// Ends everything that an owner has begun.
+    /// Drops all tasks, timers and blocking work of an owner.
     pub fn kill(&self, owner: Owner) {
         self.thaw(owner);
         self.resume(owner);
         let _inside = self.enter(owner);
-        // What is dropped may begin something new on its way out.
+        // A destructor may start new work, so repeat until none is left.
         loop {
             let mut state = self.0.state.lock();
             let tasks: Vec<u64> = state.tasks.iter().filter(|(_, task)| task.0 == owner).map(|(id, _)| *id).collect();

@@ -1,7 +1,8 @@
-//! Tasks, timers and threads that may wait for the disk: tokio's. In a simulation those of its one thread, in virtual time.
+//! Tasks, timers and blocking threads. Production uses tokio's, and a simulation runs them on one thread in virtual
+//! time.
 //!
-//! What partitions, coordinators and their handlers do beside their requests comes through here. What does not cannot be simulated, and
-//! panics there: no runtime runs.
+//! Partitions, coordinators and their handlers must start all background work through this crate. Work that bypasses it
+//! cannot be simulated, and panics in a simulation because no tokio runtime is running.
 #![allow(missing_docs, reason = "the items are public only for the broker's other crates")]
 
 mod alarm;
@@ -39,7 +40,7 @@ pub fn is_simulated() -> bool {
     false
 }
 
-/// This moment, on the scale of [`sleep_until`].
+/// The current time, on the clock of [`sleep_until`].
 #[inline]
 pub fn now() -> Instant {
     #[cfg(feature = "simulation")]
@@ -63,7 +64,7 @@ pub async fn sleep_until(deadline: Instant) {
     tokio::time::sleep_until(deadline).await;
 }
 
-/// Runs a task beside this one.
+/// Spawns a task.
 pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     #[cfg(feature = "simulation")]
     if let Some(here) = executor::here() {
@@ -72,7 +73,7 @@ pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     tokio::spawn(task);
 }
 
-/// Does something on a thread that may wait for the disk.
+/// Runs work on a thread that may block on disk I/O.
 pub fn spawn_blocking(work: impl FnOnce() + Send + 'static) {
     #[cfg(feature = "simulation")]
     if let Some(here) = executor::here() {
@@ -85,13 +86,13 @@ pub fn spawn_blocking(work: impl FnOnce() + Send + 'static) {
 pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
     let (sender, result) = oneshot::channel();
     spawn_blocking(move || {
-        // Nobody may be left to hear it.
+        // The caller may have dropped the receiver.
         let _ = sender.send(work());
     });
     result
 }
 
-/// Waits for the disk on this thread; its other tasks go on elsewhere.
+/// Runs blocking work on this thread, while its other tasks continue on another.
 pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     if is_simulated() { work() } else { runtime::Disk::block_in_place(work) }
 }

@@ -1,5 +1,5 @@
-//! Cuts the power at every operation of some work on a simulated disk, and once more inside the recovery from that; or lets each
-//! operation fail.
+//! Injects faults into a workload on a simulated disk. It either cuts the power at every operation, and again during
+//! the recovery, or makes each operation fail.
 
 use std::fmt::Debug;
 use std::ops::Range;
@@ -7,38 +7,38 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use runtime::{Fault, SimulatedDisk};
 
-/// So much is printed of what the disk did before something failed.
+/// The number of disk operations that are printed after a failure.
 const DISK_LINES: usize = 80;
 
-/// Something that works on a disk, and recovers from what a loss of power leaves there.
+/// A workload that uses a disk, and recovers from the state that a power failure leaves.
 pub trait Crashing {
-    /// What a recovery comes to.
+    /// The state that a recovery produces.
     type Found: Debug + PartialEq;
 
-    /// It has started on a new disk.
+    /// Starts the workload on a new disk.
     fn new(seed: u64) -> Self;
 
     fn disk(&self) -> &SimulatedDisk;
 
-    /// Works until everything is done, or the disk's fault keeps it from going on.
+    /// Runs until the work is complete, or a disk fault stops it.
     fn work(&mut self);
 
-    /// Ends as it stands, and starts with what is on the disk. As long as there is power it must come to an end.
+    /// Stops abruptly, and restarts from the disk's content. It must finish unless the power fails.
     fn recover(&mut self);
 
-    /// What was promised must be there, and nothing that nobody wrote.
+    /// Checks that all acknowledged data is present, and nothing that was never written.
     fn look(&mut self) -> Self::Found;
 }
 
-/// What a loss of power came to.
+/// The result of one power failure.
 struct Run {
-    /// What the disk did.
+    /// The disk's operations.
     trace: Vec<String>,
-    /// The recovery had not ended when it lost its power as well.
+    /// The power failed again before the recovery had finished.
     was_cut_twice: bool,
 }
 
-/// Operations that the work takes when nothing happens to it.
+/// The number of disk operations in a run without faults.
 fn operations<W: Crashing>(seed: u64) -> u64 {
     let mut world = W::new(seed);
     let before = world.disk().operations();
@@ -68,7 +68,7 @@ fn cut_power<W: Crashing>(seed: u64, cut: u64, inside: u64) -> Run {
         disk.clear_faults();
         let found = if was_cut_twice { lose_power(&mut world) } else { world.look() };
         assert_eq!(lose_power(&mut world), found, "another recovery comes to something else");
-        // It can be worked with as if nothing had been.
+        // The recovered state must accept further work.
         world.work();
         lose_power(&mut world);
         was_cut_twice
@@ -76,7 +76,7 @@ fn cut_power<W: Crashing>(seed: u64, cut: u64, inside: u64) -> Run {
     Run { trace: disk.trace(), was_cut_twice }
 }
 
-/// Where the run fails, says which one it was and what the disk did last.
+/// If the run fails, reports which run it was and the disk's last operations.
 fn traced<T>(disk: &SimulatedDisk, what: &str, run: impl FnOnce() -> T) -> T {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
         let trace = disk.trace();
@@ -85,7 +85,8 @@ fn traced<T>(disk: &SimulatedDisk, what: &str, run: impl FnOnce() -> T) -> T {
     })
 }
 
-/// Lets each operation of the work fail, with EIO and with ENOSPC. What was promised, also after that, survives the next loss of power.
+/// Lets each operation of the work fail, with EIO and with ENOSPC. All acknowledged data must survive the next power
+/// failure, including data written after the error.
 pub fn fail_everywhere<W: Crashing>(seeds: Range<u64>) {
     for seed in seeds {
         for (operation, fault) in (0..operations::<W>(seed)).flat_map(|it| [(it, Fault::Io), (it, Fault::Full)]) {
@@ -108,7 +109,7 @@ pub fn cut_power_everywhere<W: Crashing>(seeds: Range<u64>, stride: u64) {
     let mut cut_twice = 0;
     for seed in seeds {
         for cut in 0..operations::<W>(seed) {
-            // From one to the next each operation of the recovery has its turn.
+            // Vary the start with the cut, so that every operation of the recovery is covered.
             let mut inside = cut % stride;
             while cut_power::<W>(seed, cut, inside).was_cut_twice {
                 inside += stride;
