@@ -1,4 +1,5 @@
-//! Bytes a second for all threads of a kind together: of compaction, of moves between log directories.
+//! A byte rate limit that all threads of one kind share: those of compaction, or those of moves between log
+//! directories.
 
 use std::time::Duration;
 
@@ -6,20 +7,20 @@ use parking_lot::Mutex;
 use runtime::Clock;
 use tokio_util::sync::CancellationToken;
 
-/// What was taken so far.
+/// A rate limiter. It tracks the time by which the bytes taken so far are paid for at the configured rate.
 #[derive(Debug, Default)]
 pub struct Pace(Mutex<Paid>);
 
 #[derive(Debug, Default)]
 struct Paid {
-    /// When it is paid for, on the monotonic clock.
+    /// When all bytes so far are paid for, on the monotonic clock.
     at: Duration,
-    /// At so many bytes a second.
+    /// The rate at which `at` was computed.
     bytes_per_second: f64,
 }
 
 impl Pace {
-    /// Takes so many bytes, and waits as long as they must wait. False: the work ends early.
+    /// Takes these bytes, and blocks for as long as the rate requires. Returns false if the work is cancelled.
     pub fn take(&self, bytes: u64, bytes_per_second: f64, clock: &Clock, stop: &CancellationToken) -> bool {
         let wait = self.reserve(bytes, bytes_per_second, clock.monotonic());
         if !wait.is_zero() && !stop.is_cancelled() {
@@ -36,11 +37,11 @@ impl Pace {
     /// Takes these bytes, and returns how long the earlier ones must still wait.
     pub fn reserve(&self, bytes: u64, bytes_per_second: f64, now: Duration) -> Duration {
         let seconds = bytes as f64 / bytes_per_second.max(1.0);
-        // Below a microsecond there is nothing to wait for, and without a limit there never is.
+        // A cost below a microsecond needs no wait. That is always the case without a limit.
         let Ok(cost) = Duration::try_from_secs_f64(seconds) else { return Duration::ZERO };
         let mut paid = self.0.lock();
         let mut wait = paid.at.saturating_sub(now);
-        // What is owed is owed in bytes: under another limit it takes another time.
+        // The debt is in bytes, so a new limit changes the time that it takes to pay.
         if paid.bytes_per_second != bytes_per_second {
             let seconds = wait.as_secs_f64() * paid.bytes_per_second.max(1.0) / bytes_per_second.max(1.0);
             wait = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::ZERO);
@@ -55,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_wait_for_those_before_them() {
+    fn bytes_wait_until_earlier_ones_are_paid_for() {
         let pace = Pace::default();
         let at = Duration::from_secs;
         assert_eq!(pace.reserve(1000, 500.0, at(10)), Duration::ZERO);

@@ -1,4 +1,5 @@
-//! Which log comes next. A scan of all logs queues those that are due, the one with the largest dirty part first.
+//! Chooses the next log to compact. A scan of all logs queues those that are due, the one with the largest dirty part
+//! first.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use super::Compaction;
 pub(super) struct Taken {
     /// They were due at the last scan, or have just been compacted and may need another run.
     pub(super) queue: VecDeque<TopicPartition>,
-    /// A thread is at work on them.
+    /// A thread is compacting them.
     running: HashSet<TopicPartition>,
     /// They cannot be compacted.
     uncleanable: BTreeMap<TopicPartition, Uncleanable>,
@@ -35,7 +36,7 @@ struct Uncleanable {
 }
 
 impl Taken {
-    /// A run is over.
+    /// Releases a log after its run.
     pub(super) fn give_back(&mut self, partition: &TopicPartition) {
         self.running.remove(partition);
     }
@@ -98,7 +99,7 @@ pub(super) fn scan(compaction: &Compaction) {
     taken.uncleanable.retain(|name, _| compacted.contains(name));
 }
 
-/// The first queued log that is still due. No other thread gets it until it is given back.
+/// The first queued log that is still due. No other thread gets it until it is released.
 pub(super) fn next(compaction: &Compaction) -> Option<Choice> {
     loop {
         let name = compaction.taken.lock().queue.pop_front()?;

@@ -1,11 +1,11 @@
-//! Log compaction as a node does it: the dirtiest log first, on so many blocking threads as `log.cleaner.threads` says.
+//! Schedules log compaction: the dirtiest log first, on `log.cleaner.threads` blocking threads.
 //!
 //! ```text
 //!  every log.cleaner.backoff.ms: scan ─▶ queue, the dirtiest first ─▶ still due? ─▶ Log::clean ─▶ cleaner-offset-checkpoint
 //! ```
 //!
-//! What a run does is `storage`'s business. Here are the choice of the log, the pace, and what is told of it. A log whose batches cannot
-//! be read waits for its repair; one whose disk was full is tried again.
+//! `storage` implements a run. This module chooses the log, limits the rate and reports the metrics. A log whose
+//! batches cannot be read waits for its repair, and one whose disk was full is retried.
 
 mod choose;
 mod options;
@@ -33,11 +33,11 @@ use options::Options;
 use other_replicas::Replicated;
 pub use stats::Stats;
 
-/// The shortest pause between two looks for work.
+/// The minimum pause between two scans for work.
 const SHORTEST_BACKOFF: Duration = Duration::from_millis(10);
 /// A scan replaces a queue that still has logs only after this time, so that its cost is spread over many runs.
 const QUEUE_LIFETIME: Duration = Duration::from_secs(15);
-/// A log that could not be compacted for lack of room is left alone for so long at least.
+/// The minimum delay before a log is retried whose compaction lacked disk space.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The node's compaction.
@@ -145,7 +145,7 @@ async fn run_one(
     }
 }
 
-/// Compacts the dirtiest log that is due, on this thread; false where none is.
+/// Compacts the dirtiest log that is due, on this thread. Returns false if none is due.
 #[cfg(feature = "simulation")]
 pub fn compact_one(compaction: &Compaction) -> bool {
     scan(compaction);
@@ -158,12 +158,12 @@ pub fn compact_one(compaction: &Compaction) -> bool {
     done == Done::Further
 }
 
-/// What became of a run.
+/// The result of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Done {
     /// The log is cleaner than before.
     Further,
-    /// It is not, and would not be at once: a disk is full, for example.
+    /// The run made no progress, and an immediate retry would not either, for example because a disk is full.
     Nothing,
     /// The log cannot be compacted.
     Uncleanable,
@@ -207,7 +207,7 @@ fn clean(
             }
             let done = if cleaned.end > choice.cleanable.first_dirty { Done::Further } else { Done::Nothing };
             choose::mark_cleanable(compaction, partition);
-            tell(compaction, choice, &cleaned, compaction.logs.clock.monotonic().saturating_sub(started));
+            report_run(compaction, choice, &cleaned, compaction.logs.clock.monotonic().saturating_sub(started));
             done
         }
         Ok(None) => Done::Further,
@@ -215,7 +215,8 @@ fn clean(
             choice.partition.note_damage(&error);
             Done::Nothing
         }
-        // Room, descriptors or a healthy disk are all that is missing; a deleted log needs nothing.
+        // These errors only mean a lack of disk space or file descriptors, or a failed disk. A deleted log needs no
+        // compaction.
         Err(
             error @ (StorageError::DiskFull { .. }
             | StorageError::Io { .. }
@@ -233,7 +234,7 @@ fn clean(
     }
 }
 
-fn tell(compaction: &Compaction, choice: &Choice, cleaned: &Cleaned, took: Duration) {
+fn report_run(compaction: &Compaction, choice: &Choice, cleaned: &Cleaned, took: Duration) {
     let (partition, stats) = (choice.log.partition(), cleaned.stats);
     compaction.stats.record(&stats, took);
     if cleaned.lacks_space {

@@ -1,4 +1,4 @@
-//! The keys `log.cleaner.*`, as they are in force now.
+//! The current values of the `log.cleaner.*` keys.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use storage::CleanerOptions;
 
 use super::Compaction;
 
-/// A table of keys is never smaller: Kafka refuses to start below.
+/// The minimum size of the offset map. Kafka does not start with less.
 const SMALLEST_TABLE_BYTES: usize = 1024 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -19,7 +19,7 @@ pub(super) struct Options {
     dedupe_bytes: usize,
     load_factor: f64,
     io_bytes: usize,
-    /// Not where acknowledgements never wait for the disk either (`vltava.durability=kafka`).
+    /// False if acknowledgements never wait for the disk either (`vltava.durability=kafka`).
     fsyncs_first: bool,
 }
 

@@ -1,5 +1,5 @@
-//! Before each run, a replica asks all others how much of the log they have. Tombstones and transaction markers stay
-//! from the lowest offset on. Nothing is remembered, so elections, restarts and reassignments need no handling.
+//! Before each run, a replica queries all others for how much of the log they have. Tombstones and transaction markers
+//! stay from the lowest offset on. Nothing is remembered, so elections, restarts and reassignments need no handling.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What is told of compaction, under Kafka's names.
+//! The compaction metrics, under Kafka's names.
 
 use std::time::Duration;
 
@@ -27,18 +27,18 @@ struct Numbers {
 }
 
 impl Stats {
-    /// All logs were looked at.
+    /// Records the result of a scan of all logs.
     pub(super) fn looked(&self, now_ms: TimestampMs, dirtiest: f64, longest_delay_ms: i64) {
         let mut numbers = self.numbers.lock();
         (numbers.last_look_ms, numbers.dirtiest, numbers.longest_delay_ms) = (now_ms, dirtiest, longest_delay_ms);
     }
 
-    /// A run reads or writes so many bytes.
+    /// Counts bytes that a run has read or written.
     pub(super) fn moved(&self, bytes: u64) {
         self.bytes.add(bytes);
     }
 
-    /// A run is over.
+    /// Records a finished run.
     pub(super) fn record(&self, stats: &CleanStats, took: Duration) {
         let mut numbers = self.numbers.lock();
         (numbers.last, numbers.last_took) = (*stats, took);
@@ -49,7 +49,7 @@ impl Stats {
         page.counter("kafka_utils_throttler_cleaner_io_count", &[], self.bytes.value());
         let mut cleaner = |name: &str, value: f64| page.gauge(&format!("kafka_log_logcleaner_{name}"), &[], value);
         let share = |part: u64, all: u64| if all == 0 { 0.0 } else { (100.0 * part as f64 / all as f64).trunc() };
-        // The threads are the runtime's, which replaces them.
+        // The threads belong to the runtime, which replaces dead ones.
         cleaner("deadthreadcount", 0.0);
         cleaner("cleaner_recopy_percent", share(numbers.last.bytes_written, numbers.last.bytes_read));
         cleaner("max_buffer_utilization_percent", (100.0 * numbers.last.map_utilization).trunc());

@@ -1,14 +1,15 @@
 //! Replicas that move between the log directories of this node (KIP-113).
 //!
 //! ```text
-//!  AlterReplicaLogDirs ─▶ begin ─▶ table ─▶ so many at a time ─▶ LogDirectory::move_log (blocking thread)
+//!  AlterReplicaLogDirs ─▶ begin ─▶ table ─▶ concurrency limit ─▶ LogDirectory::move_log (blocking thread)
 //!  a copy was left at the last stop ─┘                                    │ the log is in its new directory
-//!  DescribeLogDirs ◀── under_way                                          └─▶ report: the controller hears of it
+//!  DescribeLogDirs ◀── under_way                                          └─▶ report: reports to the controller
 //! ```
 //!
-//! How a log moves is `storage`'s business. Here are who moves where, one move of a partition after the other, the pace, and what is told of
-//! it. Whoever asks for another directory replaces the move; whoever asks for the present one ends it. A stop of the node leaves the copy's
-//! directory as a note, and the next start begins the move anew, as it does after a crash.
+//! `storage` implements the move of a log. This module tracks the targets, runs the moves of one partition in sequence,
+//! limits the rate and reports the progress. A request for another directory replaces a move, and a request for the
+//! current one cancels it. A shutdown leaves the copy's directory as a marker, so the next start restarts the move, as
+//! it does after a crash.
 
 mod report;
 
@@ -30,7 +31,7 @@ use crate::pace::Pace;
 
 pub use report::{assignment_due, keep_reported, report_now, unreported};
 
-/// The moves of a node: no more than it has partitions.
+/// The moves of a node. There is at most one for each partition.
 #[derive(Debug)]
 pub struct Moves {
     logs: LogManager,
@@ -62,15 +63,15 @@ struct Moving {
     task: JoinHandle<()>,
 }
 
-/// A move, as answers describe it.
+/// A move, as responses describe it.
 pub struct UnderWay {
-    /// The index of the directory it goes to.
+    /// The index of the target directory.
     pub target: usize,
     pub progress: Arc<MoveProgress>,
 }
 
 impl Moves {
-    /// So many moves copy at a time.
+    /// `at_a_time` is the maximum number of moves that copy concurrently.
     pub fn new(logs: LogManager, controller: Arc<ControllerLink>, at_a_time: usize) -> Moves {
         Moves {
             logs,
@@ -125,7 +126,8 @@ impl Moves {
     }
 }
 
-/// Moves a partition to the directory with this index. The answer says whether the move can begin; it goes on by itself.
+/// Starts moving a partition to the directory with this index. The result says whether the move could start; it
+/// continues in the background.
 pub fn begin(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize) -> ErrorCode {
     let name = partition.log().partition().clone();
     let mut table = moves.table.lock();
@@ -166,13 +168,13 @@ pub fn begin(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize) -> E
     ErrorCode::None
 }
 
-/// Both directories must be well.
+/// Checks that both directories are online.
 fn usable(moves: &Moves, partition: &Partition, target: usize) -> Result<(), ErrorCode> {
     let offline = |index| moves.logs.directories.at(index).is_none_or(|directory| directory.failure().is_some());
     if offline(target) || offline(partition.directory()) { Err(ErrorCode::KafkaStorageError) } else { Ok(()) }
 }
 
-/// Begins anew what was under way at the last stop, in the directory of this index.
+/// Restarts the moves to the directory with this index that the last shutdown interrupted.
 pub fn resume(moves: &Arc<Moves>, moving: Vec<TopicPartition>, target: usize) {
     for name in moving {
         let partition = moves.logs.partitions.topic(&name.topic).and_then(|topic| topic.partition(name.partition));
@@ -194,7 +196,7 @@ async fn run(
         () = cancel.cancelled() => return,
         slot = moves.slots.clone().acquire_owned() => slot,
     };
-    // The one before may have come further than it should.
+    // The replaced move may have finished before it was cancelled.
     if partition.directory() == target {
         return;
     }
@@ -249,7 +251,7 @@ fn move_log(
     Ok(())
 }
 
-/// `replica.alter.log.dirs.io.max.bytes.per.second`, as it is in force now.
+/// The current value of `replica.alter.log.dirs.io.max.bytes.per.second`.
 fn bytes_per_second(moves: &Moves) -> f64 {
     moves.logs.live_settings().get_long("replica.alter.log.dirs.io.max.bytes.per.second") as f64
 }

@@ -37,7 +37,7 @@ pub async fn keep_reported(moves: Arc<Moves>) {
     }
 }
 
-/// The directory that the controller must be told for an open replica, if the registration has another.
+/// The directory that must be reported to the controller for an open replica, if the registration has another.
 ///
 /// A corrupt replica is given up only if another one is intact and the ISR is large enough without it. Otherwise
 /// its intact records are worth more than its replacement.
@@ -66,14 +66,14 @@ pub fn assignment_due(
     (due != known && !must_wait).then_some(due)
 }
 
-/// Tells it now: a node that has stopped cleanly leaves no replica of which nobody knows the directory.
+/// Reports at once, so that the controller knows the directory of every replica after a clean shutdown.
 pub async fn report_now(moves: &Moves) {
     if let Err(error) = report(moves).await {
         tracing::warn!(%error, "the controller did not accept the assignment of replicas to log directories");
     }
 }
 
-/// Replicas of which the controller does not know yet in which directory they are.
+/// The number of replicas whose directory is not yet reported to the controller.
 pub fn unreported(moves: &Moves) -> usize {
     let is_told = moves.logs.cluster.image().metadata_version().has_directories();
     if is_told { news(moves).len() } else { 0 }
@@ -102,7 +102,7 @@ async fn report(moves: &Moves) -> Result<(), String> {
     Ok(())
 }
 
-/// Replicas that are elsewhere than the cluster's metadata says.
+/// The replicas whose directory differs from the one in the metadata.
 fn news(moves: &Moves) -> Vec<(Uuid, Uuid, i32)> {
     let (image, node, directories) = (moves.logs.cluster.image(), moves.logs.node, &moves.logs.directories);
     let open = moves.logs.partitions.all().into_iter().filter_map(|replica| {

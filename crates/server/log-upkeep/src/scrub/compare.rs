@@ -1,5 +1,5 @@
-//! Compares a log's offsets with those of other replicas: to tell a loss from a gap that compaction has left, and to make
-//! sure that a replacement has every record.
+//! Compares a log's offsets with those of other replicas: to tell a loss from a gap that compaction has left, and to
+//! make sure that a replacement has every record.
 
 use std::ops::Range;
 

@@ -1,7 +1,7 @@
 //! Resolves followers whose logs start later than their leaders' (`partition/log_start.rs`).
 //!
-//! One task asks the leaders, which is quick. Another has a leader verify its log before a follower gives up its own,
-//! which can take hours.
+//! One task queries the leaders, which is quick. Another has a leader verify its log before a follower gives up its
+//! own, which can take hours.
 
 use std::sync::Arc;
 use std::time::Duration;

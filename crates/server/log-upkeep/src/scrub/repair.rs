@@ -21,7 +21,7 @@ use super::{Scrubber, Unavailable, scan};
 const MAX_PATCH_BYTES: usize = 32 * 1024 * 1024;
 const MIN_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(15);
-/// After a failure the task rests this many times as long as it has worked, up to `MAX_REST`.
+/// After a failure the task pauses this many times as long as it has worked, up to `MAX_REST`.
 const REST_FACTOR: u32 = 20;
 const MAX_REST: Duration = Duration::from_secs(600);
 
@@ -172,7 +172,7 @@ async fn fetch(
             {
                 records.extend_from_slice(&response.records);
                 range.start = response.next_offset;
-                // A replica with the same hole has a wrong batch at its end, so this one is asked first from now on.
+                // A replica with the same hole has a wrong batch at its end, so this one is queried first from now on.
                 nodes.swap(0, index);
                 continue 'range;
             }

@@ -1,4 +1,5 @@
-//! The background scan: passes over the segments of all replicas, in the order of their names, at a limited rate.
+//! The background scan. A *pass* reads the segments of all replicas once, in the order of their names, at a limited
+//! rate.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
