@@ -2,7 +2,7 @@
 //!
 //! WAL objects, marks and receipts are shared with other partitions, so they cannot be deleted with the records. Nor do
 //! later records replace them, because mirrored batches have the leader epochs of another cluster. So the leader leaves
-//! an empty object in the partition's directory, whose name tells a rebuild what to ignore.
+//! an empty object in the partition's directory, whose name shows a rebuild which records to ignore.
 
 use types::{LeaderEpoch, Offset};
 

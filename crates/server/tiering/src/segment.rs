@@ -40,8 +40,8 @@ impl PartitionId {
         format!("{}-{}/{}", self.topic, self.topic_id, self.partition)
     }
 
-    /// The key whose murmur2 hash selects a partition's place in `__remote_log_metadata`. It is Java's `Objects.hash`
-    /// of the two halves of the topic id and the number.
+    /// The key whose murmur2 hash selects a partition's catalog partition in `__remote_log_metadata`. It is Java's
+    /// `Objects.hash` of the two halves of the topic id and the number.
     pub fn routing_key((topic_id, partition): PartitionKey) -> [u8; 4] {
         let id = u128::from_be_bytes(topic_id.to_bytes());
         let fold = |half: u64| (half ^ (half >> 32)) as i32;

@@ -224,7 +224,7 @@ impl Directory {
     }
 }
 
-/// What a leader has reported about a tiered partition. The greater of two marks is the later one.
+/// A *mark*: the offsets that a leader has reported for a tiered partition. The greater of two marks is the later one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark {
     /// The leader's epoch.
@@ -279,7 +279,7 @@ pub struct StoredLog {
     pub start: Offset,
 }
 
-/// What one broker has put into the bucket.
+/// A *receipt*: the list of what one broker has put into the bucket. A restore uses it to detect missing objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Receipt {

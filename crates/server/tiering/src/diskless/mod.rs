@@ -276,7 +276,7 @@ impl DisklessState {
         self.mode != DirectMode::Never || !(awaits_successor || self.upload_lag(now) > Some(self.max_backlog))
     }
 
-    /// The log has grown, or the uploads can go on. Returns `None` on a follower.
+    /// The log has grown, or the uploads can continue. Returns `None` on a follower.
     pub fn appended(
         &mut self,
         log: LogOffsets,
@@ -377,8 +377,9 @@ impl DisklessState {
         });
     }
 
-    /// What a follower at this offset is told, and whether it gets the records themselves. `download` is the bytes that
-    /// it can still download, if it downloads at all. While uploads fail, it also gets the records that wait for them.
+    /// Returns the referral for a follower at this offset, and whether it gets the records themselves. `download` is
+    /// the bytes that it can still download, if it downloads at all. While uploads fail, it also gets the records that
+    /// wait for them.
     pub fn refer(
         &self,
         offset: Offset,
