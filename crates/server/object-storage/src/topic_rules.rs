@@ -49,7 +49,8 @@ pub fn implied(before: &Overrides, after: &Overrides, default: impl Fn(&str) -> 
     implied
 }
 
-/// Makes an implied value look like a default, so that a tool which reconciles configurations does not keep removing it.
+/// Makes an implied value look like a default, so that a tool which reconciles configurations does not keep removing
+/// it.
 pub fn without_implied(mut set: Overrides) -> Overrides {
     if is_true(&set, DISKLESS) && set.get(REMOTE).is_some_and(|it| it == IMPLIED) {
         set.remove(REMOTE);
@@ -128,8 +129,8 @@ impl Remote {
         Ok(())
     }
 
-    /// Fails if a replica that can be elected has some records only in the store. As the leader, it would make the others
-    /// delete them too.
+    /// Fails if a replica that can be elected has some records only in the store. As the leader, it would make the
+    /// others delete them too.
     pub async fn check_all_records_local(&self, name: &Str) -> Result<(), String> {
         let image = self.logs.cluster.announced().1;
         let Some(topic) = image.topic(name) else { return Ok(()) };

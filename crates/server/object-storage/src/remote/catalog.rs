@@ -158,7 +158,7 @@ impl SharedCatalog {
         else {
             return Ok(changed);
         };
-        // Those whom this wakes wait for the lock.
+        // The tasks that this wakes wait for the lock.
         self.version.set(version);
         for batch in Batches::new(batches).take_while(|it| !matches!(it, Err(BatchError::Incomplete { .. }))) {
             let batch = batch?;

@@ -95,7 +95,7 @@ impl Remote {
         }
         let began = tasks::now();
         let mut result = Box::pin(download(|| self.read_owner())).await;
-        // Whatever is at a wrong URL, the URL is the cause.
+        // If the URL is wrong, report that as the cause, whatever it points to.
         if let Some(claim) = self.claim().filter(|it| result.is_err() && !self.is_named_in(it)) {
             result = Err(RemoteError::WrongUrl(claim.location));
         }

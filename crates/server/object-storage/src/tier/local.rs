@@ -94,7 +94,8 @@ pub(super) async fn check(
     (offsets.end, Ok(()))
 }
 
-/// Deletes the first few of the segments, which have passed the [`check`]. Returns false if the log has changed meanwhile.
+/// Deletes the first few of the segments, which have passed the [`check`]. Returns false if the log has changed
+/// meanwhile.
 pub(super) async fn delete(
     remote: &Arc<Remote>,
     partition: &Arc<Partition>,

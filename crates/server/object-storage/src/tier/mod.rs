@@ -189,7 +189,8 @@ impl Manager {
         }
         let epoch = partition.as_leader(|it| it.epoch());
         if leader.as_ref().map(|it| it.epoch) != epoch {
-            // The image that elects this broker may also change the topic's settings, which the publisher applies later.
+            // The image that elects this broker may also change the topic's settings, which the publisher applies
+            // later.
             self.remote.logs.cluster.reached(self.remote.logs.cluster.applying_offset()).await;
             *leader = epoch.map(|epoch| Leader::new(self, partition, epoch));
             // The last leader may have crashed before its receipt.

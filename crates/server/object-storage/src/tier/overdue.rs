@@ -1,8 +1,8 @@
 //! Retention on a disk that runs short, without the store.
 //!
-//! Normally a segment is uploaded before retention deletes it, and the leader first checks the store's owner. So an outage
-//! of the store would keep expired records until the disk is full. The leader therefore deletes them as DeleteRecords
-//! does, which needs only the disk. The objects go when the store returns.
+//! Normally a segment is uploaded before retention deletes it, and the leader first checks the store's owner. So an
+//! outage of the store would keep expired records until the disk is full. The leader therefore deletes them as
+//! DeleteRecords does, which needs only the disk. The objects go when the store returns.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! An unclean election of `__remote_log_metadata` can lose the records of a compaction. The catalog then has no gap, but
-//! lists deleted segments, and their replacements as unfinished or not at all. The leader finds these in the store.
+//! An unclean election of `__remote_log_metadata` can lose the records of a compaction. The catalog then has no gap,
+//! but lists deleted segments, and their replacements as unfinished or not at all. The leader finds these in the store.
 //!
 //! After `vltava store claim`, the leader also removes the segments from the catalog that the store has lost.
 
@@ -107,8 +107,8 @@ impl Leader<'_> {
         Ok(())
     }
 
-    /// Writes down the offsets that only these segments have. The first report stays, because a repeated check no longer
-    /// finds the segments that the catalog has dropped.
+    /// Writes down the offsets that only these segments have. The first report stays, because a repeated check no
+    /// longer finds the segments that the catalog has dropped.
     async fn report_loss(&self, owner: &Owner, lost: &[(Arc<Segment>, Event)]) -> Result<(), RemoteError> {
         let ids: BTreeSet<_> = lost.iter().map(|it| it.0.id).collect();
         let chain = self.chain()?;

@@ -159,7 +159,8 @@ pub async fn owning_cluster(store: &Store) -> Result<Option<String>, StoreError>
     Ok(takeover::read_owner(store).await?.map(|it| it.cluster_id))
 }
 
-/// Ends `store-records-lost` for a topic, and lets the brokers delete its kept WAL objects. Returns the number of losses.
+/// Ends `store-records-lost` for a topic, and lets the brokers delete its kept WAL objects. Returns the number of
+/// losses.
 pub async fn dismiss_loss(store: &Store, topic_id: Uuid) -> Result<usize, StoreError> {
     let listed = store.list(&format!("{KEEP}/{topic_id}")).await?;
     for object in &listed {

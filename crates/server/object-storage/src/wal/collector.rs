@@ -72,7 +72,7 @@ impl Plan {
 
 /// Whole batches of one log.
 struct Slice {
-    /// The offset that was asked for.
+    /// The requested offset.
     start: Offset,
     file: FileSlice,
     spans: OnceLock<Result<Vec<Span>, Error>>,

@@ -1,5 +1,6 @@
 //! The backup takes a group's offsets only when the bucket has what was written before them to the group's changelogs,
-//! repartition topics or dead letter topic. After a restore, the group would otherwise skip input whose results are lost.
+//! repartition topics or dead letter topic. After a restore, the group would otherwise skip input whose results are
+//! lost.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -53,8 +54,8 @@ fn group_of(record: &GroupRecord) -> Option<&Str> {
 }
 
 impl Wal {
-    /// Waits for the uploads. A group whose uploads take longer gets the records of its last backup, and the error names
-    /// it.
+    /// Waits for the uploads. A group whose uploads take longer gets the records of its last backup, and the error
+    /// names it.
     pub(super) async fn hold_offsets(
         &self,
         number: i32,

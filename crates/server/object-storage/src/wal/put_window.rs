@@ -1,7 +1,7 @@
 //! How many WAL objects may be on their way to the store: as many as it takes within [`TARGET`], as measured.
 //!
-//! A store with a long latency gets more PUTs at once, and finishes each as fast as before. On a link that is full, more
-//! PUTs only make each slower, until all time out. The measured time tells the two apart.
+//! A store with a long latency gets more PUTs at once, and finishes each as fast as before. On a link that is full,
+//! more PUTs only make each slower, until all time out. The measured time tells the two apart.
 
 use std::time::Duration;
 

@@ -92,7 +92,7 @@ impl Survey {
                 match if body.is_ok() { body } else { objects::read_section(downloads, *reference).await } {
                     Err(error) if error.kind() == ErrorKind::Corrupt => {
                         self.unreadable.push(reference.object.to_string());
-                        // The emptied section still tells the high watermark.
+                        // The emptied section still records the high watermark.
                         let all = self.partitions.iter_mut().flat_map(|it| &mut it.sections);
                         all.filter(|it| it.reference == *reference).for_each(|it| it.next = it.first);
                     }

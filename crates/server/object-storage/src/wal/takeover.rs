@@ -216,7 +216,8 @@ pub(super) async fn copy(store: &Store, from: &str, to: &str) -> Result<(), Stor
     }
 }
 
-/// An owner of release 0.1.0. It does not respond to challenges, and while it is idle it sends no request to the bucket.
+/// An owner of release 0.1.0. It does not respond to challenges, and while it is idle it sends no request to the
+/// bucket.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SilentOwner {

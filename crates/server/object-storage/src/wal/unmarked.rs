@@ -1,5 +1,5 @@
-//! Removes the records of the aborted transactions for whose markers an accepted gap has too few offsets. A reader
-//! that goes by the markers, such as a mirror, would commit these records with their producer's next transaction.
+//! Removes the records of the aborted transactions for whose markers an accepted gap has too few offsets. A reader that
+//! relies on the markers, such as a mirror, would commit these records with their producer's next transaction.
 //!
 //! Each affected segment gets a copy of a higher generation. The leader deletes the original, as after a compaction.
 

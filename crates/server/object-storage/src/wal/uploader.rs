@@ -1,8 +1,8 @@
 //! The uploader writes the new records of all diskless partitions that this broker leads into one WAL object.
 //!
 //! As many PUTs are in flight as the records need, within the [`PutWindow`] and a quarter of
-//! `vltava.store.buffer.bytes`. Each is repeated until it succeeds. Their sections are released to the followers in
-//! the order of the objects. [`RetryTurns`] limits the repetitions. A slow PUT is sent a second time only if that cannot
+//! `vltava.store.buffer.bytes`. Each is repeated until it succeeds. Their sections are released to the followers in the
+//! order of the objects. [`RetryTurns`] limits the repetitions. A slow PUT is sent a second time only if that cannot
 //! make a backlog worse.
 
 use std::sync::Arc;

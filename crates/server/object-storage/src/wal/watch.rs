@@ -1,5 +1,5 @@
-//! What a broker checks in the bucket even while it writes nothing: that the cluster still owns it, that no restore
-//! is asking whether the owner runs, that the backup is still there, and that no records wait for too long.
+//! What a broker checks in the bucket even while it writes nothing: that the cluster still owns it, that no restore is
+//! testing whether the owner runs, that the backup is still there, and that no records wait for too long.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! The disk is a cache of the bucket. When a log directory runs short, its broker removes the local segments that the
 //! store has, whatever their local retention.
 //!
-//! Each pass starts from the free space that the file system reports (`thresholds`). A removed segment is not counted
-//! as freed, because a reader may still have it open. The pass starts the uploads that the disk will need (`uploads`),
-//! and removes a few segments (`round`).
+//! A *pass* is one check of a directory. Each starts from the free space that the file system reports (`thresholds`). A
+//! removed segment is not counted as freed, because a reader may still have it open. The pass starts the uploads that
+//! the disk will need (`uploads`), and removes a few segments (`round`).
 //!
 //! This is a task of its own, because a replica's task can be busy with one upload or compaction for minutes.
 
@@ -37,7 +37,7 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 /// Between the rounds of one eviction.
 const ROUND_INTERVAL: Duration = Duration::from_millis(1);
 
-/// What one pass over a directory keeps for the next.
+/// The state that one pass over a directory keeps for the next.
 #[derive(Default)]
 struct Progress {
     unfinished: Option<Eviction>,
@@ -131,7 +131,8 @@ fn is_enabled(remote: &Remote) -> bool {
     remote.logs.is_on(key!("vltava.disk.eviction.enable"))
 }
 
-/// A topic that has stopped copying is about to do without the store, and the last two would download the segments again.
+/// A topic that has stopped copying is about to do without the store, and the last two would download the segments
+/// again.
 fn is_evictable(partition: &Partition) -> bool {
     let is_copying = || Tiered::of(partition).state().rules.lock().tiering == Tiering::Copying;
     partition.log().is_tiered() && is_copying() && !download::needs_whole_log(partition) && !rewind::is_due(partition)

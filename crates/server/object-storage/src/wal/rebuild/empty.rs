@@ -1,9 +1,10 @@
 //! Lets an empty tiered partition have a leader while the store is down.
 //!
-//! After a restart, an empty log looks like a lost one, and only the bucket tells them apart. So the file `vltava-empty`
-//! in each log directory lists the replicas that were empty while they were in the ISR. Such a replica leads without
-//! the store if `__remote_log_metadata` has no segment for it either. A diskless one waits, because its records
-//! reach the bucket before any fsync. In mode `always` it leads too, because only the ISR has acknowledged them.
+//! After a restart, an empty log looks like a lost one, and only the bucket tells them apart. So the file
+//! `vltava-empty` in each log directory lists the replicas that were empty while they were in the ISR. Such a replica
+//! leads without the store if `__remote_log_metadata` has no segment for it either. A diskless one waits, because its
+//! records reach the bucket before any fsync. In mode `always` it leads too, because only the ISR has acknowledged
+//! them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
