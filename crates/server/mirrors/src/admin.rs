@@ -161,8 +161,8 @@ impl Mirrors {
         updates.chain(rewinding).collect()
     }
 
-    /// Creates, alters or resumes a mirror, after checking its settings and rights at the source. The response lists the
-    /// topics that are added. Only a new mirror is rejected for the problems of single topics.
+    /// Creates, alters or resumes a mirror, after checking its settings and permissions at the source. The response
+    /// lists the topics that are added. Only a new mirror is rejected for the problems of single topics.
     async fn configure(&self, mut view: View, request: &MirrorRequest) -> Result<MirrorResponse> {
         let before = view.stored.clone();
         let rejoining = if request.action == "rejoin" { rejoin::release(&mut view, request)? } else { BTreeSet::new() };
@@ -305,7 +305,7 @@ fn merged(view: &View, request: &MirrorRequest) -> Result<Configs> {
     Ok(stored)
 }
 
-/// A source that does not report authorized operations shows a missing right at the first fetch.
+/// A source that does not report authorized operations shows a missing permission at the first fetch.
 async fn check_read_rights(source: &mut Source, topics: &SourceTopics, plan: &mut Plan) {
     let names: Vec<Str> = topics.keys().cloned().collect();
     let request = MetadataRequest { include_topic_authorized_operations: true, ..metadata_request(Some(&names)) };

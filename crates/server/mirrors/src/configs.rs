@@ -20,15 +20,16 @@ const MAX_WARNINGS: usize = 20;
 /// The source of a value that is set for the topic, and of a built-in default.
 const SET_FOR_TOPIC: i8 = 1;
 const DEFAULT: i8 = 5;
-/// Copied even if they are defaults, because this cluster's defaults could delete records that the source keeps. Each has
-/// the value that keeps all, for a source whose value means nothing here.
+/// Copied even if they are defaults, because this cluster's defaults could delete records that the source keeps. Each
+/// has the value that keeps all, for a source whose value means nothing here.
 const ALWAYS: &[(&str, &str)] = &[
     ("cleanup.policy", ""),
     ("retention.ms", "-1"),
     ("retention.bytes", "-1"),
     ("delete.retention.ms", "9223372036854775807"),
 ];
-/// Copied also from the source brokers' settings and from another vendor's defaults, because applications depend on them.
+/// Copied also from the source brokers' settings and from another vendor's defaults, because applications depend on
+/// them.
 const INHERITED: &[&str] = &["message.timestamp.type", "min.compaction.lag.ms", "max.compaction.lag.ms"];
 /// Copied wherever it comes from, because this cluster must accept every record that the source does.
 const MAX_MESSAGE_BYTES: &str = "max.message.bytes";

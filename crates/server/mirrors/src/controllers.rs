@@ -1,5 +1,6 @@
 //! Checks that no controller runs Apache Kafka. Its snapshots omit the state of mirrors, and other nodes can load them.
-//! The mirror would vanish, and its topics would become writable without the switch that removes the source's producer ids.
+//! The mirror would vanish, and its topics would become writable without the switch that removes the source's producer
+//! ids.
 
 use std::time::Duration;
 

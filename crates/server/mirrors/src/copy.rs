@@ -85,7 +85,8 @@ pub(super) struct Progress {
     newest_ms: TimestampMs,
     /// A high watermark that the copy has not reached yet, with its time.
     pending: Option<(Offset, TimestampMs)>,
-    /// Set until a new or marked copy has caught up: the batches from this offset on were requested at this time or later.
+    /// Set until a new or marked copy has caught up: the batches from this offset on were requested at this time or
+    /// later.
     first_copy: Option<(Offset, TimestampMs)>,
     /// See [`key::STARTED`].
     has_started: bool,
@@ -137,8 +138,8 @@ impl Progress {
         self.error.is_empty() && self.caught_up_ms >= Some(self.gaps.seen_ms)
     }
 
-    /// A first copy may take longer than `delete.retention.ms`, because the comparison finds missed tombstones. It cannot
-    /// find every missed marker, so the time still counts from the fetch of the oldest open transaction.
+    /// A first copy may take longer than `delete.retention.ms`, because the comparison finds missed tombstones. It
+    /// cannot find every missed marker, so the time still counts from the fetch of the oldest open transaction.
     fn advance_first_copy(&mut self, open: Option<Offset>, end: Offset, sent_ms: TimestampMs) {
         let Some((offset, since_ms)) = self.first_copy else { return };
         if open.is_none_or(|start| start >= offset) {

@@ -1,5 +1,6 @@
 //! Adds existing topics to a mirror: empty ones, and those from which the source's topics were mirrored earlier. The
-//! source has recorded where its copy ended. The records after that offset are truncated here, if the request allows it.
+//! source has recorded where its copy ended. The records after that offset are truncated here, if the request allows
+//! it.
 
 use std::collections::BTreeMap;
 

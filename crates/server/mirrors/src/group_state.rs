@@ -18,7 +18,8 @@ use super::source_groups::SourceGroups;
 use super::view::View;
 use super::{Mirrors, Result};
 
-/// The keys of a group's stored state: the topics that are not selected, why configs are missing, and the first such key.
+/// The keys of a group's stored state: the topics that are not selected, why configs are missing, and the first such
+/// key.
 pub(super) const OMITTED_TOPICS: &str = "omitted.topics";
 pub(super) const CONFIG_ERROR: &str = "config-error";
 pub(super) const REJECTED_KEY: &str = "rejected.key";
@@ -36,8 +37,8 @@ const MAX_OMITTED: usize = 50;
 type SourceConfigs = BTreeMap<Str, std::result::Result<Configs, Str>>;
 
 impl Mirrors {
-    /// Copies the share groups' offsets and all groups' configs. With `is_full`, it also looks for the configs of groups
-    /// that are no share groups. Returns the problems.
+    /// Copies the share groups' offsets and all groups' configs. With `is_full`, it also looks for the configs of
+    /// groups that are no share groups. Returns the problems.
     pub(super) async fn follow_group_state(
         &self,
         source: &mut Source,

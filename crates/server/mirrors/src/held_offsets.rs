@@ -1,9 +1,9 @@
-//! The offsets of a Streams application or a queue wait until the copy has what was written before them: its changelogs,
-//! repartition topics or dead letters.
+//! The offsets of a Streams application or a queue wait until the copy has what was written before them: its
+//! changelogs, repartition topics or dead letters.
 //!
-//! Topics are copied independently. Offsets that overtook a changelog would make the application skip input that its state
-//! lacks. So the coordinator reads the offsets, then the source's end offsets, and commits the former when the copy's last
-//! stable offsets have reached the latter. They are committed unchanged, because they belong together.
+//! Topics are copied independently. Offsets that overtook a changelog would make the application skip input that its
+//! state lacks. So the coordinator reads the offsets, then the source's end offsets, and commits the former when the
+//! copy's last stable offsets have reached the latter. They are committed unchanged, because they belong together.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ use super::Key;
 use super::gather::Gathered;
 use super::view::{LocalTopic, View};
 
-/// A Streams application's output topics are unknown, so its offsets also wait for all other topics, but only this long.
+/// A Streams application's output topics are unknown, so its offsets also wait for all other topics, but only this
+/// long.
 const MAX_OUTPUT_WAIT: Duration = Duration::from_secs(30);
 
 /// A group's offsets at one moment, and the source's end offsets after it.
@@ -47,7 +48,8 @@ impl Waiting {
         self.0.values().map(|it| it.at).min()
     }
 
-    /// Returns the groups with the offsets to commit. The source had `groups`, then `ends`, and then the copy had `status`.
+    /// Returns the groups with the offsets to commit. The source had `groups`, then `ends`, and then the copy had
+    /// `status`.
     pub(super) fn release(
         &mut self,
         view: &View,

@@ -1,5 +1,5 @@
-//! Offsets that the source has deleted before they were copied. The copy continues at the source's log start offset, and
-//! counts them.
+//! Offsets that the source has deleted before they were copied. The copy continues at the source's log start offset,
+//! and counts them.
 //!
 //! The hole stays in the log as a gap, like one that compaction leaves, so followers need no truncation. Markers inside
 //! it do the work of the batches that are missing.
@@ -99,7 +99,7 @@ pub(super) fn bridge(
     let continuing: BTreeSet<i64> = fetched.filter(|it| it.is_transactional()).map(|it| it.producer_id()).collect();
     open.retain(|it| !continuing.contains(&it.producer_id));
     if open.len() as i64 > start - end {
-        // Not all of them can have ended in the hole, so later batches or deletions make room for the markers.
+        // Not all of them can have ended in the hole, so later batches or deletions free offsets for the markers.
         return Err(Stop::Retry(format!("waiting for the source to end its transactions after offset {start}").into()));
     }
     // The records of these transactions are deleted. Later records of one that continues get its real outcome.

@@ -1,6 +1,6 @@
 //! Finds the topics and permissions that only this cluster has. On the way back, an operator has usually deleted or
 //! revoked them on the standby, and a switch would bring them back. They may also be this cluster's own, which the
-//! mirror cannot tell. So each text has a command that removes the item, and a setting that keeps it.
+//! mirror cannot determine. So each text has a command that removes the item, and a setting that keeps it.
 
 use std::collections::BTreeSet;
 

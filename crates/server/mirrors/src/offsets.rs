@@ -326,8 +326,8 @@ impl Mirrors {
         Ok(report)
     }
 
-    /// The commits that move a group back to the truncation once more, in the partitions that fail back and in which the
-    /// source has no offset for it. `source` is sorted.
+    /// The commits that move a group back to the truncation once more, in the partitions that fail back and in which
+    /// the source has no offset for it. `source` is sorted.
     fn rewound_again(&self, task: &MirrorTask, local: &LocalGroup, source: &[Commit]) -> Vec<Commit> {
         let image = self.image();
         let mut common_ends = BTreeMap::new();

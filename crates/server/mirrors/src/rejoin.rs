@@ -1,5 +1,5 @@
-//! Switched topics return to their mirror, as after the rehearsal of a failover. Each is truncated to the offsets at which
-//! its copy ended, so only the source's newer records are copied.
+//! Switched topics return to their mirror, as after the rehearsal of a failover. Each is truncated to the offsets at
+//! which its copy ended, so only the source's newer records are copied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

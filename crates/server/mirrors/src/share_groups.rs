@@ -43,8 +43,8 @@ struct Outcome {
     note: Option<Str>,
 }
 
-/// The command that must precede an operator's reset of these start offsets, if a topic is mirrored. Only a carried topic
-/// records the reset, and the first copy would otherwise replace it.
+/// The command that must precede an operator's reset of these start offsets, if a topic is mirrored. Only a carried
+/// topic records the reset, and the first copy would otherwise replace it.
 pub fn prepare_share_reset(image: &ClusterImage, offsets: &BTreeMap<(Uuid, i32), Offset>) -> Option<ShareCommand> {
     let mut carried = CarriedOffsets::new();
     for (&(id, number), &offset) in offsets {
@@ -56,7 +56,8 @@ pub fn prepare_share_reset(image: &ClusterImage, offsets: &BTreeMap<(Uuid, i32),
     (!carried.is_empty()).then_some(ShareCommand::CarryOffsets(carried))
 }
 
-/// Adds the start offsets that were read but not released. Without any, a group would start at the end after a failover.
+/// Adds the start offsets that were read but not released. Without any, a group would start at the end after a
+/// failover.
 pub(super) fn add_waiting(released: &mut [Group], read: &[Group]) {
     let read: BTreeMap<&Str, &Group> = read.iter().map(|it| (&it.group_id, it)).collect();
     for group in released {

@@ -133,8 +133,8 @@ impl Source {
         Ok(response)
     }
 
-    /// Describes these topics, or all, and learns the brokers. INCONSISTENT_CLUSTER_ID means that no broker of the source
-    /// has responded, and that every bootstrap address belongs to another cluster.
+    /// Describes these topics, or all, and learns the brokers. INCONSISTENT_CLUSTER_ID means that no broker of the
+    /// source has responded, and that every bootstrap address belongs to another cluster.
     pub(super) async fn metadata(&mut self, names: Option<&[Str]>) -> Result<SourceTopics> {
         let mut addresses: Vec<Address> = self.brokers.values().cloned().collect();
         let mut bootstrap =

@@ -38,8 +38,8 @@ impl SourceGroups {
     }
 }
 
-/// Reads the selected groups' offsets for the partitions in `ends`, and lowers them to those. With `is_final`, an offset
-/// that an open transaction may still change is a problem.
+/// Reads the selected groups' offsets for the partitions in `ends`, and lowers them to those. With `is_final`, an
+/// offset that an open transaction may still change is a problem.
 pub(super) async fn read(source: &mut Source, ends: &BTreeMap<Key, Offset>, is_final: bool) -> SourceGroups {
     let mut found = SourceGroups::default();
     if !source.settings.copies_groups() {

@@ -1,5 +1,6 @@
-//! Remembers the topics that have left a mirror which continues. Such a topic belongs to this cluster, so the mirror must
-//! not add it again after its deletion. The names are in the mirror's own state, because a topic's is deleted with it.
+//! Remembers the topics that have left a mirror which continues. Such a topic belongs to this cluster, so the mirror
+//! must not add it again after its deletion. The names are in the mirror's own state, because a topic's is deleted with
+//! it.
 
 use metadata::image::mirror::TopicState;
 use wire::mirror_update::Setting;
