@@ -1,8 +1,8 @@
 //! Metadata versions and the other features of a cluster, with the levels that Kafka gives them.
 //!
 //! `metadata.version` says which records may be written; the other features switch protocols on. A feature's level is
-//! *finalized* by a FeatureLevelRecord and binds every node of the cluster. `kraft.version` stands here for its range only: it
-//! is finalized by a control record of the quorum, never by a FeatureLevelRecord.
+//! *finalized* by a FeatureLevelRecord and binds every node of the cluster. `kraft.version` is listed here only for its
+//! range: it is finalized by a control record of the quorum, never by a FeatureLevelRecord.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -53,17 +53,17 @@ const LEVELS: [(i16, &str, bool); 27] = [
     (33, "4.4-IV2", true),
 ];
 
-/// A level of `metadata.version` that this program understands.
+/// A supported level of `metadata.version`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MetadataVersion(i16);
 
 impl MetadataVersion {
-    /// The oldest level that a cluster of today may have: 3.3-IV3.
+    /// The oldest supported level: 3.3-IV3.
     pub const MINIMUM: MetadataVersion = MetadataVersion(7);
     /// The newest one: 4.4-IV2.
     pub const LATEST: MetadataVersion = MetadataVersion(33);
 
-    /// The version with this level, if it is one we understand.
+    /// The version with this level, if it is supported.
     pub fn from_level(level: i16) -> Option<MetadataVersion> {
         let version = MetadataVersion(level);
         (MetadataVersion::MINIMUM..=MetadataVersion::LATEST).contains(&version).then_some(version)
@@ -84,7 +84,7 @@ impl MetadataVersion {
         self.0
     }
 
-    /// The name that people use.
+    /// The version's name, such as "3.9-IV0".
     pub fn name(self) -> &'static str {
         LEVELS.iter().find(|(level, _, _)| *level == self.0).map_or("unknown", |(_, name, _)| name)
     }
@@ -105,7 +105,7 @@ impl MetadataVersion {
         self.0 < 12
     }
 
-    /// May SCRAM credentials stand in the metadata log? (KIP-900)
+    /// Whether the metadata log can hold SCRAM credentials (KIP-900).
     pub fn has_scram(self) -> bool {
         self.0 >= 11
     }
@@ -115,7 +115,7 @@ impl MetadataVersion {
         self.0 >= 13
     }
 
-    /// May delegation tokens stand in the metadata log? (KIP-900)
+    /// Whether the metadata log can hold delegation tokens (KIP-900).
     pub fn has_delegation_tokens(self) -> bool {
         self.0 >= 14
     }
@@ -159,9 +159,10 @@ pub struct Feature {
     pub name: &'static str,
     /// The highest level; the lowest is 0, "off".
     pub maximum: i16,
-    /// From which metadata version on a new cluster gets which level; before the first it gets 0.
+    /// The default levels of a new cluster, each with the metadata version from which it applies. Before the first, the
+    /// default is 0.
     defaults: &'static [(i16, i16)],
-    /// From which level on which metadata version is needed.
+    /// The metadata versions that the feature requires, each with the level from which that applies.
     needs: &'static [(i16, i16)],
 }
 

@@ -1,12 +1,13 @@
-//! The cluster as a Ledger: image, records, controller.
+//! The cluster's metadata as a ledger, a state machine that is rebuilt from its log: image, records and controller.
 //!
-//! - `image` is what the log of `__cluster_metadata` says: an immutable value that shares its parts with its predecessors,
-//!   changed by `ClusterImage::apply` alone, compared by `Changes::between`, written down by `ClusterImage::to_records`.
-//! - `controller` decides: one file per command, each reads the image and answers with records. It is a `machine::Ledger`.
+//! - `image` is the state in the log of `__cluster_metadata`: an immutable value that shares its parts with its
+//!   predecessors. Only `ClusterImage::apply` changes it, `Changes::between` compares two, and
+//!   `ClusterImage::to_records` turns one into a snapshot.
+//! - `controller` is a `machine::Ledger`. Each command has its own file, reads the image and returns records.
 //! - `features` is the table of metadata versions and of the other features.
 //! - `state` lists every kind of state in a cluster, and what a restore or a mirror does with it.
 //!
-//! Nothing in here touches a clock, a disk or a socket.
+//! This crate uses no clock, disk or socket.
 
 pub mod controller;
 pub mod features;

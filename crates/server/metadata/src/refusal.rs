@@ -1,26 +1,27 @@
-//! `Refusal`: why one entry of a request was not carried out.
+//! `Refusal`: the error with which one entry of a request is rejected.
 
 use std::borrow::Cow;
 
 use types::{ErrorCode, Str};
 
-/// About the longest explanation.
+/// The approximate maximum length of a message.
 const MESSAGE_BYTES: usize = 1024;
-/// So much is quoted of a name that a request says once, and whose answer may repeat it for every entry.
+/// The maximum length at which a name is quoted if the request has it once and the response may repeat it for every
+/// entry.
 pub(crate) const REPEATED_BYTES: usize = 80;
 
-/// An error code for the client and a sentence for the person behind it.
+/// A rejection: an error code for the client, and a message for its user.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {message}")]
 pub struct Refusal {
-    /// What the client's code acts on.
+    /// The error code.
     pub code: ErrorCode,
-    /// What a person reads.
+    /// The error message.
     pub message: Str,
 }
 
 impl Refusal {
-    /// A refusal with this code and this explanation. One that quotes a long text loses its middle.
+    /// An error with this code and message. A long message is shortened in the middle.
     pub fn new(code: ErrorCode, message: impl Into<Str>) -> Refusal {
         let message: Str = message.into();
         match abridged(&message, MESSAGE_BYTES) {
@@ -29,19 +30,19 @@ impl Refusal {
         }
     }
 
-    /// The refusal of a partition that is not there.
+    /// The error for a partition that does not exist.
     pub(crate) fn no_partition(topic: &str, number: i32) -> Refusal {
         let message = format!("Partition {number} of topic '{}' does not exist.", abridged(topic, REPEATED_BYTES));
         Refusal::new(ErrorCode::UnknownTopicOrPartition, message)
     }
 
-    /// The records of the request could not be written, or the ledger is moving away.
+    /// The error if the request's records could not be written, or the controller is resigning.
     pub(crate) fn not_written(code: ErrorCode) -> Refusal {
         Refusal::new(code, "The change was accepted but could not be written to the metadata log.")
     }
 }
 
-/// The text, or where it is longer than so many bytes, so many of its beginning and its end.
+/// Shortens a text that exceeds `most` bytes to its beginning and its end, with that many bytes together.
 pub(crate) fn abridged(text: &str, most: usize) -> Cow<'_, str> {
     if text.len() <= most {
         return Cow::Borrowed(text);
@@ -57,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_quoted_does_not_make_a_message_long() {
+    fn long_quoted_text_is_abridged() {
         assert_eq!(abridged("aéééééb", 5), "a…b");
         assert_eq!(abridged("abcde", 5), "abcde");
         let name = "x".repeat(32_000);

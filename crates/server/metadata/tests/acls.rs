@@ -1,4 +1,4 @@
-//! Access control entries: many filters that mean the same do not make an answer without bounds.
+//! ACLs: the size of a response is bounded even if many filters match the same ACLs.
 
 use metadata::controller::*;
 use security::{Acl, AclFilter, Granted, PatternType, Permission, RawFilter, ResourceType};
@@ -32,7 +32,7 @@ fn delete_by(cluster: &mut Cluster, filters: Vec<AclFilter>) -> Vec<Result<usize
 }
 
 #[test]
-fn the_answer_to_a_deletion_has_bounds() {
+fn delete_acls_response_is_bounded() {
     let mut cluster = Cluster::of(version("4.3"), 1);
     let acls = (0..ENTRIES).map(|number| entry(format!("t{number}"))).collect();
     let seed = cluster.seed();
@@ -53,12 +53,12 @@ fn the_answer_to_a_deletion_has_bounds() {
     let in_vain = delete_by(&mut cluster, vec![AclFilter::read(of_groups).unwrap(); 20_001]);
     assert_eq!(in_vain[0], Err(ErrorCode::InvalidRequest), "each would be held against each entry");
     assert_eq!(cluster.image().acls().len(), ENTRIES, "nothing is gone");
-    assert_eq!(delete(&mut cluster, 2), [Ok(ENTRIES), Ok(ENTRIES)], "each filter is told what it means");
+    assert_eq!(delete(&mut cluster, 2), [Ok(ENTRIES), Ok(ENTRIES)], "each filter lists its matches");
     assert!(cluster.image().acls().is_empty());
 }
 
 #[test]
-fn the_bounds_are_in_bytes() {
+fn delete_acls_response_limit_is_in_bytes() {
     let mut cluster = Cluster::of(version("4.3"), 1);
     let seed = cluster.seed();
     cluster.ask(Command::CreateAcls(CreateAcls { acls: vec![entry("x".repeat(32_000))], seed }));

@@ -1,4 +1,4 @@
-//! Brokers: registered, unfenced, heard of, fenced, leaving.
+//! Brokers: registration, heartbeats, fencing and controlled shutdown.
 
 use machine::Ledger;
 use metadata::controller::*;
@@ -38,7 +38,7 @@ fn a_broker_registers_fenced_and_serves_once_it_has_read_its_registration() {
 }
 
 #[test]
-fn registrations_that_do_not_fit_are_refused() {
+fn invalid_registrations_are_rejected() {
     let mut cluster = Cluster::of(version("4.3"), 2);
     let dir = directory(7, 0);
     let codes = [
@@ -114,7 +114,7 @@ fn the_same_incarnation_registers_again_with_epoch_and_state_kept() {
 }
 
 #[test]
-fn a_heartbeat_of_an_earlier_incarnation_is_refused() {
+fn a_heartbeat_of_an_earlier_incarnation_is_rejected() {
     let mut cluster = Cluster::of(version("4.3"), 1);
     let stale = cluster.heartbeat_of(1);
     cluster.register(1, 1).expect("it was restarted");
@@ -125,7 +125,7 @@ fn a_heartbeat_of_an_earlier_incarnation_is_refused() {
 }
 
 #[test]
-fn silent_brokers_are_fenced_one_after_the_other_and_lead_nothing_any_more() {
+fn silent_brokers_are_fenced_one_at_a_time_and_lose_their_leaderships() {
     let mut cluster = Cluster::of(version("4.3"), 3);
     cluster.create_assigned("t", &[&[1, 2, 3]]);
     cluster.pass(5_000);
@@ -172,7 +172,7 @@ fn a_lost_broker_is_fenced_by_its_epoch_alone() {
 }
 
 #[test]
-fn a_broker_leaves_in_good_order() {
+fn controlled_shutdown_moves_leadership_first() {
     let mut cluster = Cluster::of(version("4.3"), 2);
     cluster.create_assigned("t", &[&[1, 2]]);
     let leave = |cluster: &Cluster| BrokerHeartbeat { want_shut_down: true, ..cluster.heartbeat_of(1) };
@@ -195,7 +195,7 @@ fn a_broker_that_leads_nothing_leaves_at_once() {
     let mut cluster = Cluster::of(version("4.3"), 2);
     let leave = BrokerHeartbeat { want_shut_down: true, ..cluster.heartbeat_of(1) };
     assert!(cluster.beat(leave.clone()).expect("registered").should_shut_down);
-    assert!(cluster.beat(leave).expect("registered").should_shut_down, "asked again, told again");
+    assert!(cluster.beat(leave).expect("registered").should_shut_down, "a retry gets the same response");
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn the_only_broker_leaves_and_comes_back_as_leader() {
 }
 
 #[test]
-fn replicas_in_a_failed_directory_leave_the_in_sync_set() {
+fn replicas_in_a_failed_directory_leave_the_isr() {
     let mut cluster = Cluster::of(version("4.3"), 3);
     let id = cluster.create_assigned("t", &[&[1, 2], &[1, 2]]);
     let assign = AssignReplicasToDirs {
@@ -271,7 +271,7 @@ fn replica_that_is_found_in_another_directory_leads_again() {
 }
 
 #[test]
-fn directories_are_assigned_one_answer_each() {
+fn each_directory_assignment_gets_its_own_result() {
     let mut cluster = Cluster::of(version("4.3"), 2);
     let id = cluster.create_assigned("t", &[&[1], &[2]]);
     let unknown = Uuid::from_bytes([3; 16]);
@@ -402,7 +402,7 @@ fn a_controller_registers_where_the_version_has_it() {
 }
 
 #[test]
-fn what_could_not_be_written_is_refused_entry_by_entry() {
+fn failed_write_fails_each_entry() {
     let mut cluster = Cluster::of(version("4.3"), 1);
     let results = cluster.create(vec![topic("a", 1, 1), topic("a/b", 1, 1)]);
     let refused = Controller::refuse(Answer::CreateTopics(results), ErrorCode::NotController);

@@ -1,4 +1,4 @@
-//! Quotas of clients: what the controller takes, and what it refuses.
+//! Client quotas: which changes the controller accepts and rejects.
 
 use metadata::controller::*;
 use metadata::image::QuotaEntity;
@@ -41,7 +41,7 @@ fn set(cluster: &Cluster, parts: Parts<'_>) -> Vec<(String, f64)> {
 }
 
 #[test]
-fn quotas_come_change_and_go() {
+fn quotas_are_set_changed_and_removed() {
     let mut cluster = Cluster::of(version("4.3"), 1);
     let alice: Parts<'_> = &[(USER, Some("alice"))];
     let two: Values<'_> = &[("producer_byte_rate", Some(1024.0)), ("request_percentage", Some(12.5))];
@@ -62,14 +62,14 @@ fn quotas_come_change_and_go() {
 }
 
 #[test]
-fn a_question_changes_nothing() {
+fn validate_only_changes_no_quota() {
     let mut cluster = Cluster::of(version("4.3"), 1);
     let entry = changes(&[(IP, None)], &[("connection_creation_rate", Some(5.0))]);
     assert_eq!(alter(&mut cluster, vec![entry], true), (vec![ErrorCode::None], vec![]));
 }
 
 #[test]
-fn entities_that_cannot_be_are_refused() {
+fn invalid_entities_are_rejected() {
     let mut cluster = Cluster::of(version("4.3"), 1);
     let rate: Values<'_> = &[("producer_byte_rate", Some(1.0))];
     let connections: Values<'_> = &[("connection_creation_rate", Some(1.0))];
@@ -93,7 +93,7 @@ fn entities_that_cannot_be_are_refused() {
 }
 
 #[test]
-fn values_that_cannot_be_are_refused_with_all_beside_them() {
+fn invalid_value_rejects_its_whole_entry() {
     let mut cluster = Cluster::of(version("4.3"), 1);
     let alice: Parts<'_> = &[(USER, Some("alice"))];
     for (key, value) in [
@@ -114,7 +114,7 @@ fn values_that_cannot_be_are_refused_with_all_beside_them() {
 }
 
 #[test]
-fn an_entity_that_stands_twice_stays_as_it_was_and_the_others_change() {
+fn duplicate_entity_stays_unchanged_and_the_others_change() {
     let mut cluster = Cluster::of(version("4.3"), 1);
     let rate = |value| [("producer_byte_rate", Some(value))];
     let (alice, bob): (Parts<'_>, Parts<'_>) = (&[(USER, Some("alice"))], &[(USER, Some("bob"))]);
@@ -125,7 +125,7 @@ fn an_entity_that_stands_twice_stays_as_it_was_and_the_others_change() {
 }
 
 #[test]
-fn too_many_changes_at_once_are_refused_as_a_whole() {
+fn too_many_changes_at_once_are_rejected_as_a_whole() {
     let mut cluster = Cluster::of(version("4.3"), 1);
     let names: Vec<String> = (0..=MAX_QUOTA_CHANGES_PER_REQUEST).map(|number| number.to_string()).collect();
     let entries = names.iter().map(|name| changes(&[(USER, Some(name))], &[("producer_byte_rate", Some(1.0))]));

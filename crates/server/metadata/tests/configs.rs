@@ -56,7 +56,7 @@ fn configurations_are_set_removed_appended_to_and_subtracted_from() {
 }
 
 #[test]
-fn changes_that_cannot_be_are_refused_resource_by_resource() {
+fn invalid_changes_are_rejected_per_resource() {
     let (mut cluster, t) = with_topic();
     let resource = |kind: i8, name: &str| ConfigResource { kind: ResourceType(kind), name: Str::from(name) };
     use ConfigOperation::*;
@@ -126,7 +126,7 @@ fn an_unchanged_value_is_written_for_brokers_only() {
 }
 
 #[test]
-fn the_older_request_replaces_everything() {
+fn legacy_alter_configs_replaces_all_configs() {
     let (mut cluster, t) = with_topic();
     cluster.set_config(t.clone(), "a", Some("1")).expect("it can be set");
     cluster.set_config(t.clone(), "b", Some("2")).expect("it can be set");
@@ -198,7 +198,7 @@ fn a_transaction_left_open_is_aborted_by_the_next_controller() {
 }
 
 #[test]
-fn features_go_up_and_down_as_far_as_everybody_supports() {
+fn feature_levels_change_only_within_what_all_nodes_support() {
     use UpgradeType::*;
     let mut cluster = Cluster::of(version("4.0-IV1"), 1);
     assert_eq!(cluster.update_feature("metadata.version", 25, Upgrade), Ok(()));
@@ -248,7 +248,7 @@ fn updates_of_one_request_are_made_together_or_not_at_all() {
 }
 
 #[test]
-fn switching_eligible_replicas_on_settles_min_in_sync_replicas() {
+fn enabling_eligible_replicas_sets_min_isr_for_the_cluster() {
     let mut cluster = Cluster::of(version("4.0"), 2);
     let name = "min.insync.replicas";
     cluster.set_config(ConfigResource::broker(1), name, Some("2")).expect("it can be set");

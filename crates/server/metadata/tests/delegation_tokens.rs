@@ -1,4 +1,4 @@
-//! Delegation tokens: how long they live, who may change them, and that they go.
+//! Delegation tokens: their lifetime, the principals that may change them, and their removal.
 
 use metadata::Refusal;
 use metadata::controller::*;
@@ -50,7 +50,7 @@ fn expire(cluster: &mut Cluster, change: ChangeDelegationToken) -> Result<i64, E
 }
 
 #[test]
-fn a_token_is_renewed_until_its_last_day() {
+fn token_is_renewed_up_to_its_maximum_lifetime() {
     let mut cluster = cluster();
     let now = cluster.now.wall_ms;
     let times = create(&mut cluster, "t", -1).expect("made");
@@ -66,7 +66,7 @@ fn a_token_is_renewed_until_its_last_day() {
 }
 
 #[test]
-fn only_owner_and_renewers_change_a_token_that_lives() {
+fn only_owner_and_renewers_change_an_unexpired_token() {
     let mut cluster = cluster();
     create(&mut cluster, "t", -1).expect("made");
     assert_eq!(renew(&mut cluster, change("t", "User:eve", -1)), Err(ErrorCode::DelegationTokenOwnerMismatch));
@@ -78,7 +78,7 @@ fn only_owner_and_renewers_change_a_token_that_lives() {
 }
 
 #[test]
-fn tokens_that_end_are_removed_at_once_or_from_time_to_time() {
+fn expired_tokens_are_removed_at_once_or_periodically() {
     let mut cluster = cluster();
     create(&mut cluster, "now", -1).expect("made");
     create(&mut cluster, "later", -1).expect("made");
@@ -92,7 +92,7 @@ fn tokens_that_end_are_removed_at_once_or_from_time_to_time() {
 }
 
 #[test]
-fn a_metadata_version_without_tokens_refuses_them() {
+fn a_metadata_version_without_tokens_rejects_them() {
     let mut cluster = Cluster::empty(version("3.5"));
     assert_eq!(create(&mut cluster, "t", -1).expect_err("too old").code, ErrorCode::UnsupportedVersion);
 }

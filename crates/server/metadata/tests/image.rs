@@ -1,4 +1,4 @@
-//! The image: what records say, and what differs between two images.
+//! The image: applying records, and comparing two images.
 
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ fn held() -> Vec<MetadataRecord> {
 }
 
 #[test]
-fn a_snapshot_is_the_image() {
+fn snapshot_reproduces_the_image() {
     let mut cluster = Cluster::of(version("4.3"), 3);
     cluster.create_assigned("t.x", &[&[1, 2], &[2, 3]]);
     cluster.fence(2);
@@ -95,7 +95,7 @@ fn a_snapshot_is_the_image() {
 }
 
 #[test]
-fn what_is_removed_is_gone() {
+fn removal_records_delete_their_entries() {
     let mut image = applied(&held());
     for record in [
         quota("producer_byte_rate", 0.0, true),
@@ -200,7 +200,7 @@ fn changes_name_what_changed() {
 }
 
 #[test]
-fn an_image_shares_what_a_change_leaves_alone() {
+fn image_shares_its_unchanged_parts() {
     let mut cluster = Cluster::of(version("4.3"), 1);
     cluster.create_assigned("a", &[&[1], &[1]]);
     cluster.create_assigned("b", &[&[1]]);

@@ -1,4 +1,4 @@
-//! What entries take in memory has a limit: who would take more is refused, and what is removed is room again.
+//! The memory limit for entries: a request that exceeds it is rejected, and a removal frees memory.
 
 use metadata::controller::*;
 use metadata::image::quota::USER;
@@ -18,7 +18,7 @@ fn limited() -> Cluster {
     cluster
 }
 
-/// The names are long, so that few entries take much.
+/// The names are long, so that a few entries reach the limit.
 fn name(number: usize) -> Str {
     Str::from(format!("{number}-{}", "n".repeat(1_000)))
 }
@@ -97,7 +97,7 @@ fn add_token_of(cluster: &mut Cluster, id: &str, owner: &Str, renewers: usize) -
 }
 
 #[test]
-fn entries_have_a_limit_in_bytes_whatever_they_are() {
+fn entries_of_all_kinds_have_a_byte_limit() {
     let mut cluster = limited();
     let added = add_acls(&mut cluster, 0..48);
     assert!(added.iter().all(Result::is_ok), "{added:?}");
@@ -126,7 +126,7 @@ fn entries_have_a_limit_in_bytes_whatever_they_are() {
 }
 
 #[test]
-fn what_goes_takes_nothing() {
+fn removed_entries_free_their_memory() {
     let mut cluster = limited();
     let empty = cluster.image().entry_bytes();
     let user = Str::from("alice");
@@ -152,7 +152,7 @@ fn what_goes_takes_nothing() {
 }
 
 #[test]
-fn a_name_counts_as_often_as_a_snapshot_has_it() {
+fn name_is_charged_for_each_snapshot_record() {
     let mut cluster = limited();
     let group = ConfigResource::group("n".repeat(30_000));
     for key in ["a", "b", "c"] {
@@ -162,7 +162,7 @@ fn a_name_counts_as_often_as_a_snapshot_has_it() {
 }
 
 #[test]
-fn a_broker_has_one_name_and_only_so_many_settings() {
+fn broker_has_one_resource_name_and_a_limit_on_configs() {
     let mut cluster = Cluster::of(version("4.3"), 1);
     for name in ["01", "+1"] {
         let other = ConfigResource { name: Str::from(name), ..ConfigResource::broker(1) };
@@ -179,7 +179,7 @@ fn a_broker_has_one_name_and_only_so_many_settings() {
 }
 
 #[test]
-fn tokens_leave_room_for_everything_else_and_one_owner_for_the_others() {
+fn tokens_have_a_memory_limit_in_total_and_per_owner() {
     let mut cluster = limited();
     let mut fill = |owner: &str| {
         let made =
@@ -192,7 +192,7 @@ fn tokens_leave_room_for_everything_else_and_one_owner_for_the_others() {
 }
 
 #[test]
-fn a_salt_is_short_because_every_stranger_is_told_one_like_it() {
+fn salt_length_is_limited() {
     let (mut cluster, user) = (limited(), Str::from("alice"));
     assert_eq!(add_salted_user(&mut cluster, &user, &[7; 1_024]), Ok(()));
     assert_eq!(add_salted_user(&mut cluster, &user, &[7; 1_025]), Err(ErrorCode::UnacceptableCredential));

@@ -1,4 +1,4 @@
-//! Partitions: in-sync sets, elections, eligible replicas, reassignments.
+//! Partitions: ISRs, elections, eligible replicas, reassignments.
 
 use metadata::controller::*;
 use metadata::image::{ConfigResource, LeaderRecoveryState};
@@ -41,7 +41,7 @@ fn alter(cluster: &mut Cluster, change: impl FnOnce(&mut AlterPartition)) -> Res
 }
 
 #[test]
-fn a_leader_shrinks_and_grows_its_in_sync_set() {
+fn a_leader_shrinks_and_grows_its_isr() {
     let mut cluster = three(PLAIN);
     let shrunk = cluster.alter_isr("t", 0, &[1, 3]).expect("it may");
     let expected = PartitionState {
@@ -58,7 +58,7 @@ fn a_leader_shrinks_and_grows_its_in_sync_set() {
 }
 
 #[test]
-fn old_versions_bump_the_leader_epoch_when_the_in_sync_set_shrinks() {
+fn old_versions_bump_the_leader_epoch_when_the_isr_shrinks() {
     let mut cluster = three("3.5");
     assert_eq!(cluster.alter_isr("t", 0, &[1, 2]).expect("it may").leader_epoch, 1);
     assert_eq!(cluster.alter_isr("t", 0, &[1, 2, 3]).expect("it may").leader_epoch, 1);
@@ -117,7 +117,7 @@ fn the_last_in_sync_replica_keeps_its_place_and_alone_may_lead_again() {
 }
 
 #[test]
-fn an_unclean_election_must_be_asked_for_or_allowed() {
+fn unclean_election_must_be_requested_or_enabled() {
     let mut cluster = three(PLAIN);
     cluster.alter_isr("t", 0, &[1]).expect("it may");
     assert_eq!(code(cluster.elect(ElectionType::Unclean, "t", 0)), ErrorCode::ElectionNotNeeded);
@@ -180,7 +180,7 @@ fn leadership_goes_back_to_preferred_replicas() {
 }
 
 #[test]
-fn an_election_of_all_partitions_tells_of_those_that_needed_one() {
+fn election_of_all_partitions_reports_only_those_that_needed_one() {
     let mut cluster = three(PLAIN);
     cluster.create_assigned("u", &[&[1, 2], &[2, 1]]);
     cluster.fence(1);
@@ -196,7 +196,7 @@ fn an_election_of_all_partitions_tells_of_those_that_needed_one() {
 }
 
 #[test]
-fn replicas_that_leave_a_too_small_in_sync_set_stay_eligible() {
+fn replicas_that_leave_a_too_small_isr_stay_eligible() {
     let mut cluster = three("4.1");
     cluster.fence(3);
     assert_eq!(cluster.told("t", 0), "leader 1 isr [1, 2] elr []");
@@ -213,7 +213,7 @@ fn replicas_that_leave_a_too_small_in_sync_set_stay_eligible() {
     assert_eq!(cluster.partition("t", 0).leader_recovery_state, LeaderRecoveryState::Recovered);
     assert!(cluster.partition("t", 0).last_known_elr.is_empty());
     cluster.alter_isr("t", 0, &[2, 3]).expect("it may");
-    assert_eq!(cluster.told("t", 0), "leader 2 isr [2, 3] elr []", "large enough: nobody else is eligible");
+    assert_eq!(cluster.told("t", 0), "leader 2 isr [2, 3] elr []", "large enough: no other replica is eligible");
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn an_unclean_shutdown_costs_eligibility_and_a_clean_one_does_not() {
 }
 
 #[test]
-fn the_last_known_leader_leads_when_nobody_is_eligible() {
+fn last_known_leader_leads_when_no_replica_is_eligible() {
     let mut cluster = Cluster::of(version("4.1"), 2);
     cluster.create_assigned("t", &[&[1, 2]]);
     cluster.alter_isr("t", 0, &[1]).expect("it may");
@@ -290,7 +290,7 @@ fn a_reassignment_that_only_reorders_is_done_at_once() {
 }
 
 #[test]
-fn a_replica_that_goes_bumps_the_leader_epoch_even_if_the_leader_stays() {
+fn removing_a_replica_bumps_the_leader_epoch_even_if_the_leader_stays() {
     let mut cluster = Cluster::of(version(PLAIN), 2);
     cluster.create_assigned("t", &[&[1, 2]]);
     cluster.reassign("t", 0, Some(&[1])).expect("it can begin");
@@ -299,7 +299,7 @@ fn a_replica_that_goes_bumps_the_leader_epoch_even_if_the_leader_stays() {
 }
 
 #[test]
-fn a_reassignment_is_taken_back() {
+fn reassignment_is_cancelled() {
     let mut cluster = Cluster::of(version(PLAIN), 4);
     cluster.create_assigned("t", &[&[1, 2]]);
     assert_eq!(code(cluster.reassign("t", 0, None)), ErrorCode::NoReassignmentInProgress);
@@ -313,7 +313,7 @@ fn a_reassignment_is_taken_back() {
 }
 
 #[test]
-fn impossible_reassignments_are_refused() {
+fn impossible_reassignments_are_rejected() {
     let mut cluster = Cluster::of(version(PLAIN), 2);
     cluster.create_assigned("t", &[&[1, 2]]);
     for target in [&[][..], &[1, 1], &[1, 9]] {

@@ -1,5 +1,5 @@
-//! Whatever is asked in whatever order: replayed equals live (C1), the invariants hold after every record, a snapshot is the
-//! image, and the changes between two images are exactly what differs.
+//! Properties for any sequence of commands: the replayed state equals the live one (C1), the invariants hold after
+//! every record, a snapshot reproduces the image, and `Changes` has exactly the differences between two images.
 
 use std::collections::BTreeMap;
 
@@ -216,7 +216,7 @@ fn assign(cluster: &mut Cluster, broker: NodeId, place: u8, topic: &str, number:
     cluster.ask(Command::AssignReplicasToDirs(command));
 }
 
-/// The same comparison as `Changes`, by looking at everything.
+/// The same comparison as `Changes`, by a full scan.
 fn differing_topics(older: &ClusterImage, newer: &ClusterImage) -> BTreeMap<Uuid, Vec<i32>> {
     let all = |image: &ClusterImage| -> BTreeMap<(Uuid, i32), Partition> {
         let topics = image.topics();

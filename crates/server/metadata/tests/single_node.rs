@@ -1,4 +1,4 @@
-//! One node alone: nobody else has what it may have lost, so that it must come back as leader of everything, clean or not.
+//! A single node. No other replica has what it may have lost, so it must lead all partitions again after any restart.
 
 use metadata::controller::*;
 use metadata::image::{ConfigResource, LeaderRecoveryState, Partition};
@@ -8,7 +8,7 @@ use crate::support::*;
 const ELIGIBLE: &str = "eligible.leader.replicas.version";
 const TOPICS: [&str; 3] = ["t", "u", "__consumer_offsets"];
 
-/// A node with topics of several partitions; one of them asks for more replicas in sync than there are.
+/// A node with topics of several partitions. One topic's `min.insync.replicas` exceeds its replication factor.
 fn node(level: i16) -> Cluster {
     let mut cluster = Cluster::of(version("4.3"), 1);
     if level == 0 {
@@ -27,11 +27,11 @@ fn partitions(cluster: &Cluster) -> Vec<Partition> {
     topics.flat_map(|topic| topic.partitions.values().map(|partition| Partition::clone(partition))).collect()
 }
 
-/// The process starts anew: its controller has the log and nothing else, its broker knows of no clean shutdown.
+/// Restarts the process: its controller has only the log, and its broker has no record of a clean shutdown.
 fn restart_uncleanly(cluster: &mut Cluster, incarnation: u8) {
     cluster.fail_over();
     cluster.register(1, incarnation).expect("the same node, started again");
-    assert!(partitions(cluster).iter().all(|partition| !partition.has_leader()), "nobody leads before it is unfenced");
+    assert!(partitions(cluster).iter().all(|partition| !partition.has_leader()), "a fenced broker leads no partition");
     assert!(!cluster.heartbeat(1).is_fenced);
 }
 
@@ -84,7 +84,7 @@ fn a_node_that_crashes_again_and_again_comes_back_every_time() {
 }
 
 #[test]
-fn a_leader_that_has_recovered_says_so_and_is_clean_again() {
+fn leader_reports_its_recovery_and_is_clean_again() {
     let mut cluster = node(1);
     restart_uncleanly(&mut cluster, 1);
     for name in TOPICS {

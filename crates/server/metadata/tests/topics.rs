@@ -44,7 +44,7 @@ fn created_topic_is_topic_then_configs_then_partitions() {
 }
 
 #[test]
-fn a_cluster_has_no_more_partitions_than_it_may() {
+fn cluster_partition_limit_is_enforced() {
     let mut cluster = Cluster::with_options(version("4.3"), |options| options.max_partitions = 3);
     cluster.start(1);
     let (results, _) = create(&mut cluster, vec![topic("a", 2, 1), topic("b", 2, 1), topic("c", 1, 1)], false);
@@ -53,7 +53,7 @@ fn a_cluster_has_no_more_partitions_than_it_may() {
 }
 
 #[test]
-fn every_topic_of_a_request_has_its_answer_in_order() {
+fn each_topic_gets_its_result_in_request_order() {
     let mut cluster = Cluster::of(version("4.3"), 2);
     cluster.create_assigned("there.is", &[&[1]]);
     let mut bad_config = topic("bad-config", 1, 1);
@@ -100,7 +100,7 @@ fn every_topic_of_a_request_has_its_answer_in_order() {
 }
 
 #[test]
-fn partitions_chosen_by_hand_are_numbered_without_gap() {
+fn manual_assignments_must_be_numbered_without_gaps() {
     let mut cluster = Cluster::of(version("4.3"), 2);
     for numbers in [[0, 2], [1, 1], [-1, 0]] {
         let mut gap = assigned("gap", &[&[1], &[2]]);
@@ -117,7 +117,7 @@ fn partitions_chosen_by_hand_are_numbered_without_gap() {
 }
 
 #[test]
-fn validate_only_answers_the_same_and_writes_nothing() {
+fn validate_only_gives_the_same_response_and_writes_nothing() {
     let mut cluster = Cluster::of(version("4.3"), 3);
     let asked = vec![topic("a.b", 3, 2), topic("a_b", 1, 1)];
     let (tried, nothing) = create(&mut cluster, asked.clone(), true);
@@ -174,7 +174,7 @@ fn a_fenced_broker_gets_replicas_only_when_no_other_is_left_and_never_leads() {
 }
 
 #[test]
-fn the_same_seed_places_the_same() {
+fn same_seed_gives_the_same_placement() {
     let placed = || {
         let mut cluster = Cluster::of(version("4.3"), 5);
         cluster.create(vec![topic("t", 20, 3)]);
@@ -193,7 +193,7 @@ fn delete(cluster: &mut Cluster, topics: Vec<(Option<&str>, Uuid)>) -> Vec<Delet
 }
 
 #[test]
-fn topics_are_deleted_by_name_or_id_and_take_their_configs_along() {
+fn topics_are_deleted_by_name_or_id_with_their_configs() {
     let mut cluster = Cluster::of(version("4.3"), 1);
     let a = cluster.create_assigned("a", &[&[1]]);
     let b = cluster.create_assigned("b", &[&[1], &[1]]);
@@ -273,7 +273,7 @@ fn extend(cluster: &mut Cluster, topics: Vec<MorePartitions>, validate_only: boo
 }
 
 #[test]
-fn topics_get_more_partitions_never_fewer() {
+fn partition_count_only_increases() {
     let mut cluster = Cluster::of(version("4.3"), 3);
     cluster.create_assigned("a", &[&[1, 2]]);
     cluster.create_assigned("b", &[&[1, 2]]);

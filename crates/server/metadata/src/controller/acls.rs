@@ -1,7 +1,8 @@
-//! Access control entries come and go (CreateAcls, key 30; DeleteAcls, key 31).
+//! Creates and deletes ACLs (CreateAcls, key 30; DeleteAcls, key 31).
 //!
-//! An entry that exists already is created again without a record. Each entry and each filter stands for itself; only what is too
-//! large is refused as a whole. The rules are those of Kafka's `AclControlManager`.
+//! Creating an ACL that already exists succeeds and writes no record. Each entry and each filter succeeds or fails
+//! independently; only a request that is too large is rejected as a whole. The rules are those of Kafka's
+//! `AclControlManager`.
 
 use std::collections::BTreeSet;
 
@@ -16,28 +17,28 @@ use crate::image::acl::{entry, record};
 
 /// The most entries that one request may create or delete.
 pub const MAX_ACLS_PER_REQUEST: usize = 10_000;
-/// The answer to a deletion names an entry for each filter that means it. Those that it names again may take so many bytes.
+/// A DeleteAcls response lists an ACL once for each filter that matches it. This limits the bytes of the repetitions.
 const MAX_REPEATED_BYTES: usize = 4 * 1024 * 1024;
 /// The most ACLs that the filters of one deletion may visit, while everything else waits for the controller.
 const MAX_VISITS: usize = 2_000_000;
 /// A look-up of a name searches the index, so it counts as several visits, even if it finds nothing.
 const VISITS_PER_LOOKUP: usize = 8;
-/// About what an entry takes in an answer beside its texts.
-const TOLD_BYTES: usize = 256;
+/// The approximate size of an ACL in a response, excluding its strings.
+const RESPONSE_ENTRY_BYTES: usize = 256;
 
-/// Access control entries are added.
+/// Creates ACLs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateAcls {
     /// The entries.
     pub acls: Vec<Acl>,
-    /// Random bits: the entries' ids follow from them.
+    /// The random seed from which the ACL ids are derived.
     pub seed: u128,
 }
 
-/// Access control entries are removed.
+/// Deletes ACLs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteAcls {
-    /// Which: whatever one of these means.
+    /// An ACL is deleted if any of these filters matches it.
     pub filters: Vec<AclFilter>,
 }
 
@@ -124,8 +125,9 @@ pub(super) fn delete(draft: &mut Draft<'_>, command: &DeleteAcls) -> Vec<Result<
         let candidates = draft.image().acl_candidates(filter).filter_map(|it| Some((it.id, entry(it)?)));
         let meant: Vec<(Uuid, Acl)> = candidates.filter(|(_, acl)| filter.matches(acl)).collect();
         let again = meant.iter().filter(|(id, _)| !gone.insert(*id));
-        repeated +=
-            again.map(|(_, acl)| TOLD_BYTES + acl.name.len() + acl.principal.len() + acl.host.len()).sum::<usize>();
+        repeated += again
+            .map(|(_, acl)| RESPONSE_ENTRY_BYTES + acl.name.len() + acl.principal.len() + acl.host.len())
+            .sum::<usize>();
         if gone.len() > MAX_ACLS_PER_REQUEST || repeated > MAX_REPEATED_BYTES {
             let message = match gone.len() > MAX_ACLS_PER_REQUEST {
                 true => format!("Cannot remove more than {MAX_ACLS_PER_REQUEST} acls in a single delete operation."),

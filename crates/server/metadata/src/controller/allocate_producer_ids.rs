@@ -1,4 +1,4 @@
-//! A broker needs producer ids: it gets the next block, which no other broker ever gets (AllocateProducerIds, key 67).
+//! Allocates the next block of producer ids to a broker (AllocateProducerIds, key 67). No block is allocated twice.
 
 use records::{MetadataRecord, ProducerIdsRecord};
 use types::{ErrorCode, NO_NODE, NodeId};
@@ -13,21 +13,21 @@ pub const PRODUCER_ID_BLOCK_LENGTH: i32 = 1_000;
 /// No cluster allocates this many producer ids.
 const RANGE_LENGTH: i64 = 1 << 32;
 
-/// A broker needs producer ids.
+/// Allocates a block of producer ids to a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AllocateProducerIds {
     /// Its node id.
     pub broker_id: NodeId,
-    /// The epoch it was given.
+    /// The broker epoch from its registration.
     pub broker_epoch: i64,
 }
 
 /// Producer ids that belong to one broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIdBlock {
-    /// The first of them.
+    /// The first id.
     pub first: i64,
-    /// How many they are.
+    /// The number of ids.
     pub length: i32,
 }
 
@@ -48,8 +48,8 @@ pub(super) fn allocate(draft: &mut Draft<'_>, command: AllocateProducerIds) -> R
 
 /// Continues at a random producer id that no other cluster uses. A second call changes nothing.
 ///
-/// Mirrored batches keep the source's producer ids. Apache Kafka ignores the marker that ends them, so it would take the
-/// batches of a local producer with the same id for duplicates.
+/// Mirrored batches keep the source's producer ids. Apache Kafka ignores the marker that ends them, so it would take
+/// the batches of a local producer with the same id for duplicates.
 pub(super) fn leave_common_range(draft: &mut Draft<'_>, random: &mut Random) {
     let next = draft.image().next_producer_id();
     let since_restore = next % RESTORED_PRODUCER_IDS;

@@ -1,8 +1,8 @@
-//! Configurations are replaced as a whole (AlterConfigs, key 33); and what holds for every change of configurations.
+//! Replaces all configs of a resource (AlterConfigs, key 33). Also has the rules that apply to every config change.
 //!
-//! Each resource stands for itself: all of its changes are made, or none. A value of a broker is written even if it is the one
-//! it has, because the record makes brokers read files again that the value names (KAFKA-14136). Whoever changes
-//! `min.insync.replicas` changes what eligible leader replicas mean, so they are forgotten in the same breath.
+//! The changes of each resource are applied atomically. A broker config is written even if its value is unchanged,
+//! because the record makes brokers reload the files that the value names (KAFKA-14136). A change of
+//! `min.insync.replicas` invalidates the eligible leader replicas, so the same decision clears them.
 
 use std::collections::BTreeSet;
 
@@ -18,22 +18,23 @@ use crate::state::{StateTopic, all_topics};
 /// The longest value, in bytes.
 pub const MAX_CONFIG_VALUE_LENGTH: usize = i16::MAX as usize;
 
-/// The most keys that are set for a broker, or for all, and their bytes. Any key is kept there, and all are read for each topic that is made.
+/// The limits on the number and the bytes of the keys of one broker, or of the cluster default. These resources accept
+/// any key, and each topic creation reads all of them.
 const MAX_BROKER_KEYS: usize = 1_000;
 const MAX_BROKER_BYTES: usize = 1024 * 1024;
 
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 
-/// Configurations are replaced as a whole.
+/// Replaces all configs of resources.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterConfigs {
     /// The resources.
     pub resources: Vec<ResourceConfigs>,
-    /// Only say whether it could be done.
+    /// Validates the request without applying it.
     pub validate_only: bool,
 }
 
-/// Everything that shall be set for a resource from now on.
+/// The complete new configuration of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResourceConfigs {
     /// The resource.
@@ -42,12 +43,12 @@ pub struct ResourceConfigs {
     pub configs: Vec<(Str, Option<Str>)>,
 }
 
-/// What became of the changes of a resource.
+/// The result for one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterConfigsResult {
     /// The resource.
     pub resource: ConfigResource,
-    /// Why nothing of it was changed.
+    /// After an error, none of its configs has changed.
     pub result: Result<(), Refusal>,
 }
 
@@ -74,7 +75,7 @@ pub(super) fn alter(draft: &mut Draft<'_>, command: AlterConfigs) -> Vec<AlterCo
 /// A key and its new value; none for the default.
 pub(super) type Change = (Str, Option<Str>);
 
-/// Carries out what `changes_of` makes of each entry, resource by resource.
+/// Applies the changes that `changes_of` derives from each entry, one resource at a time.
 pub(super) fn alter_each<C>(
     draft: &mut Draft<'_>,
     entries: Vec<(ConfigResource, C)>,
@@ -166,9 +167,9 @@ pub(super) fn backup_configs(
     of_state
 }
 
-/// Forgets the eligible leader replicas of a topic, or of all topics. A partition that nobody leads and whose in-sync set is
-/// empty would have no way back, so it keeps who led last, and a single eligible replica: while nobody leads nothing is
-/// committed, and once that one leads nobody else is eligible.
+/// Clears the eligible leader replicas of a topic, or of all topics. A partition with no leader and an empty ISR could
+/// then never recover, so it keeps its last known leader, and its eligible replica if it has exactly one. That is safe:
+/// nothing is committed without a leader, and no other replica is eligible once that one leads.
 fn clear_eligible_replicas(draft: &mut Draft<'_>, resource: &ConfigResource) {
     let topic_name = if resource.kind == ResourceType::TOPIC { resource.name.clone() } else { Str::EMPTY };
     let image = draft.image();
@@ -207,7 +208,7 @@ fn check_kind(resource: &ConfigResource) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::InvalidRequest, message))
 }
 
-/// What is too much already may become less.
+/// Checks the limits on a broker's configs. Configs that already exceed them may stay or shrink.
 fn check_amount(resource: &ConfigResource, before: &Configs, after: &Configs) -> Result<(), Refusal> {
     let bytes = |configs| size::of_configs(resource, configs);
     let fits = after.len() <= MAX_BROKER_KEYS.max(before.len()) && bytes(after) <= MAX_BROKER_BYTES.max(bytes(before));
@@ -256,7 +257,7 @@ fn check_existence(draft: &Draft<'_>, resource: &ConfigResource) -> Result<(), R
             Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message))
         }
         ResourceType::BROKER if !resource.name.is_empty() => {
-            // No node would look for its settings under `01`.
+            // No node would look up its configs under a name such as `01`.
             let Some(id) = resource.name.parse().ok().filter(|id: &NodeId| id.to_string() == *resource.name) else {
                 let message = format!("'{}' is not a valid broker id.", resource.name);
                 return Err(Refusal::new(ErrorCode::InvalidRequest, message));

@@ -1,11 +1,13 @@
-//! A leader changes the in-sync sets of its partitions (AlterPartition, key 56).
+//! A leader changes the ISRs of its partitions (AlterPartition, key 56).
 //!
-//! The order of the checks matters, because the leader acts on the code: epochs ahead of ours mean that we are not the active
-//! controller any more (NOT_CONTROLLER: it asks another); a leader epoch behind ours means that it has been deposed; a partition
-//! epoch behind ours that it must first read what has changed. Members must be active, and in the incarnation that the leader
-//! has heard of (KIP-903): otherwise a broker that lost its data could come back into the set by an old fetch.
+//! The order of the checks matters, because the leader acts on the error code. An epoch ahead of the controller's means
+//! that this controller is no longer active (NOT_CONTROLLER: the leader tries another). An older leader epoch means
+//! that the sender was deposed, and an older partition epoch that it must first catch up with the metadata. ISR members
+//! must be active and have the broker epoch that the leader saw (KIP-903). Otherwise an old fetch could return a broker
+//! that has lost its data to the ISR.
 //!
-//! A change that completes a reassignment may depose the sender. Then the record is written *and* NEW_LEADER_ELECTED answered.
+//! A change that completes a reassignment may depose the sender. The controller then writes the record *and* responds
+//! with NEW_LEADER_ELECTED.
 
 use types::{ErrorCode, LeaderEpoch, NodeId, Uuid};
 
@@ -13,18 +15,18 @@ use super::draft::Draft;
 use crate::Refusal;
 use crate::image::{LeaderRecoveryState, NO_LEADER_CHANGE, Partition, Topic};
 
-/// A leader changes the in-sync sets of its partitions.
+/// A leader changes the ISRs of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterPartition {
     /// The leader.
     pub broker_id: NodeId,
-    /// The epoch it was given.
+    /// The broker epoch from its registration.
     pub broker_epoch: i64,
     /// Its topics.
     pub topics: Vec<AlterPartitionTopic>,
 }
 
-/// Partitions of a topic whose in-sync sets shall change.
+/// The requested ISR changes in one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterPartitionTopic {
     /// The topic's id.
@@ -33,7 +35,7 @@ pub struct AlterPartitionTopic {
     pub partitions: Vec<NewPartitionState>,
 }
 
-/// What a partition shall be, and what the leader believes it is.
+/// The requested state of a partition, with the epochs on which the leader based it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewPartitionState {
     /// The partition's number.
@@ -42,22 +44,22 @@ pub struct NewPartitionState {
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch as the leader knows it.
     pub partition_epoch: i32,
-    /// The in-sync set wanted.
+    /// The requested ISR.
     pub isr: Vec<IsrMember>,
-    /// Kafka's number of the recovery state wanted: 0 recovered, 1 recovering.
+    /// The requested leader recovery state: 0 recovered, 1 recovering.
     pub leader_recovery_state: i8,
 }
 
-/// A member of an in-sync set.
+/// A member of an ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IsrMember {
     /// The broker.
     pub broker_id: NodeId,
-    /// The incarnation that fetched; -1 if the leader does not know.
+    /// The broker epoch in the follower's fetch; -1 if the leader does not know it.
     pub broker_epoch: i64,
 }
 
-/// What became of the changes of a topic.
+/// The results for one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlteredTopic {
     /// The topic's id.
@@ -66,16 +68,16 @@ pub struct AlteredTopic {
     pub partitions: Vec<AlteredPartition>,
 }
 
-/// What became of the change of a partition.
+/// The result for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlteredPartition {
     /// The partition's number.
     pub partition: i32,
-    /// What it is now, or why it was left as it was.
+    /// The partition's state after the request, or the error that left it unchanged.
     pub result: Result<PartitionState, Refusal>,
 }
 
-/// What a partition is.
+/// The leader and ISR state of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionState {
     /// Its leader.
@@ -84,7 +86,7 @@ pub struct PartitionState {
     pub leader_epoch: LeaderEpoch,
     /// Its partition epoch.
     pub partition_epoch: i32,
-    /// Its in-sync set.
+    /// Its ISR.
     pub isr: Vec<NodeId>,
     /// Its recovery state.
     pub leader_recovery_state: LeaderRecoveryState,
@@ -207,7 +209,7 @@ fn check_set(partition: &Partition, wanted: &NewPartitionState) -> Result<Leader
     Ok(recovery_state)
 }
 
-/// A broker that has stepped aside joins only an ISR that is too small without it.
+/// A broker with a hung disk or stale metadata may join only an ISR that is too small without it.
 fn check_fitness(
     draft: &Draft<'_>,
     topic: &Topic,

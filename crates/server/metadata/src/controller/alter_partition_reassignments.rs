@@ -1,4 +1,4 @@
-//! Replicas move to other brokers, or a move is taken back (AlterPartitionReassignments, key 45).
+//! Starts and cancels reassignments (AlterPartitionReassignments, key 45).
 
 use types::{ErrorCode, NodeId, Str};
 
@@ -8,12 +8,12 @@ use super::reassignment;
 use crate::Refusal;
 use crate::image::{Partition, Topic};
 
-/// Replicas move to other brokers.
+/// Starts and cancels reassignments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterPartitionReassignments {
     /// The topics.
     pub topics: Vec<TopicReassignment>,
-    /// May a partition have another number of replicas afterwards?
+    /// Whether a reassignment may change the number of replicas.
     pub allow_replication_factor_change: bool,
 }
 
@@ -31,11 +31,11 @@ pub struct TopicReassignment {
 pub struct PartitionReassignment {
     /// The partition's number.
     pub partition: i32,
-    /// Its replicas when all is done; none takes back what is under way.
+    /// The target replicas; `None` cancels the reassignment in progress.
     pub replicas: Option<Vec<NodeId>>,
 }
 
-/// What became of the reassignments of a topic.
+/// The results for one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReassignedTopic {
     /// The topic's name.
@@ -44,12 +44,12 @@ pub struct ReassignedTopic {
     pub partitions: Vec<ReassignedPartition>,
 }
 
-/// What became of a reassignment.
+/// The result for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReassignedPartition {
     /// The partition's number.
     pub partition: i32,
-    /// Why it did not begin, or was not taken back.
+    /// Success, or why the reassignment was not started or cancelled.
     pub result: Result<(), Refusal>,
 }
 

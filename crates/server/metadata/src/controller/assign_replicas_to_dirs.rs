@@ -1,7 +1,7 @@
-//! A broker tells in which of its log directories its replicas live (AssignReplicasToDirs, key 73).
+//! A broker reports which log directories hold its replicas (AssignReplicasToDirs, key 73).
 //!
-//! A replica in a directory that is not online is out of the in-sync set from now on. One that was in such a directory and is found in
-//! another may lead again at once.
+//! A replica in a directory that is not online leaves the ISR. A replica that was in such a directory and is found in
+//! another one may lead again at once.
 
 use types::{ErrorCode, NodeId, Uuid};
 
@@ -12,12 +12,12 @@ use crate::Refusal;
 /// The most replicas that one request may assign.
 pub const MAX_ASSIGNMENTS: usize = 2_250;
 
-/// A broker tells in which of its log directories its replicas live.
+/// A broker reports which log directories hold its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AssignReplicasToDirs {
     /// The broker.
     pub broker_id: NodeId,
-    /// The epoch it was given.
+    /// The broker epoch from its registration.
     pub broker_epoch: i64,
     /// The directories.
     pub directories: Vec<DirectoryAssignment>,
@@ -41,7 +41,7 @@ pub struct TopicAssignment {
     pub partitions: Vec<i32>,
 }
 
-/// What became of the assignments to a directory.
+/// The results for one directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AssignedDirectory {
     /// The directory's id.
@@ -50,12 +50,12 @@ pub struct AssignedDirectory {
     pub topics: Vec<AssignedTopic>,
 }
 
-/// What became of the assignments of a topic.
+/// The results for one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AssignedTopic {
     /// The topic's id.
     pub topic_id: Uuid,
-    /// The numbers of its partitions, and why one was not assigned.
+    /// The result for each partition, by its number.
     pub partitions: Vec<(i32, Result<(), Refusal>)>,
 }
 

@@ -12,7 +12,7 @@ use super::soft::Soft;
 use crate::image::{ClusterImage, ConfigResource, Configs, ResourceType};
 use crate::state::all_topics;
 
-/// The pause between two looks at all topics.
+/// The interval between two checks of all topics.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Limits the size of a batch of metadata records.
 const MAX_TOPICS_AT_ONCE: usize = 200;

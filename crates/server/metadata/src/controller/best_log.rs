@@ -10,14 +10,15 @@
 //! | [`Completeness::Intact`] | the replicas on unfenced brokers, and a second one of three if writes need two or its machine has restarted |
 //! | neither | every replica that could hold more |
 //!
-//! Without a complete or intact replica, an operator must decide in two cases: the disks that could commit by themselves
-//! were replaced, or two logs diverge and either may be the committed one.
+//! Without a complete or intact replica, an operator must decide in two cases: the disks that could commit by
+//! themselves were replaced, or two logs diverge and either may be the committed one.
 //!
 //! A winner that is not eligible is elected cleanly if its log continues that of an eligible replica, and neither can
 //! have lost records. After a power failure, the best log may lack what all replicas had only in their page caches, so
 //! that election is unclean.
 //!
-//! A log that lacks segments leads by itself only if it lacks just its first ones, and has all that any other replica has.
+//! A log that lacks segments leads by itself only if it lacks just its first ones, and has all that any other replica
+//! has.
 //!
 //! A broker that reports says so in its registration. Kafka's rules apply to a partition with a replica on any other.
 
@@ -418,8 +419,8 @@ impl<'c> Comparison<'c> {
         self.is_report_due || !is_known && !self.unknown.iter().all(is_covered)
     }
 
-    /// A snapshot of a disk can pass for intact. So against an unreadable log, an eligible one must reach that log's high
-    /// watermark, and a second one must be intact and no longer.
+    /// A snapshot of a disk can pass for intact. So against an unreadable log, an eligible one must reach that log's
+    /// high watermark, and a second one must be intact and no longer.
     fn is_confirmed(&self) -> bool {
         let is_doubtful =
             |it: &Known<'_>| matches!(it.log.completeness, Completeness::Doubtful | Completeness::JustStarted);

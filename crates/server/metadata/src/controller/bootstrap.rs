@@ -1,8 +1,8 @@
-//! Becoming the active controller: the first records of an empty log, and the end of what a predecessor left open.
+//! Activates the controller: bootstraps an empty log, and aborts a transaction that the previous controller left open.
 //!
-//! A log without a metadata version was never bootstrapped: the records that formatting prepared are written, wrapped in a
-//! metadata transaction where the version has them, so that no node acts on half of them. A transaction that a predecessor
-//! left open is aborted. Every registered broker gets a fresh session.
+//! A log without a metadata version was never bootstrapped. The controller then writes the records that formatting
+//! prepared. If the version supports metadata transactions, it wraps them in one, so that no node acts on a part of
+//! them. Every registered broker gets a new session.
 
 use machine::Now;
 use records::{AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord, MetadataRecord};
@@ -21,19 +21,19 @@ pub struct Activate {
     pub bootstrap: Bootstrap,
 }
 
-/// What a new cluster begins with.
+/// The initial metadata of a new cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Bootstrap {
     /// The metadata version to finalize.
     pub metadata_version: MetadataVersion,
-    /// Levels of other features; `kraft.version` is not among them, the quorum keeps it. Level 0 is not written.
+    /// The levels of the other features, except `kraft.version`, which the quorum stores. Level 0 is not written.
     pub features: Vec<(Str, i16)>,
-    /// Whatever else formatting was told to prepare: SCRAM credentials, or restored metadata.
+    /// Further records that formatting prepared: SCRAM credentials, or restored metadata.
     pub records: Vec<MetadataRecord>,
 }
 
 impl Bootstrap {
-    /// A cluster of this version with the features that belong to it.
+    /// The bootstrap metadata for this version, with its default feature levels.
     pub fn of_version(metadata_version: MetadataVersion) -> Bootstrap {
         let features = FEATURES.iter().filter(|feature| feature.name != KRAFT_VERSION);
         let levels = features.map(|feature| (Str::from_static(feature.name), feature.default_level(metadata_version)));

@@ -1,4 +1,5 @@
-//! A broker says that it is alive, how far it has read the metadata log, and what it wants (BrokerHeartbeat, key 63).
+//! A broker reports that it is alive, its offset in the metadata log, and the state it requests (BrokerHeartbeat, key
+//! 63).
 //!
 //! | is | wants | becomes |
 //! |----|-------|---------|
@@ -9,7 +10,7 @@
 //! | unfenced | to shut down | leaving, if it leads anything; otherwise shut down |
 //! | leaving | anything | shut down, once it leads nothing and every active broker has read what moved its leaders away |
 //!
-//! A broker that may shut down is fenced in the same breath.
+//! The decision that lets a broker shut down also fences it.
 
 use machine::Now;
 use records::{BrokerRegistrationChangeRecord, MetadataRecord};
@@ -22,12 +23,12 @@ use super::soft::{Session, Soft};
 use crate::Refusal;
 use crate::image::Broker;
 
-/// A broker says that it is alive, and what it wants.
+/// A broker reports that it is alive, and the state that it requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerHeartbeat {
     /// Its node id.
     pub broker_id: NodeId,
-    /// The epoch it was given.
+    /// The broker epoch from its registration.
     pub broker_epoch: i64,
     /// The last offset of the metadata log that it has acted on.
     pub current_metadata_offset: Offset,
@@ -37,13 +38,13 @@ pub struct BrokerHeartbeat {
     pub want_shut_down: bool,
     /// Log directories that have failed.
     pub offline_log_dirs: Vec<Uuid>,
-    /// Log directories that shall take no new replicas; none while it does not know.
+    /// Log directories that take no new replicas; `None` while the broker does not know them.
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
-    /// The offset that the next record of the log will get, everything decided but not yet written counted in.
+    /// The offset of the log's next record, counting the records that are decided but not yet written.
     pub next_offset: Offset,
 }
 
-/// What the broker is told.
+/// The response to a broker's heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeartbeatReply {
     /// It has read its own registration.
@@ -175,7 +176,7 @@ fn take_directories_offline(draft: &mut Draft<'_>, command: &BrokerHeartbeat) {
         partition.isr.contains(&broker.id) && partition.directory_of(broker.id).is_some_and(|dir| lost.contains(&dir))
     });
     remove_from_partitions(draft, broker.id, Departure::Clean, &concerned);
-    // An empty list would say that nothing changes; a broker without any directory is about to stop anyway.
+    // An empty list would mean no change. A broker without any directory is about to stop anyway.
     if !online.is_empty() {
         let record = BrokerRegistrationChangeRecord { log_dirs: online, ..change_of(&broker) };
         draft.push(MetadataRecord::BrokerRegistrationChange(record));
@@ -193,7 +194,7 @@ fn cordon_directories(draft: &mut Draft<'_>, command: &BrokerHeartbeat) {
     }
 }
 
-/// A change of this broker's registration that changes nothing yet.
+/// An empty change record for this broker's registration.
 pub(super) fn change_of(broker: &Broker) -> BrokerRegistrationChangeRecord {
     BrokerRegistrationChangeRecord { broker_id: broker.id, broker_epoch: broker.epoch, ..Default::default() }
 }

@@ -1,8 +1,9 @@
-//! Quotas of clients come, change and go (AlterClientQuotas, key 49; KIP-546).
+//! Sets and removes client quotas (AlterClientQuotas, key 49; KIP-546).
 //!
-//! An entry names whom it limits and changes some of his limits; it is carried out as a whole or not at all. The rules are those of
-//! Kafka's `ClientQuotaControlManager`, but an entity that stands in a request twice stays as it was, a limit must be a number (Kafka takes
-//! NaN), and an `ip` must be an address: a name would mean something else on every node that looks it up.
+//! Each entry names an entity and changes some of its quotas atomically. The rules are those of Kafka's
+//! `ClientQuotaControlManager`, with three differences. An entity that appears twice in a request stays unchanged. NaN
+//! is rejected, while Kafka accepts it. An `ip` must be an address, because each node could resolve a host name
+//! differently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,33 +20,33 @@ use crate::image::{QuotaEntity, QuotaKey};
 /// The most limits that one request may change.
 pub const MAX_QUOTA_CHANGES_PER_REQUEST: usize = 10_000;
 
-/// How far from a whole number a limit may be that is one.
+/// The tolerance within which a value counts as an integer.
 const ROUNDING: f64 = 1e-6;
 
-/// Quotas of clients come, change and go.
+/// Sets and removes client quotas.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlterClientQuotas {
-    /// Whom, and what shall hold for him.
+    /// The changes, by entity.
     pub entries: Vec<QuotaChanges>,
-    /// Only say whether it could be done.
+    /// Validates the request without applying it.
     pub validate_only: bool,
 }
 
-/// What shall hold for an entity.
+/// The quota changes of one entity.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuotaChanges {
-    /// Whom it limits.
+    /// The entity to which the quotas apply.
     pub entity: QuotaEntity,
-    /// Names of limits with their values; a limit without one goes.
+    /// Quota keys with their new values; `None` removes the quota.
     pub changes: Vec<(Str, Option<f64>)>,
 }
 
-/// What became of an entity's quotas.
+/// The result for one entity.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlteredQuotas {
-    /// Whom they limit.
+    /// The entity.
     pub entity: QuotaEntity,
-    /// Done, or why not.
+    /// Success, or the error.
     pub result: Result<(), Refusal>,
 }
 
@@ -129,7 +130,7 @@ fn check_value(entity: &QuotaEntity, name: &str, value: f64) -> Result<(), Refus
     let Some(key) = QuotaKey::named(name).filter(|key| key.is_of_addresses() == of_address) else {
         return invalid(format!("Invalid configuration key {name}"));
     };
-    // Not a number is not above 0 either.
+    // NaN is not above 0 either.
     if value.is_nan() || value <= 0.0 {
         return invalid(format!("Quota {name} must be greater than 0"));
     }

@@ -1,4 +1,4 @@
-//! Everything that can be asked of the controller, and everything it answers: one arm each.
+//! The controller's commands and their responses, with one variant for each.
 
 use machine::Now;
 use security::Acl;
@@ -8,77 +8,77 @@ use super::elections::Departure;
 use super::*;
 use crate::Refusal;
 
-/// Something asked of the controller.
+/// A request to the controller.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
-    /// This node has become the active controller. Comes first, once for every time it becomes that.
+    /// This node has become the active controller. It is the first command after each activation.
     Activate(Activate),
     /// A broker registers.
     RegisterBroker(RegisterBroker),
     /// A broker registers in place of the registration with this epoch, which is the last one that it has read; -1 if
-    /// it has read none. The answer is `RegisterBroker`.
+    /// it has read none. The response is `RegisterBroker`.
     ReplaceBroker(RegisterBroker, i64),
     /// The same for a broker whose logs are intact although that process did not shut down cleanly.
     ReplaceIntactBroker(RegisterBroker, i64),
-    /// A heartbeat with the broker's logs that have no leader. The answer is `BrokerHeartbeat`.
+    /// A heartbeat with the broker's logs that have no leader. The response is `BrokerHeartbeat`.
     HeartbeatWithLogs(BrokerHeartbeat, LogReport),
-    /// A broker says that it is alive, and what it wants.
+    /// A broker reports that it is alive, and the state that it requests.
     BrokerHeartbeat(BrokerHeartbeat),
     /// A hint that a broker is down before its session expires.
     FenceBroker(FenceBroker),
-    /// These brokers cannot reach each other, and all others can. The answer is `NoOp`.
+    /// These brokers cannot reach each other, and all others can. The response is `NoOp`.
     SetBrokenLinks(BrokenLinks),
-    /// What the nodes have reported about their fitness. The answer is `NoOp`.
+    /// What the nodes have reported about their fitness. The response is `NoOp`.
     SetFitness(FitnessReports),
-    /// A broker will never come back.
+    /// Removes a broker's registration permanently.
     UnregisterBroker(NodeId),
     /// Removes a controller's registration.
     UnregisterController(NodeId),
     /// A controller registers.
     RegisterController(RegisterController),
-    /// Topics are created.
+    /// Creates topics.
     CreateTopics(CreateTopics),
-    /// Topics are deleted.
+    /// Deletes topics.
     DeleteTopics(DeleteTopics),
-    /// Topics get more partitions.
+    /// Adds partitions to topics.
     CreatePartitions(CreatePartitions),
-    /// Configurations are replaced as a whole.
+    /// Replaces all configs of resources.
     AlterConfigs(AlterConfigs),
-    /// Single configurations are changed.
+    /// Changes individual configs.
     IncrementalAlterConfigs(IncrementalAlterConfigs),
-    /// Leaders are elected on demand.
+    /// Elects leaders on request.
     ElectLeaders(ElectLeaders),
-    /// A leader changes the in-sync sets of its partitions.
+    /// A leader changes the ISRs of its partitions.
     AlterPartition(AlterPartition),
-    /// Replicas move to other brokers.
+    /// Starts and cancels reassignments.
     AlterPartitionReassignments(AlterPartitionReassignments),
     /// The balancer starts and cancels moves.
     Balance(Vec<Balance>),
     /// Replicas have moved to other directories.
     AssignReplicasToDirs(AssignReplicasToDirs),
-    /// A broker needs producer ids.
+    /// Allocates a block of producer ids to a broker.
     AllocateProducerIds(AllocateProducerIds),
-    /// Features change their levels.
+    /// Changes feature levels.
     UpdateFeatures(UpdateFeatures),
-    /// Access control entries are added.
+    /// Creates ACLs.
     CreateAcls(CreateAcls),
-    /// Access control entries are removed.
+    /// Deletes ACLs.
     DeleteAcls(DeleteAcls),
-    /// SCRAM credentials come, change and go.
+    /// Creates, updates and deletes SCRAM credentials.
     AlterScramCredentials(AlterScramCredentials),
-    /// Quotas of clients come, change and go.
+    /// Sets and removes client quotas.
     AlterClientQuotas(AlterClientQuotas),
-    /// A delegation token is made.
+    /// Creates a delegation token.
     CreateDelegationToken(CreateDelegationToken),
-    /// A delegation token is valid for longer.
+    /// Renews a delegation token.
     RenewDelegationToken(ChangeDelegationToken),
-    /// A delegation token ends.
+    /// Expires a delegation token.
     ExpireDelegationToken(ChangeDelegationToken),
-    /// Changes a mirror and its topics. The answer is `NoOp`.
+    /// Changes a mirror and its topics. The response is `NoOp`.
     UpdateMirror(Box<wire::MirrorUpdate>),
-    /// Records the cluster's object store. The answer is `NoOp`.
+    /// Records the cluster's object store. The response is `NoOp`.
     RememberStore(Box<crate::image::StoreClaim>),
-    /// The log shall move on, so that readers see that it lives.
+    /// Appends a record without effect, so that readers see the log advance.
     NoOp,
 }
 
@@ -92,7 +92,7 @@ impl Command {
     }
 }
 
-/// What the controller answers, command by command.
+/// The controller's response to each command.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
     /// To `Activate`.
@@ -109,21 +109,21 @@ pub enum Answer {
     UnregisterController(Result<bool, Refusal>),
     /// To `RegisterController`.
     RegisterController(Result<(), Refusal>),
-    /// To `CreateTopics`: one entry for each of the request, in its order.
+    /// To `CreateTopics`: one result for each entry, in request order.
     CreateTopics(Vec<CreateTopicsResult>),
-    /// To `DeleteTopics`: one entry for each of the request, in its order.
+    /// To `DeleteTopics`: one result for each entry, in request order.
     DeleteTopics(Vec<DeleteTopicsResult>),
-    /// To `CreatePartitions`: one entry for each of the request, in its order.
+    /// To `CreatePartitions`: one result for each entry, in request order.
     CreatePartitions(Vec<CreatePartitionsResult>),
-    /// To `AlterConfigs`: one entry for each of the request, in its order.
+    /// To `AlterConfigs`: one result for each entry, in request order.
     AlterConfigs(Vec<AlterConfigsResult>),
-    /// To `IncrementalAlterConfigs`: one entry for each of the request, in its order.
+    /// To `IncrementalAlterConfigs`: one result for each entry, in request order.
     IncrementalAlterConfigs(Vec<AlterConfigsResult>),
     /// To `ElectLeaders`: the partitions of the request; of all, those that needed an election.
     ElectLeaders(Vec<ElectedTopic>),
     /// To `AlterPartition`.
     AlterPartition(Result<Vec<AlteredTopic>, Refusal>),
-    /// To `AlterPartitionReassignments`: one entry for each of the request, in its order.
+    /// To `AlterPartitionReassignments`: one result for each entry, in request order.
     AlterPartitionReassignments(Vec<ReassignedTopic>),
     /// To `Balance`: one for each change, in its order.
     Balance(Vec<Result<(), Refusal>>),
@@ -133,9 +133,9 @@ pub enum Answer {
     AllocateProducerIds(Result<ProducerIdBlock, Refusal>),
     /// To `UpdateFeatures`: all of them or none.
     UpdateFeatures(Result<(), Refusal>),
-    /// To `CreateAcls`: one for each of the request, in its order.
+    /// To `CreateAcls`: one result for each entry, in request order.
     CreateAcls(Vec<Result<(), Refusal>>),
-    /// To `DeleteAcls`: for each filter of the request, in its order, the entries that are gone.
+    /// To `DeleteAcls`: the deleted ACLs for each filter, in request order.
     DeleteAcls(Vec<Result<Vec<Acl>, Refusal>>),
     /// To `AlterScramCredentials`: one for each user.
     AlterScramCredentials(Vec<AlteredScramUser>),
@@ -143,9 +143,9 @@ pub enum Answer {
     AlterClientQuotas(Vec<AlteredQuotas>),
     /// To `CreateDelegationToken`.
     CreateDelegationToken(Result<TokenTimes, Refusal>),
-    /// To `RenewDelegationToken`: until when it is valid.
+    /// To `RenewDelegationToken`: the new expiry time.
     RenewDelegationToken(Result<TimestampMs, Refusal>),
-    /// To `ExpireDelegationToken`: until when it is valid.
+    /// To `ExpireDelegationToken`: the new expiry time.
     ExpireDelegationToken(Result<TimestampMs, Refusal>),
     /// To `NoOp`.
     NoOp(Result<(), Refusal>),
@@ -213,7 +213,8 @@ pub(super) fn carry_out(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, comman
 }
 
 impl Answer {
-    /// The answer when none of its records is written, for this reason: what was refused stays refused, nothing else happened.
+    /// The response if none of its records could be written. Entries that had failed keep their errors, and the others
+    /// fail with this one.
     pub(super) fn refused(self, why: &Refusal) -> Answer {
         match self {
             Answer::Activate(it) => Answer::Activate(refuse(it, why)),

@@ -1,4 +1,4 @@
-//! What the controller must know about configuration keys, supplied by whoever knows them.
+//! What the controller must know about config keys. The caller supplies the implementation.
 
 use types::Str;
 
@@ -7,11 +7,11 @@ use crate::image::{ClusterImage, ConfigResource, Configs, ResourceType};
 
 /// What the controller must know about configuration keys.
 pub trait ConfigRules: Send + Sync {
-    /// May the resource be configured like this, all in all? `configs` is everything that would be set for it.
+    /// Checks a resource's configs together. `configs` has all values that would be set for it.
     fn check(&self, resource: &ConfigResource, configs: &Configs) -> Result<(), Refusal>;
 
-    /// The same for a resource that has the `present` values. What was wrong with those and stays as it is, is no
-    /// error: an earlier version of Apache Kafka stored it under other rules.
+    /// The same for a resource that has the `present` values. An invalid value that stays unchanged is no error,
+    /// because an earlier version of Apache Kafka stored it under other rules.
     fn check_change(&self, resource: &ConfigResource, _present: &Configs, configs: &Configs) -> Result<(), Refusal> {
         self.check(resource, configs)
     }
@@ -21,7 +21,8 @@ pub trait ConfigRules: Send + Sync {
         Ok(())
     }
 
-    /// Checks the step from the `present` values to `configs`, and returns further values that must be stored with them.
+    /// Checks the step from the `present` values to `configs`, and returns further values that must be stored with
+    /// them.
     fn check_transition(
         &self,
         _resource: &ConfigResource,
@@ -36,29 +37,29 @@ pub trait ConfigRules: Send + Sync {
         false
     }
 
-    /// Is the value of this key a list, to which can be appended?
+    /// Whether the value of this key is a list, which supports append and subtract.
     fn is_list(&self, kind: ResourceType, name: &str) -> bool;
 
     /// The value of this key where nothing is set, if it has one.
     fn default_value(&self, kind: ResourceType, name: &str) -> Option<Str>;
 
-    /// Every configuration of a topic for which these are set, in the order of the names, for the answer to its creator. What is set for
-    /// all brokers counts, too.
+    /// All effective configs of a topic with these overrides, sorted by name, for the CreateTopics response. They
+    /// include the cluster-wide broker configs.
     fn effective_topic_configs(&self, configs: &Configs, image: &ClusterImage) -> Vec<EffectiveConfig>;
 }
 
-/// A configuration as it is in force.
+/// The effective value of a config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EffectiveConfig {
     /// Its key.
     pub name: Str,
     /// Its value; none where it is sensitive or unset.
     pub value: Option<Str>,
-    /// Can it not be changed?
+    /// Whether it is read-only.
     pub read_only: bool,
-    /// Kafka's number of where the value comes from: 1 set for the topic, 2 for the broker, 3 for all brokers, 4 static, 5 default.
+    /// Kafka's code for the value's source: 1 topic, 2 broker, 3 cluster default, 4 static, 5 default.
     pub source: i8,
-    /// Must its value not be shown?
+    /// Whether its value must be hidden.
     pub is_sensitive: bool,
 }
 

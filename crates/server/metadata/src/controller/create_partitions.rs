@@ -1,42 +1,44 @@
-//! Topics get more partitions (CreatePartitions, key 37). They never get fewer.
+//! Adds partitions to topics (CreatePartitions, key 37). The partition count never decreases.
 
 use types::{ErrorCode, NodeId, Str};
 
-use super::create_topics::{MAX_PARTITIONS_PER_REQUEST, check_room, named_twice, place_partitions, push_partitions};
+use super::create_topics::{
+    MAX_PARTITIONS_PER_REQUEST, check_capacity, duplicate_names, place_partitions, push_partitions,
+};
 use super::draft::Draft;
 use super::placement::{check_chosen_replicas, new_partition};
 use super::random::Random;
 use crate::Refusal;
 use crate::image::Partition;
 
-/// Topics get more partitions.
+/// Adds partitions to topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreatePartitions {
     /// The topics.
     pub topics: Vec<MorePartitions>,
-    /// Only say whether it could be done.
+    /// Validates the request without applying it.
     pub validate_only: bool,
-    /// Random bits: the spreading of replicas follows from them.
+    /// The random seed for replica placement.
     pub seed: u128,
 }
 
-/// How many partitions a topic shall have.
+/// The requested partition count of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MorePartitions {
     /// The topic's name.
     pub name: Str,
-    /// Its partitions afterwards, those it has included.
+    /// The new total, including the existing partitions.
     pub count: i32,
-    /// For each new partition the replicas chosen by hand.
+    /// The manually assigned replicas of each new partition.
     pub assignments: Option<Vec<Vec<NodeId>>>,
 }
 
-/// What became of a topic that was to get more partitions.
+/// The result for one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreatePartitionsResult {
     /// Its name.
     pub name: Str,
-    /// Why it has no more.
+    /// Success, or the error.
     pub result: Result<(), Refusal>,
 }
 
@@ -44,7 +46,7 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreatePartitions) -> Vec<Cr
     let before = draft.mark();
     let mut random = Random::new(command.seed);
     let mut left = MAX_PARTITIONS_PER_REQUEST;
-    let twice = named_twice(command.topics.iter().map(|topic| &topic.name));
+    let twice = duplicate_names(command.topics.iter().map(|topic| &topic.name));
     let mut results = Vec::with_capacity(command.topics.len());
     for topic in command.topics {
         let result = if twice.contains(&topic.name) {
@@ -82,7 +84,7 @@ pub(super) fn extend(
         ));
     }
     let additional = wanted - present;
-    check_room(draft, &topic.name, additional, *left)?;
+    check_capacity(draft, &topic.name, additional, *left)?;
     let factor = topic.replication_factor();
     let partitions = match &more.assignments {
         None => place_partitions(draft, additional, factor, random)?,

@@ -1,7 +1,7 @@
-//! Topics are created (CreateTopics, key 19).
+//! Creates topics (CreateTopics, key 19).
 //!
-//! Each topic stands for itself: it is created as a whole or refused with its own error. -1 partitions or replicas mean the
-//! defaults. The records of a topic are its TopicRecord, its configurations, its partitions, in this order.
+//! Each topic is created atomically or fails with its own error. A partition count or replication factor of -1 selects
+//! the default. A topic's records are its TopicRecord, its configs and its partitions, in this order.
 
 use std::collections::BTreeSet;
 
@@ -20,14 +20,14 @@ use crate::image::{ConfigResource, Configs, Partition, ResourceType};
 /// The most partitions that one request may create.
 pub const MAX_PARTITIONS_PER_REQUEST: usize = 100_000;
 
-/// Topics are created.
+/// Creates topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateTopics {
     /// The topics.
     pub topics: Vec<NewTopic>,
-    /// Only say whether it could be done.
+    /// Validates the request without applying it.
     pub validate_only: bool,
-    /// Random bits: topic ids and the spreading of replicas follow from them.
+    /// The random seed for topic ids and replica placement.
     pub seed: u128,
 }
 
@@ -40,13 +40,13 @@ pub struct NewTopic {
     pub num_partitions: i32,
     /// How many replicas each, -1 for the default; -1 where assignments are given.
     pub replication_factor: i16,
-    /// Replicas chosen by hand, or nothing.
+    /// The manual replica assignments, if any.
     pub assignments: Vec<ReplicaAssignment>,
     /// Configurations.
     pub configs: Vec<(Str, Option<Str>)>,
 }
 
-/// The replicas of one partition, chosen by hand.
+/// The manually assigned replicas of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaAssignment {
     /// The partition's number.
@@ -55,12 +55,12 @@ pub struct ReplicaAssignment {
     pub broker_ids: Vec<NodeId>,
 }
 
-/// What became of a topic to be created.
+/// The result for one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateTopicsResult {
     /// Its name.
     pub name: Str,
-    /// What it is, or why it is not.
+    /// The created topic, or the error.
     pub result: Result<CreatedTopic, Refusal>,
 }
 
@@ -81,7 +81,7 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreateTopics) -> Vec<Create
     let before = draft.mark();
     let mut random = Random::new(command.seed);
     let mut left = MAX_PARTITIONS_PER_REQUEST;
-    let twice = named_twice(command.topics.iter().map(|topic| &topic.name));
+    let twice = duplicate_names(command.topics.iter().map(|topic| &topic.name));
     let mut results = Vec::with_capacity(command.topics.len());
     for topic in command.topics {
         let result = if twice.contains(&topic.name) {
@@ -97,8 +97,8 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreateTopics) -> Vec<Create
     results
 }
 
-/// Names that come more than once.
-pub(super) fn named_twice<'n>(names: impl Iterator<Item = &'n Str>) -> BTreeSet<Str> {
+/// The names that occur more than once.
+pub(super) fn duplicate_names<'n>(names: impl Iterator<Item = &'n Str>) -> BTreeSet<Str> {
     let mut seen = BTreeSet::new();
     names.filter(|name| !seen.insert(*name)).cloned().collect()
 }
@@ -228,7 +228,7 @@ fn chosen_partitions(draft: &Draft<'_>, topic: &NewTopic, left: usize) -> Result
         ));
     }
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidReplicaAssignment, message);
-    check_room(draft, &topic.name, topic.assignments.len(), left)?;
+    check_capacity(draft, &topic.name, topic.assignments.len(), left)?;
     let mut assignments: Vec<&ReplicaAssignment> = topic.assignments.iter().collect();
     assignments.sort_by_key(|assignment| assignment.partition);
     let factor = topic.assignments.first().map(|assignment| assignment.broker_ids.len());
@@ -270,7 +270,7 @@ fn spread_partitions(
     let count = usize::try_from(count).ok().filter(|count| *count > 0).ok_or_else(|| {
         Refusal::new(ErrorCode::InvalidPartitions, "The number of partitions must be above 0, or -1 for the default.")
     })?;
-    check_room(draft, &topic.name, count, left)?;
+    check_capacity(draft, &topic.name, count, left)?;
     place_partitions(draft, count, factor, random)
 }
 
@@ -293,11 +293,12 @@ pub(super) fn place_partitions(
     Ok(partitions)
 }
 
-/// So many partitions of each internal topic are made in a full cluster too: without them there would be no groups and no transactions.
+/// Each internal topic may have this many partitions even at the cluster's limit, because groups and transactions need
+/// them.
 const INTERNAL_PARTITIONS: usize = 1_000;
 
-/// May so many partitions be added to this topic?
-pub(super) fn check_room(draft: &Draft<'_>, topic: &str, count: usize, left: usize) -> Result<(), Refusal> {
+/// Checks that `count` partitions may be added to this topic.
+pub(super) fn check_capacity(draft: &Draft<'_>, topic: &str, count: usize, left: usize) -> Result<(), Refusal> {
     if count > left {
         return Err(Refusal::new(
             ErrorCode::PolicyViolation,

@@ -1,7 +1,9 @@
-//! Delegation tokens come, live on and go (CreateDelegationToken, key 38; RenewDelegationToken, 39; ExpireDelegationToken, 40; KIP-48).
+//! Creates, renews and expires delegation tokens (CreateDelegationToken, key 38; RenewDelegationToken, 39;
+//! ExpireDelegationToken, 40; KIP-48).
 //!
-//! A token stands for its owner until it expires; it can be renewed until its last day. Its secret is not here: whoever asks has found out
-//! which token it means. The rules are those of Kafka's `DelegationTokenControlManager`.
+//! A token authenticates as its owner until it expires, and can be renewed up to its maximum lifetime. The controller
+//! never sees its secret: the caller has already looked up the token's id. The rules are those of Kafka's
+//! `DelegationTokenControlManager`.
 
 use machine::Now;
 use records::{DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord};
@@ -12,51 +14,51 @@ use super::soft::Soft;
 use crate::Refusal;
 use crate::image::size;
 
-/// The most tokens at once.
+/// The maximum number of tokens in the cluster.
 pub const MAX_DELEGATION_TOKENS: usize = 100_000;
-/// The most of one owner: nobody takes the places of all others.
-const MAX_OF_ONE_OWNER: usize = 1_000;
+/// The maximum number of tokens of one owner, so that one principal cannot use up the cluster's limit.
+const MAX_TOKENS_PER_OWNER: usize = 1_000;
 /// The most renewers of a token: each renewal writes them again.
 const MAX_RENEWERS: usize = 100;
-/// Bytes of all names in a token. A text of a record has 32,767 at the most: a longer one could not be written.
+/// The limit on the bytes of all names in a token. A string in a record can have at most 32,767 bytes.
 const MAX_NAMES_BYTES: usize = 16 * 1024;
-/// So many expired tokens are removed at a time; the others follow at once.
+/// The number of expired tokens that one decision removes. The next decision follows at once.
 const REMOVED_AT_ONCE: usize = 1_000;
 
-/// A token is made. Who it is about is written as `User:alice`.
+/// Creates a token. Principals have the form `User:alice`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateDelegationToken {
-    /// Its id, which nobody has had before.
+    /// Its id, which must be new.
     pub token_id: Str,
-    /// Whom it stands for.
+    /// The principal as which the token authenticates.
     pub owner: Str,
-    /// Who asks.
+    /// The principal that sent the request.
     pub requester: Str,
-    /// Who else may renew and end it.
+    /// The other principals that may renew and expire it.
     pub renewers: Vec<Str>,
-    /// How long it may live with all renewals; not above 0: as long as any.
+    /// Its maximum lifetime, including all renewals. A value of 0 or less selects the configured maximum.
     pub max_lifetime_ms: i64,
 }
 
-/// A token lives on, or shorter.
+/// Renews a token, or brings its expiry forward.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangeDelegationToken {
-    /// Which.
+    /// The token's id.
     pub token_id: Str,
-    /// Who asks.
+    /// The principal that sent the request.
     pub requester: Str,
-    /// From now on.
+    /// The time from now until the token expires.
     pub period_ms: i64,
 }
 
-/// A token's days.
+/// The timestamps of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TokenTimes {
-    /// When it was made.
+    /// When it was issued.
     pub issued_ms: TimestampMs,
-    /// Until when it is valid.
+    /// When it expires.
     pub expires_ms: TimestampMs,
-    /// Until when it can be renewed.
+    /// The end of its maximum lifetime.
     pub last_ms: TimestampMs,
 }
 
@@ -90,18 +92,19 @@ pub(super) fn create(draft: &mut Draft<'_>, now: Now, command: CreateDelegationT
         token_id: command.token_id.detached(),
         ..Default::default()
     };
-    check_room(draft, &record)?;
+    check_capacity(draft, &record)?;
     draft.push(MetadataRecord::DelegationToken(record));
     Ok(TokenTimes { issued_ms: now.wall_ms, expires_ms, last_ms })
 }
 
-/// Whoever can log in may make tokens. So they get a quarter of the memory of all entries, which leaves the rest to administrators, and one owner half of that.
-fn check_room(draft: &Draft<'_>, new: &DelegationTokenRecord) -> Result<(), Refusal> {
+/// Any authenticated principal may create tokens. Tokens therefore get a quarter of the memory for entries, which
+/// leaves the rest to administrators. One owner gets half of that quarter.
+fn check_capacity(draft: &Draft<'_>, new: &DelegationTokenRecord) -> Result<(), Refusal> {
     let image = draft.image();
     let size = size::of_token(new);
     let (own_count, own_bytes) = image.tokens_of(&new.owner);
     let share = draft.options().max_entry_bytes / 4;
-    let message = if own_count >= MAX_OF_ONE_OWNER || own_bytes + size > share / 2 {
+    let message = if own_count >= MAX_TOKENS_PER_OWNER || own_bytes + size > share / 2 {
         "The owner already has too many delegation tokens.".to_owned()
     } else if image.delegation_tokens().len() >= MAX_DELEGATION_TOKENS {
         format!("The limit of {MAX_DELEGATION_TOKENS} delegation tokens is reached.")
@@ -113,7 +116,7 @@ fn check_room(draft: &Draft<'_>, new: &DelegationTokenRecord) -> Result<(), Refu
     Err(Refusal::new(ErrorCode::PolicyViolation, message))
 }
 
-/// A token is valid for longer; the answer is until when.
+/// Renews a token, and returns its new expiry time.
 pub(super) fn renew(draft: &mut Draft<'_>, now: Now, command: &ChangeDelegationToken) -> Result<TimestampMs, Refusal> {
     let record = living(draft, now, command)?;
     let longest = draft.options().token_expiry_ms;
@@ -121,7 +124,7 @@ pub(super) fn renew(draft: &mut Draft<'_>, now: Now, command: &ChangeDelegationT
     Ok(extend(draft, record, now.wall_ms.saturating_add(period)))
 }
 
-/// A token ends: now for a negative period, else after it.
+/// Expires a token: at once if the period is negative, otherwise after the period.
 pub(super) fn expire(draft: &mut Draft<'_>, now: Now, command: &ChangeDelegationToken) -> Result<TimestampMs, Refusal> {
     let record = living(draft, now, command)?;
     if command.period_ms >= 0 {
@@ -141,7 +144,7 @@ fn remove(draft: &mut Draft<'_>, token_id: Str) {
     draft.push(MetadataRecord::RemoveDelegationToken(RemoveDelegationTokenRecord { token_id, ..Default::default() }));
 }
 
-/// A token that is valid, and that this one may change.
+/// Returns the token if it has not expired and the requester may change it.
 fn living(draft: &Draft<'_>, now: Now, command: &ChangeDelegationToken) -> Result<DelegationTokenRecord, Refusal> {
     let refuse = |code, message: &'static str| Err(Refusal::new(code, Str::from_static(message)));
     let Some(token) = draft.image().delegation_tokens().get(&command.token_id) else {
@@ -157,7 +160,7 @@ fn living(draft: &Draft<'_>, now: Now, command: &ChangeDelegationToken) -> Resul
     Ok(record.clone())
 }
 
-/// Removes tokens that have expired, from time to time.
+/// Periodically removes the expired tokens.
 pub(super) fn remove_expired(draft: &mut Draft<'_>, soft: &mut Soft, now: Now) {
     if draft.image().delegation_tokens().is_empty() || !soft.tokens_due(now, draft.options().token_check_interval_ms) {
         return;

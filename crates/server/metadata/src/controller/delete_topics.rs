@@ -1,6 +1,7 @@
-//! Topics are deleted, by name or by id (DeleteTopics, key 20). Their configurations go with them.
+//! Deletes topics and their configs, by name or by id (DeleteTopics, key 20).
 //!
-//! A topic with `vltava.deletion.protection.enable=true` is rejected here, so that no client and no broker can delete it.
+//! A topic with `vltava.deletion.protection.enable=true` is rejected here, so that no client and no broker can delete
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::image::ConfigResource;
 /// The topic key with which the controller rejects a deletion. Only a request that names it changes it.
 pub const PROTECTION: &str = "vltava.deletion.protection.enable";
 
-/// Topics are deleted.
+/// Deletes topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteTopics {
     /// The topics.
@@ -30,14 +31,14 @@ pub struct TopicSelector {
     pub topic_id: Uuid,
 }
 
-/// What became of a topic to be deleted.
+/// The result for one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteTopicsResult {
     /// Its name, if it is known.
     pub name: Option<Str>,
     /// Its id, if it is known, otherwise zero.
     pub topic_id: Uuid,
-    /// Why it was not deleted.
+    /// Success, or the error.
     pub result: Result<(), Refusal>,
 }
 

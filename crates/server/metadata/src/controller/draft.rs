@@ -1,4 +1,4 @@
-//! `Draft`: records being decided, and the image as they would make it.
+//! `Draft`: the records of the current decision, and the image that results from them.
 
 use records::{ConfigRecord, MetadataRecord, PartitionChangeRecord};
 use types::{ErrorCode, NodeId, Offset, Str, Uuid};
@@ -16,7 +16,7 @@ use crate::image::{Broker, ClusterImage, ConfigResource, Partition, Topic};
 pub(super) const MIN_IN_SYNC_REPLICAS: &str = "min.insync.replicas";
 pub(super) const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable";
 
-/// Records being decided, and the image as they would make it.
+/// A draft: the records that the current decision has produced so far, and a copy of the image with them applied.
 pub(super) struct Draft<'c> {
     image: ClusterImage,
     records: Vec<MetadataRecord>,
@@ -31,7 +31,7 @@ pub(super) struct Draft<'c> {
     pub silent: Vec<NodeId>,
 }
 
-/// A point to which a draft can be taken back.
+/// A point to which a draft can be rolled back.
 pub(super) struct Mark {
     image: ClusterImage,
     length: usize,
@@ -79,13 +79,13 @@ impl<'c> Draft<'c> {
         Mark { image: self.image.clone(), length: self.records.len() }
     }
 
-    /// Takes back everything pushed since the mark.
+    /// Discards all records pushed since the mark.
     pub fn roll_back(&mut self, mark: Mark) {
         self.image = mark.image;
         self.records.truncate(mark.length);
     }
 
-    /// May what was pushed take what it takes? Whatever makes the cluster smaller may.
+    /// Fails if the pushed records grow the entries beyond their memory limit. Records that add no memory always pass.
     pub fn check_growth(&self, before: &ClusterImage) -> Result<(), Refusal> {
         let (bytes, limit) = (self.image.entry_bytes(), self.options.max_entry_bytes);
         if bytes <= limit.max(before.entry_bytes()) {
@@ -107,7 +107,7 @@ impl<'c> Draft<'c> {
         next_offset.saturating_add(self.records.len() as Offset).saturating_sub(1)
     }
 
-    /// The registration of a broker that speaks under this epoch.
+    /// The broker's registration, if it has this epoch.
     pub fn broker_with_epoch(&self, broker: NodeId, epoch: i64) -> Result<&Broker, Refusal> {
         match self.image.broker(broker) {
             None => Err(Refusal::new(ErrorCode::StaleBrokerEpoch, format!("Broker {broker} is not registered."))),
@@ -125,20 +125,20 @@ impl<'c> Draft<'c> {
             && self.image.feature_level(ELIGIBLE_LEADER_REPLICAS_VERSION) > 0
     }
 
-    /// A configuration that topics inherit from the cluster, as it is in force for a topic.
+    /// The effective value of a config that a topic can inherit from the cluster.
     pub fn topic_config(&self, topic: &str, name: &str) -> Option<&Str> {
         let own = self.image.config(&ConfigResource::topic(topic), name);
         own.or_else(|| self.image.config(&ConfigResource::cluster(), name))
     }
 
-    /// `min.insync.replicas` of a topic, but no more than it has replicas.
+    /// A topic's `min.insync.replicas`, capped at its replication factor.
     pub fn min_in_sync_replicas(&self, topic: &Topic) -> usize {
         let set = self.topic_config(&topic.name, MIN_IN_SYNC_REPLICAS).and_then(|value| value.trim().parse().ok());
         let configured: i32 = set.unwrap_or(self.options.min_in_sync_replicas);
         usize::try_from(configured).unwrap_or(1).max(1).min(topic.replication_factor())
     }
 
-    /// May a replica from outside of the in-sync set become leader of this topic's partitions when nobody else can?
+    /// Whether a replica outside the ISR may lead this topic's partitions when no other replica can.
     pub fn allows_unclean_election(&self, topic: &str) -> bool {
         let set = self.topic_config(topic, UNCLEAN_LEADER_ELECTION);
         set.map_or(self.options.unclean_leader_election, |value| value.trim().eq_ignore_ascii_case("true"))

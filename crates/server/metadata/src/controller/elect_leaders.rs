@@ -1,6 +1,7 @@
-//! Leaders are elected on demand (ElectLeaders, key 43).
+//! Elects leaders on request (ElectLeaders, key 43).
 //!
-//! Of partitions that are named each is answered; of all partitions only those that needed an election.
+//! The response has each partition that the request names. For a request about all partitions, it has only those that
+//! needed an election.
 
 use types::{ErrorCode, Str};
 
@@ -9,26 +10,26 @@ use super::elections::Election;
 use super::reassignment::TopicPartitions;
 use crate::Refusal;
 
-/// Leaders are elected on demand.
+/// Elects leaders on request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ElectLeaders {
-    /// Which election.
+    /// The type of election.
     pub election_type: ElectionType,
-    /// Of which partitions; none for all.
+    /// The partitions; `None` for all.
     pub partitions: Option<Vec<TopicPartitions>>,
 }
 
-/// Which election.
+/// The type of election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionType {
-    /// Leadership goes back to the first replica.
+    /// Returns leadership to the first replica.
     Preferred,
-    /// A partition that nobody can lead safely gets a leader all the same.
+    /// Elects a leader even if no replica can lead without possible data loss.
     Unclean,
 }
 
 impl ElectionType {
-    /// The election with Kafka's number.
+    /// The election with Kafka's code.
     pub fn from_code(code: i8) -> Option<ElectionType> {
         match code {
             0 => Some(ElectionType::Preferred),
@@ -38,7 +39,7 @@ impl ElectionType {
     }
 }
 
-/// What became of the elections of a topic.
+/// The results for one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ElectedTopic {
     /// The topic's name.
@@ -47,12 +48,12 @@ pub struct ElectedTopic {
     pub partitions: Vec<ElectedPartition>,
 }
 
-/// What became of an election.
+/// The result for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ElectedPartition {
     /// The partition's number.
     pub partition: i32,
-    /// Why there was none.
+    /// Success, or the reason why no leader was elected.
     pub result: Result<(), Refusal>,
 }
 

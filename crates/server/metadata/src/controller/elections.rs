@@ -1,18 +1,18 @@
-//! Who leads a partition next.
+//! Chooses the next leader of a partition.
 //!
-//! A replica *can* lead if its broker is registered, unfenced, not leaving, and has the replica's directory online. It *may*
-//! lead if it is in the in-sync set, or, when that set is empty, among the eligible leader replicas: then nothing that was
-//! acknowledged is lost. The order of preference:
+//! A replica *can* lead if its broker is registered, unfenced, not shutting down, and has the replica's directory
+//! online. It *may* lead if it is in the ISR or, when the ISR is empty, among the eligible leader replicas. Then no
+//! acknowledged record is lost. The order of preference:
 //!
 //! | election  | 1st | then | then | at last |
 //! |-----------|-----|------|------|---------|
-//! | preferred | the first replica | who leads now | the first that can and may | the last known leader |
-//! | online    | who leads now | the first that can and may | | the last known leader |
-//! | unclean   | who leads now | the first that can and may | the last known leader | the first that can |
+//! | preferred | the first replica | the current leader | the first that can and may | the last known leader |
+//! | online    | the current leader | the first that can and may | | the last known leader |
+//! | unclean   | the current leader | the first that can and may | the last known leader | the first that can |
 //!
-//! The last known leader and the first that merely can are *unclean* choices: records may be lost, the in-sync set becomes the
-//! leader alone, and it is marked as recovering. The last known leader is asked only where eligible replicas are kept, both sets
-//! are empty, and exactly one is known.
+//! The last known leader and the first replica that merely can lead are *unclean* choices: records may be lost, the ISR
+//! shrinks to the leader, and the leader is marked as recovering. The last known leader is considered only if eligible
+//! replicas are enabled, both sets are empty, and exactly one is known.
 //!
 //! Unclean choices wait while a broker that only a hint has fenced could do better (`hints.rs`).
 //!
@@ -26,10 +26,10 @@ use super::draft::Draft;
 use super::soft::Soft;
 use crate::image::{ClusterImage, Partition};
 
-/// How many partitions one periodic pass changes at most; the rest waits for the next.
+/// The maximum number of partitions that one periodic pass changes. The next pass handles the rest.
 pub(super) const MAX_ELECTIONS_PER_PASS: usize = 1_000;
 
-/// How hard a leader is looked for.
+/// Which replicas an election considers, and in which order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Election {
     /// The first replica if it can, otherwise as `Online`.
@@ -42,7 +42,7 @@ pub(super) enum Election {
     Forced,
 }
 
-/// Among whom a leader is chosen.
+/// The replicas from which a leader is chosen.
 pub(super) struct Candidates<'e> {
     pub image: &'e ClusterImage,
     pub partition: &'e Partition,
@@ -54,7 +54,7 @@ pub(super) struct Candidates<'e> {
     pub may_elect_last_known_leader: bool,
 }
 
-/// Who was chosen, -1 for nobody, and whether records may be lost by it.
+/// The chosen leader, or -1 for none, and whether its election may lose records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Elected {
     pub leader: NodeId,
@@ -111,19 +111,19 @@ pub(super) fn elect(election: Election, candidates: &Candidates<'_>) -> Elected 
     }
 }
 
-/// What happened to the broker whose partitions are gone through.
+/// How the broker that is being removed from its partitions has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Departure {
-    /// It may come back with everything it has.
+    /// It keeps all its records.
     Clean,
     /// It did not shut down cleanly, but its files pass their checks. That counts only where logs are compared.
     Intact,
-    /// It may have lost what it had not written to disk.
+    /// It may have lost records that were not flushed to disk.
     Unclean,
 }
 
-/// Takes a broker out of every in-sync set (and, if it may have lost data, out of the eligible replicas) and elects leaders
-/// where it led.
+/// Removes a broker from every ISR, and from the eligible replicas if it may have lost data. Elects new leaders for the
+/// partitions that it led.
 pub(super) fn remove_from_in_sync_sets(draft: &mut Draft<'_>, broker: NodeId, departure: Departure) {
     let unclean = departure != Departure::Clean;
     let concerned = draft.partitions_where(|partition| {
@@ -158,7 +158,7 @@ pub(super) fn remove_from_partitions(
     }
 }
 
-/// Looks for leaders of the partitions that have none: a broker has come.
+/// Elects leaders for the partitions that have none, after a broker has become available.
 pub(super) fn elect_for_leaderless_partitions(draft: &mut Draft<'_>) {
     let leaderless = draft.partitions_where(|partition| !partition.has_leader());
     elect_where_leaderless(draft, &leaderless);
@@ -176,8 +176,8 @@ pub(super) fn elect_where_leaderless(draft: &mut Draft<'_>, concerned: &[(types:
     }
 }
 
-/// From time to time: unclean elections where they are allowed and nobody leads, then leadership back to preferred replicas.
-pub(super) fn elect_from_time_to_time(draft: &mut Draft<'_>, soft: &mut Soft, now: Now) {
+/// The periodic elections: first unclean ones for leaderless partitions that allow them, then preferred ones.
+pub(super) fn run_periodic_elections(draft: &mut Draft<'_>, soft: &mut Soft, now: Now) {
     let interval = draft.options().election_interval_ms;
     if !soft.elections_due(now, interval) {
         return;

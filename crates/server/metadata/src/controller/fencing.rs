@@ -1,7 +1,7 @@
-//! Fencing: a broker that is not heard of leads nothing and is in no in-sync set until it comes back.
+//! Fencing: a broker whose session has expired loses its leaderships and leaves the ISRs until it returns.
 //!
-//! Stale brokers are fenced one at a time, the one that was silent longest first, so that the effect of each is seen before
-//! the next is judged. `hints.rs` fences a broker before its session expires.
+//! The controller fences stale brokers one at a time, starting with the one that has been silent longest, so that each
+//! decision sees the effect of the previous one. `hints.rs` fences a broker before its session expires.
 
 use machine::Now;
 use records::{BrokerRegistrationChangeRecord, MetadataRecord};
@@ -21,7 +21,7 @@ pub struct FenceBroker {
     pub broker_epoch: i64,
 }
 
-/// Fences the broker that was silent longest, if that was too long.
+/// Fences the broker that has been silent longest, if its session has expired.
 pub(super) fn fence_one_stale_broker(draft: &mut Draft<'_>, soft: &mut Soft, now: Now) {
     if let Some(stale) = soft.stale_broker(draft.image(), draft.options(), now) {
         draft.silent = soft.silent_brokers(draft.options(), now);
@@ -30,7 +30,7 @@ pub(super) fn fence_one_stale_broker(draft: &mut Draft<'_>, soft: &mut Soft, now
     }
 }
 
-/// Takes a registered broker out of leadership and in-sync sets and marks it as fenced.
+/// Removes a registered broker from its leaderships and ISRs, and marks it as fenced.
 pub(super) fn fence(draft: &mut Draft<'_>, broker: NodeId) {
     let Some(registered) = draft.image().broker(broker).cloned() else { return };
     remove_from_in_sync_sets(draft, broker, Departure::Clean);

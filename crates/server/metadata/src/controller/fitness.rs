@@ -1,4 +1,4 @@
-//! A broker that cannot work gives up what a fitter replica can take.
+//! Moves leadership and ISR membership from a broker that cannot work to fitter replicas.
 //!
 //! A replica is *fitter* if it has no problem itself, and has passed its own test for each cause of the unfit one. So
 //! a fault that all replicas share moves nothing. A broker that sends no reports, such as Apache Kafka, counts as fit.
@@ -9,7 +9,7 @@
 //! | a full disk | of the partitions in that directory | by itself, when it stops fetching |
 //! | a denied store | of tiered and diskless partitions | no, it fetches from the leader |
 //!
-//! Nobody is fenced and every election is from the ISR, so a wrong report costs only an election or an ISR change.
+//! No broker is fenced and every election is from the ISR, so a wrong report costs only an election or an ISR change.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ impl FitnessReports {
         FeatureRange { name: Str::from_static(FEATURE), minimum: 0, maximum: 1 }
     }
 
-    /// Is another active broker free of the worst that is wrong with this node?
+    /// Whether another active broker is free of this node's worst problem.
     pub fn has_fit_peer(&self, image: &ClusterImage, node: NodeId) -> bool {
         let Some(report) = self.0.get(&node).filter(|it| !it.problems.is_empty()) else { return false };
         let is_decided = report.established().next().is_some();
@@ -154,7 +154,7 @@ impl<'d> Replicas<'d> {
 pub(super) fn update(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, reports: FitnessReports) {
     soft.hints.fitness = reports.clone();
     draft.fitness = reports.clone();
-    // A hung disk can block a broker's heartbeats. Fencing it would help nobody while all disks hang.
+    // A hung disk can block a broker's heartbeats. Fencing the broker is useless while all disks hang.
     for broker in draft.image().brokers().values().filter(|it| !it.fenced) {
         if reports.shares_hang(draft.image(), broker.id) {
             soft.session(broker, now).last_heard = now.monotonic;

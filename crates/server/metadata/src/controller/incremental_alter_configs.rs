@@ -1,6 +1,6 @@
-//! Single configurations are set, removed, appended to or subtracted from (IncrementalAlterConfigs, key 44).
+//! Sets, deletes, appends to or subtracts from individual configs (IncrementalAlterConfigs, key 44).
 //!
-//! Appending and subtracting are for keys whose value is a list; the list begins with the key's default where nothing is set.
+//! Append and subtract apply to keys whose value is a list. If the key is not set, they start from its default.
 
 use std::collections::BTreeSet;
 
@@ -11,12 +11,12 @@ use super::draft::Draft;
 use crate::Refusal;
 use crate::image::ConfigResource;
 
-/// Single configurations are changed.
+/// Changes individual configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IncrementalAlterConfigs {
     /// The resources.
     pub resources: Vec<ResourceChanges>,
-    /// Only say whether it could be done.
+    /// Validates the request without applying it.
     pub validate_only: bool,
 }
 
@@ -25,7 +25,7 @@ pub struct IncrementalAlterConfigs {
 pub struct ResourceChanges {
     /// The resource.
     pub resource: ConfigResource,
-    /// Its changes, each of another key.
+    /// Its changes, each for a different key.
     pub changes: Vec<ConfigChange>,
 }
 
@@ -34,27 +34,27 @@ pub struct ResourceChanges {
 pub struct ConfigChange {
     /// The key.
     pub name: Str,
-    /// What happens to it.
+    /// The operation.
     pub operation: ConfigOperation,
     /// The value; for a removal none is needed.
     pub value: Option<Str>,
 }
 
-/// What happens to a key.
+/// An operation on a config key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigOperation {
-    /// It gets a value.
+    /// Sets the value.
     Set,
-    /// It goes back to its default.
+    /// Reverts the key to its default.
     Delete,
-    /// Elements are added to its list.
+    /// Adds elements to the list.
     Append,
-    /// Elements are taken out of its list.
+    /// Removes elements from the list.
     Subtract,
 }
 
 impl ConfigOperation {
-    /// The operation with Kafka's number.
+    /// The operation with Kafka's code.
     pub fn from_code(code: i8) -> Option<ConfigOperation> {
         match code {
             0 => Some(ConfigOperation::Set),
@@ -65,7 +65,7 @@ impl ConfigOperation {
         }
     }
 
-    /// What it makes of the present value of a key, with the value that comes along; nothing where the key is removed.
+    /// Applies the operation with `value` to the present value of a key. Returns `None` if the key is deleted.
     pub fn applied(self, present: &str, value: &str) -> Option<String> {
         let mut elements: Vec<&str> = present.split(',').filter(|element| !element.is_empty()).collect();
         match self {

@@ -1,18 +1,19 @@
-//! The controller: it decides what the metadata log shall say next.
+//! The controller, which decides the next records of the metadata log.
 //!
 //! ```text
 //!  command ──▶ decide ──▶ Draft: a clone of the image on which the command's records are tried out, one after the other
 //!                             │
 //!                             ├──▶ records ──▶ the log ──▶ apply, here and on every node
-//!                             └──▶ answer, given out when the records are committed
+//!                             └──▶ response, sent when the records are committed
 //! ```
 //!
-//! One file per command. Each is a function of the draft (and of the sessions, where time matters): it pushes records and
-//! returns its answer. A record that was pushed shows in the draft's image at once, so that the second entry of a request is
-//! judged by what the first one did. What a command refuses it takes back: a draft can be rolled back to a mark.
+//! Each command has its own file and is a function of the draft, and of the sessions if it depends on time. It pushes
+//! records and returns its response. A pushed record changes the draft's image at once, so the second entry of a
+//! request sees the effect of the first. To reject an entry, a command rolls the draft back to a mark.
 //!
-//! Limits: `ControllerOptions::max_partitions` and `max_entry_bytes`, `MAX_PARTITIONS_PER_REQUEST`, `MAX_BROKERS`, `MAX_CONFIG_VALUE_LENGTH`, `MAX_ASSIGNMENTS`,
-//! `MAX_ACLS_PER_REQUEST`, `MAX_QUOTA_CHANGES_PER_REQUEST`, `MAX_DELEGATION_TOKENS`.
+//! Limits: `ControllerOptions::max_partitions` and `max_entry_bytes`, `MAX_PARTITIONS_PER_REQUEST`, `MAX_BROKERS`,
+//! `MAX_CONFIG_VALUE_LENGTH`, `MAX_ASSIGNMENTS`, `MAX_ACLS_PER_REQUEST`, `MAX_QUOTA_CHANGES_PER_REQUEST`,
+//! `MAX_DELEGATION_TOKENS`.
 
 mod acls;
 mod allocate_producer_ids;
@@ -107,7 +108,7 @@ use crate::Refusal;
 use crate::image::{ClusterImage, InvalidRecord};
 use draft::Draft;
 
-/// The cluster's ledger.
+/// The ledger of the cluster's metadata: a replicated state machine that is rebuilt from the metadata log.
 #[derive(Clone, Default)]
 pub struct Controller {
     image: ClusterImage,
@@ -116,17 +117,17 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// A controller of which the log is empty.
+    /// A controller with an empty log.
     pub fn new(options: ControllerOptions) -> Controller {
         Controller::from_image(options, ClusterImage::new())
     }
 
-    /// A controller that goes on from a snapshot.
+    /// A controller that starts from a snapshot.
     pub fn from_image(options: ControllerOptions, image: ClusterImage) -> Controller {
         Controller { image, options: Arc::new(options), fault: None }
     }
 
-    /// Everything the records so far say, an open metadata transaction included.
+    /// The image of all records so far, including those of an open metadata transaction.
     pub fn image(&self) -> &ClusterImage {
         &self.image
     }
@@ -136,13 +137,13 @@ impl Controller {
         self.image = image.clone();
     }
 
-    /// What it was told about this cluster.
+    /// The controller's settings.
     pub fn options(&self) -> &ControllerOptions {
         &self.options
     }
 
-    /// The first record that contradicted the records before it. A node that sees one must not go on: its log is damaged, or
-    /// was written by a version that it does not understand.
+    /// The first record that contradicted the records before it. A node that sees one must stop: its log is corrupt, or
+    /// was written by a version that it does not support.
     pub fn fault(&self) -> Option<&InvalidRecord> {
         self.fault.as_ref()
     }
@@ -160,7 +161,7 @@ impl Ledger for Controller {
         draft.broken_links = soft.hints.broken_links.clone();
         draft.fitness = soft.hints.fitness.clone();
         let answer = command::carry_out(&mut draft, soft, now, command);
-        // A cluster begins with what it was formatted with.
+        // The bootstrap records are exempt from the memory limit.
         if !matches!(answer, Answer::Activate(_))
             && let Err(refusal) = draft.check_growth(&self.image)
         {
@@ -186,7 +187,7 @@ impl Ledger for Controller {
         draft.fitness = soft.hints.fitness.clone();
         hints::release_expired_suspects(&mut draft, soft, now);
         fencing::fence_one_stale_broker(&mut draft, soft, now);
-        elections::elect_from_time_to_time(&mut draft, soft, now);
+        elections::run_periodic_elections(&mut draft, soft, now);
         delegation_tokens::remove_expired(&mut draft, soft, now);
         backup_all::add_existing_topics(&mut draft, soft, now);
         Decision { records: draft.into_records(), answers: Vec::new() }

@@ -1,4 +1,4 @@
-//! A record that says nothing: readers of the log see by it that the log lives, and their high watermark moves.
+//! A record without effect. It advances the high watermark, which shows readers that the log is alive.
 
 use records::{MetadataRecord, NoOpRecord};
 

@@ -1,4 +1,4 @@
-//! What the controller is told about its cluster and about the node it runs on.
+//! The controller's settings for its cluster and its own node.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use crate::MetadataVersion;
 use crate::features::{FEATURES, METADATA_VERSION};
 use crate::image::FeatureRange;
 
-/// What the controller is told about its cluster and about the node it runs on.
+/// The controller's settings for its cluster and its own node.
 #[derive(Clone)]
 pub struct ControllerOptions {
-    /// The cluster's id; brokers of another cluster are turned away.
+    /// The cluster's id. Brokers of another cluster are rejected.
     pub cluster_id: Str,
     /// The id of the node this controller runs on.
     pub node_id: NodeId,
@@ -21,42 +21,42 @@ pub struct ControllerOptions {
     pub own_incarnation_id: Option<Uuid>,
     /// A log directory of this node ignores case, so no new topic may differ from another only in case.
     pub ignores_case: bool,
-    /// Partitions of a topic that asks for -1: `num.partitions`.
+    /// `num.partitions`: the partition count of a topic that requests -1.
     pub default_partitions: i32,
-    /// Replicas of a topic that asks for -1: `default.replication.factor`.
+    /// `default.replication.factor`: the replication factor of a topic that requests -1.
     pub default_replication_factor: i16,
     /// `min.insync.replicas` where neither topic nor cluster sets it.
     pub min_in_sync_replicas: i32,
     /// `unclean.leader.election.enable` where neither topic nor cluster sets it.
     pub unclean_leader_election: bool,
-    /// A broker not heard of for so long is fenced: `broker.session.timeout.ms`.
+    /// `broker.session.timeout.ms`: a broker that sends no heartbeat for this long is fenced.
     pub session_timeout_ms: i64,
-    /// How often leadership is given back to preferred replicas, and unclean elections are tried where they are allowed:
-    /// `leader.imbalance.check.interval.seconds`.
+    /// `leader.imbalance.check.interval.seconds`: the interval of preferred leader elections, and of unclean elections
+    /// where they are allowed.
     pub election_interval_ms: i64,
-    /// Whether leadership is given back at all: `auto.leader.rebalance.enable`.
+    /// `auto.leader.rebalance.enable`: whether periodic preferred leader elections run.
     pub leader_rebalance: bool,
     /// Whether topics may be deleted: `delete.topic.enable`.
     pub delete_topics: bool,
-    /// The most partitions that the cluster may have; more are refused with POLICY_VIOLATION.
+    /// The most partitions that the cluster may have; more are rejected with POLICY_VIOLATION.
     pub max_partitions: usize,
-    /// The most that configurations, quotas, access control entries, credentials and tokens may take together; a request for more
-    /// is refused with POLICY_VIOLATION.
+    /// The memory limit for configs, quotas, ACLs, credentials and tokens together. A request that would exceed it
+    /// fails with POLICY_VIOLATION.
     pub max_entry_bytes: usize,
     /// How long a delegation token can be renewed: `delegation.token.max.lifetime.ms`.
     pub token_max_lifetime_ms: i64,
     /// How long one is valid until it is renewed: `delegation.token.expiry.time.ms`.
     pub token_expiry_ms: i64,
-    /// How often those that have expired are removed: `delegation.token.expiry.check.interval.ms`.
+    /// How often expired tokens are removed: `delegation.token.expiry.check.interval.ms`.
     pub token_check_interval_ms: i64,
-    /// The levels of every feature that this program can work with.
+    /// The supported levels of every feature.
     pub supported_features: Vec<FeatureRange>,
-    /// What configurations may be set.
+    /// The rules that validate configs.
     pub configs: Arc<dyn ConfigRules>,
 }
 
 impl ControllerOptions {
-    /// The range of a feature that this program can work with; a feature it does not know is off.
+    /// The supported range of a feature. An unknown feature must be off.
     pub fn supported(&self, feature: &str) -> FeatureRange {
         let known = self.supported_features.iter().find(|range| range.name == *feature);
         known.cloned().unwrap_or(FeatureRange { name: Str::from(feature), minimum: 0, maximum: 0 })

@@ -1,12 +1,13 @@
-//! A partition's next state: one change of its replicas, its in-sync set, its leader, worked out into one record.
+//! Turns one change of a partition's replicas, ISR or leader into one record.
 //!
-//! The steps, in order, because each builds on the one before: a reassignment whose new replicas are all in sync is completed ·
-//! eligible leader replicas follow the in-sync set (KIP-966) · a leader is elected (`elections.rs`) · the leader epoch goes up
-//! where followers must notice · what differs from the present state goes into the record.
+//! Each step builds on the one before. First, a reassignment whose new replicas are all in sync completes. The eligible
+//! leader replicas (ELR) then follow the ISR (KIP-966), a leader is elected (`elections.rs`), and the leader epoch
+//! increases if followers must notice the change. Finally, the fields that differ from the present state go into the
+//! record.
 //!
-//! Eligible leader replicas hold everything that was committed although they left the in-sync set, because the high watermark
-//! stands still while the set is smaller than `min.insync.replicas`. So they are kept exactly as long as it is that small:
-//! ELR = (old ISR ∪ old ELR) − new ISR − replicas that shut down uncleanly.
+//! Eligible leader replicas have all committed records although they left the ISR, because the high watermark does not
+//! advance while the ISR is smaller than `min.insync.replicas`. They are kept exactly as long as it is that small: ELR
+//! = (old ISR ∪ old ELR) − new ISR − replicas that shut down uncleanly.
 
 use records::PartitionChangeRecord;
 use types::{NO_NODE, NodeId, Uuid};
@@ -30,7 +31,7 @@ pub(super) struct PartitionChange<'d> {
     pub election: Election,
     /// A broker that must not be elected although it is still registered as active.
     pub never: Option<NodeId>,
-    /// A broker that lost what it had: it is no eligible leader any more.
+    /// A broker that may have lost records, and is therefore no longer an eligible leader.
     pub unclean_shutdown: Option<NodeId>,
     /// Replicas that are the last clean choice (`reachability.rs`, `fitness.rs`).
     pub unreachable: Vec<NodeId>,
@@ -110,8 +111,8 @@ impl<'d> PartitionChange<'d> {
 
     fn follow_in_sync_set(&mut self) {
         if !self.keeps_eligible_replicas {
-            // Eligible replicas from before the feature was switched off count for a partition that has had no leader since.
-            // The last of them stays one whatever happens to it, as the last member stays in an in-sync set.
+            // Eligible replicas from before the feature was disabled still count for a partition that has had no leader
+            // since. The last of them always stays eligible, just as the last member stays in an ISR.
             let (leaderless, lost) = (self.partition.isr.is_empty(), self.unclean_shutdown);
             let is_last = self.eligible.len() == 1;
             self.eligible.retain(|id| leaderless && (is_last || Some(*id) != lost));
@@ -187,7 +188,8 @@ impl<'d> PartitionChange<'d> {
         }
     }
 
-    /// The last member of the in-sync set stays in it, fenced or not, unless eligible replicas are kept: it alone may lead later.
+    /// Without eligible leader replicas, the last member stays in the ISR even if it is fenced, because only it may
+    /// lead later.
     fn write_sets(&mut self, record: &mut PartitionChangeRecord, unclean: bool) {
         if self.eligible != self.partition.eligible_leader_replicas {
             record.eligible_leader_replicas = Some(self.eligible.clone());
@@ -212,8 +214,9 @@ impl<'d> PartitionChange<'d> {
         }
     }
 
-    /// Where nobody can lead, who led last is remembered: it has as much as anybody. A partition that lost its leader while no
-    /// eligible replicas were kept has one in-sync replica instead, which is remembered when it is taken out of the set.
+    /// If no replica can lead, records the last leader, which has at least as many records as any other replica. A
+    /// partition that lost its leader while eligible replicas were disabled has one ISR member instead, which is
+    /// recorded when it leaves the ISR.
     fn write_last_known_leader(&self, record: &mut PartitionChangeRecord) {
         let last_in_sync = match self.partition.isr[..] {
             [last] if self.isr.is_empty() && !self.partition.has_leader() => Some(last),

@@ -1,9 +1,10 @@
-//! Which brokers a new partition's replicas go to.
+//! Chooses the brokers for the replicas of new partitions.
 //!
-//! Replicas go round the racks and, within a rack, round its brokers, from random starts that move on with every partition: so
-//! leaders and replicas are spread evenly, and no two replicas of a partition share a rack while another rack has room. The
-//! first replica, the preferred leader, is on an unfenced broker; fenced brokers are used only when a rack has no other left.
-//! Brokers that are leaving or being drained, or all of whose directories are cordoned, get nothing.
+//! Replicas are assigned round-robin over the racks and, within a rack, over its brokers. The starting points are
+//! random and advance with every partition. Leaders and replicas are therefore spread evenly, and two replicas of a
+//! partition share a rack only if no other rack has a broker left. The first replica, the preferred leader, is on an
+//! unfenced broker; a rack's fenced brokers are used last. A broker gets no replicas if it is shutting down or being
+//! drained, or if all its directories are cordoned.
 
 use std::collections::BTreeMap;
 
@@ -15,17 +16,17 @@ use super::random::Random;
 use crate::Refusal;
 use crate::image::{ClusterImage, LeaderRecoveryState, Partition};
 
-/// Hands out the replicas of one partition after the other.
+/// Assigns the replicas of one partition after another.
 pub(super) struct Placer<'r> {
     racks: Vec<Rack>,
     has_draining: bool,
     brokers: usize,
     unfenced: usize,
-    /// Which rack begins.
+    /// The index of the first rack.
     start: usize,
-    /// Partitions placed so far: each is a round.
+    /// The number of partitions placed so far. Placing one partition is a round.
     round: usize,
-    /// Those placed since the racks were shuffled.
+    /// The number of partitions placed since the racks were shuffled.
     since_shuffle: usize,
     random: &'r mut Random,
 }
@@ -36,7 +37,7 @@ struct Rack {
     fenced: Ring,
 }
 
-/// Brokers that are gone round, from another start in every round.
+/// Brokers that are taken round-robin, from a different start in every round.
 #[derive(Default)]
 struct Ring {
     brokers: Vec<NodeId>,
@@ -113,7 +114,7 @@ impl<'r> Placer<'r> {
             replicas.extend(self.racks[place].unfenced.next(round));
             place = (place + 1) % racks;
         }
-        // The other replicas come from the racks behind the first replica's; there are enough brokers to end this.
+        // The other replicas come from the following racks. The loop ends because there are enough brokers.
         while replicas.len() < replication_factor {
             let rack = &mut self.racks[place];
             replicas.extend(rack.unfenced.next(round).or_else(|| rack.fenced.next(round)));
@@ -122,7 +123,7 @@ impl<'r> Placer<'r> {
         replicas
     }
 
-    /// As many partitions as there are unfenced brokers were placed: begin another pattern instead of repeating this one.
+    /// Shuffles after as many partitions as there are unfenced brokers, so that the placement pattern does not repeat.
     fn shuffle(&mut self) {
         self.since_shuffle = 0;
         self.random.shuffle(&mut self.racks);
@@ -140,7 +141,7 @@ fn impossible(replication_factor: usize, reason: &str) -> Refusal {
     )
 }
 
-/// May somebody choose these replicas by hand? `others` is how many replicas the topic's other partitions have.
+/// Validates a manual replica assignment. `others` is the replica count of the topic's other partitions.
 pub(super) fn check_chosen_replicas(
     image: &ClusterImage,
     replicas: &[NodeId],
@@ -177,7 +178,7 @@ pub(super) fn check_chosen_replicas(
     }
 }
 
-/// A new partition with these replicas, led by the first that is active; none if none is.
+/// A new partition with these replicas, led by the first active one. `None` if no replica is active.
 pub(super) fn new_partition(image: &ClusterImage, replicas: Vec<NodeId>) -> Option<Partition> {
     let isr: Vec<NodeId> = replicas.iter().copied().filter(|id| image.is_active(*id)).collect();
     let leader = *isr.first()?;

@@ -1,10 +1,11 @@
-//! Random numbers from a seed that the request brings along, so that the same request on the same image decides the same.
+//! Random numbers from a seed in the request, so that the same request on the same image gives the same decision.
 //!
-//! The generator is PCG XSL RR 128/64 (O'Neill, 2014). It spreads replicas and makes topic ids; nothing secret depends on it.
+//! The generator is PCG XSL RR 128/64 (O'Neill, 2014). It spreads replicas and makes topic ids; nothing secret depends
+//! on it.
 
 use types::Uuid;
 
-/// A sequence of numbers that follows from its seed.
+/// A pseudo-random sequence that is determined by its seed.
 pub(super) struct Random {
     state: u128,
 }

@@ -3,7 +3,7 @@
 //! The failure detector reports which brokers cannot connect to which. An election takes a replica that a member of the
 //! ISR cannot reach only if there is no other clean choice, and a leader that too few followers reach hands over to
 //! another member of the ISR. If enough followers remain, or no member would do better, those that cannot reach the
-//! leader leave the ISR instead. Nobody is fenced, so a wrong report costs only an election or an ISR change.
+//! leader leave the ISR instead. No broker is fenced, so a wrong report costs only an election or an ISR change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,23 +1,23 @@
 //! Moving a partition's replicas to other brokers.
 //!
-//! A reassignment adds the new replicas behind the target list and remembers which are being added and which will be removed.
-//! When the in-sync set, less those to be removed, contains every replica of the target list, it is complete: the old replicas
-//! go. A reassignment that only changes the order is complete at once.
+//! A reassignment adds the new replicas and records which replicas are being added and which will be removed. It is
+//! complete when the ISR, without the replicas to be removed, contains every replica of the target list. The old
+//! replicas are then removed. A reassignment that only changes the order is complete at once.
 
 use types::{NodeId, Str};
 
 use super::hints::best_replicas;
 use crate::image::{ClusterImage, Partition, Topic};
 
-/// The target and what is on the way to it.
+/// The replica lists of a partition during a reassignment.
 pub(super) struct Plan {
     pub replicas: Vec<NodeId>,
     pub adding: Vec<NodeId>,
     pub removing: Vec<NodeId>,
 }
 
-/// What must be done to get to these replicas. A reassignment under way is replaced: what it has added so far stays marked as
-/// added, so that it can still be taken back.
+/// Plans the move to these replicas. It replaces a reassignment in progress. The replicas which that one has added stay
+/// marked as added, so that a cancellation still removes them.
 pub(super) fn plan(partition: &Partition, target: &[NodeId]) -> Plan {
     let current = &partition.replicas;
     let is_original = |id: &NodeId| current.contains(id) && !partition.adding_replicas.contains(id);
@@ -29,7 +29,7 @@ pub(super) fn plan(partition: &Partition, target: &[NodeId]) -> Plan {
     Plan { replicas, adding, removing }
 }
 
-/// Replicas and in-sync set with which the reassignment ends, if it is under way and can end.
+/// The final replicas and ISR, if a reassignment is in progress and can complete.
 pub(super) fn completed(
     replicas: &[NodeId],
     isr: &[NodeId],
@@ -45,7 +45,7 @@ pub(super) fn completed(
     complete.then_some((replicas, isr))
 }
 
-/// Replicas and in-sync set with which a reassignment is taken back, and whether that loses every in-sync replica.
+/// The replicas and the ISR after a cancellation, and whether it would lose every in-sync replica.
 pub(super) fn reverted(partition: &Partition) -> (Vec<NodeId>, Vec<NodeId>, bool) {
     let staying = |ids: &[NodeId]| -> Vec<NodeId> {
         ids.iter().copied().filter(|id| !partition.adding_replicas.contains(id)).collect()
@@ -55,7 +55,7 @@ pub(super) fn reverted(partition: &Partition) -> (Vec<NodeId>, Vec<NodeId>, bool
     if unclean {
         isr.extend(replicas.first());
     }
-    // Without an ISR, the committed records may be on new replicas alone, and nobody could be elected afterwards.
+    // Without an ISR, the committed records may be on new replicas alone, and no leader could be elected afterwards.
     let strands_records = isr.is_empty() && best_replicas(partition).all(|id| !replicas.contains(&id));
     (replicas, isr, unclean || strands_records)
 }
@@ -69,22 +69,22 @@ pub struct TopicPartitions {
     pub partitions: Vec<i32>,
 }
 
-/// A reassignment under way.
+/// A reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OngoingReassignment {
     /// The topic's name.
     pub topic: Str,
     /// The partition's number.
     pub partition: i32,
-    /// All replicas: those that will stay, those that come and those that will go.
+    /// All replicas, including those being added and removed.
     pub replicas: Vec<NodeId>,
-    /// Those that come.
+    /// The replicas being added.
     pub adding_replicas: Vec<NodeId>,
-    /// Those that will go.
+    /// The replicas being removed.
     pub removing_replicas: Vec<NodeId>,
 }
 
-/// The reassignments under way, of the partitions named or of all, topic by topic.
+/// The reassignments in progress, by topic, for the named partitions or for all.
 pub fn list_partition_reassignments(image: &ClusterImage, of: Option<&[TopicPartitions]>) -> Vec<OngoingReassignment> {
     let ongoing = |topic: &Topic, number: i32, partition: &Partition| {
         partition.is_reassigning().then(|| OngoingReassignment {

@@ -1,11 +1,11 @@
-//! A broker registers (BrokerRegistration, key 62).
+//! Registers a broker (BrokerRegistration, key 62).
 //!
-//! What an earlier incarnation left behind is cleaned up first and the registration comes last, so that the records need not
-//! be written atomically: after a failure in between the broker registers again. A new incarnation begins fenced, under an epoch
-//! that is the log's next offset and so never repeats. The same incarnation that registers again keeps epoch and state.
+//! The controller first cleans up after an earlier incarnation and writes the registration last, so the records need
+//! not be atomic: after a failure in between, the broker registers again. A new incarnation starts fenced. Its epoch is
+//! the log's next offset, which never repeats. An incarnation that registers again keeps its epoch and state.
 //!
-//! An id with a live session is refused to another process. A process that brings one of the earlier one's log directories is
-//! the same broker started again, for directories are locked by the process that uses them: it takes over at once.
+//! Another process cannot register an id that has a live session, unless it has one of the earlier process's log
+//! directories. A process locks its directories, so that is the same broker after a restart, and it takes over at once.
 //!
 //! A broker that only a hint has fenced keeps its id until its session would have expired. Otherwise a false hint would
 //! let a process with empty directories take the place of the last replica that has all records.
@@ -30,13 +30,13 @@ pub const MAX_BROKERS: usize = 10_000;
 pub struct RegisterBroker {
     /// Its node id.
     pub broker_id: NodeId,
-    /// The cluster it believes to belong to.
+    /// The cluster id that the broker has.
     pub cluster_id: Str,
     /// Chosen at random when the process started.
     pub incarnation_id: Uuid,
     /// Its listeners.
     pub endpoints: Vec<Endpoint>,
-    /// What it supports; `metadata.version` must be among it.
+    /// The features that it supports, which must include `metadata.version`.
     pub features: Vec<FeatureRange>,
     /// Its rack.
     pub rack: Option<Str>,
@@ -44,7 +44,7 @@ pub struct RegisterBroker {
     pub log_dirs: Vec<Uuid>,
     /// The epoch under which it shut down cleanly, -1 if it did not.
     pub previous_broker_epoch: i64,
-    /// The offset that the next record of the log will get, everything decided but not yet written counted in.
+    /// The offset of the log's next record, counting the records that are decided but not yet written.
     pub next_offset: Offset,
 }
 
@@ -80,7 +80,8 @@ pub(super) fn register(
     let earlier = draft.image().broker(command.broker_id).cloned();
     let same_incarnation = earlier.as_ref().filter(|earlier| earlier.incarnation_id == command.incarnation_id);
     if let (Some(earlier), None) = (&earlier, same_incarnation) {
-        // This controller's own broker lives in its process: the earlier one has ended, whatever its directories were.
+        // This controller's own broker runs in the same process, so the earlier incarnation has ended, whatever its
+        // directories were.
         let options = draft.options();
         let is_own = command.broker_id == options.node_id && options.own_incarnation_id == Some(command.incarnation_id);
         let restarted = is_own || earlier.log_dirs.iter().any(|dir| command.log_dirs.contains(dir));

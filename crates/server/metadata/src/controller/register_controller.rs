@@ -1,4 +1,4 @@
-//! A controller registers its endpoints and what it supports (ControllerRegistration, key 70).
+//! A controller registers its endpoints and supported features (ControllerRegistration, key 70).
 
 use records::MetadataRecord;
 use types::{ErrorCode, NodeId, Uuid};
@@ -16,7 +16,7 @@ pub struct RegisterController {
     pub incarnation_id: Uuid,
     /// Its listeners.
     pub endpoints: Vec<Endpoint>,
-    /// What it supports.
+    /// The features that it supports.
     pub features: Vec<FeatureRange>,
 }
 

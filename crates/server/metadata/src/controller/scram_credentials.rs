@@ -1,7 +1,7 @@
-//! SCRAM credentials come, change and go (AlterUserScramCredentials, key 51; KIP-554).
+//! Creates, updates and deletes SCRAM credentials (AlterUserScramCredentials, key 51; KIP-554).
 //!
-//! One user may stand in a request once. The command carries derived keys, never a password: whoever asks has derived them
-//! before. The rules are those of Kafka's `ScramControlManager`.
+//! A user may appear only once in a request. The command carries keys that the caller has derived, never a password.
+//! The rules are those of Kafka's `ScramControlManager`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,26 +15,27 @@ use super::draft::Draft;
 use crate::Refusal;
 use crate::image::ScramKey;
 
-/// The longest salt, in bytes. Whoever tries to log in is sent one that is as long as some user's.
+/// The maximum length of a salt, in bytes. Any unauthenticated client can be sent a salt that is as long as a real
+/// user's.
 const MAX_SALT_BYTES: usize = 1_024;
 
-/// SCRAM credentials come, change and go.
+/// Creates, updates and deletes SCRAM credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterScramCredentials {
-    /// Credentials that go, by user and Kafka's number of the mechanism.
+    /// The credentials to delete, by user and mechanism code.
     pub deletions: Vec<ScramKey>,
-    /// Credentials that come or change.
+    /// The credentials to create or replace.
     pub upsertions: Vec<NewScramCredential>,
 }
 
-/// A credential that comes, or takes the place of an earlier one.
+/// A credential to create or replace.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NewScramCredential {
-    /// Whose, and Kafka's number of the mechanism.
+    /// The user and the mechanism code.
     pub key: ScramKey,
-    /// The rounds, as they were asked for.
+    /// The requested iteration count.
     pub iterations: i32,
-    /// The derived keys; none for a mechanism that nobody knows.
+    /// The derived keys; `None` for an unknown mechanism.
     pub credential: Option<ScramCredential>,
 }
 
@@ -44,16 +45,16 @@ impl fmt::Debug for NewScramCredential {
     }
 }
 
-/// What became of a user.
+/// The result for one user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlteredScramUser {
     /// The user.
     pub user: Str,
-    /// Done, or why not.
+    /// Success, or the error.
     pub result: Result<(), Refusal>,
 }
 
-/// What shall happen to a user.
+/// The requested change for a user.
 enum Change {
     Delete(ScramKey),
     Upsert(NewScramCredential),

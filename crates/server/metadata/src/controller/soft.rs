@@ -1,7 +1,8 @@
-//! What the controller keeps in memory only: when it last heard of each broker.
+//! The controller's in-memory state, mainly the time of each broker's last heartbeat.
 //!
-//! A session is made when its broker is first seen here, with a full timeout ahead: a controller that has just become active,
-//! or was rebuilt, fences nobody for silence it has not witnessed. There is at most one session for each registered broker.
+//! A session starts with a full timeout when the controller first sees its broker. So a controller that has just become
+//! active, or was rebuilt, fences no broker for a silence that it has not observed. Each registered broker has at most
+//! one session.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use super::hints::Hints;
 use super::options::ControllerOptions;
 use crate::image::{Broker, ClusterImage};
 
-/// What the controller keeps in memory only.
+/// The controller's soft state: state that is only in memory, not in the log, and that a new active controller
+/// rebuilds.
 #[derive(Clone, Debug, Default)]
 pub struct Soft {
     sessions: BTreeMap<NodeId, Session>,
@@ -29,19 +31,19 @@ pub struct Soft {
     pub(super) backup_checked: Option<Box<ClusterImage>>,
 }
 
-/// What is known of a broker's incarnation by its heartbeats.
+/// The session of one broker incarnation, as its heartbeats report it.
 #[derive(Clone, Debug)]
 pub(super) struct Session {
     epoch: i64,
     pub last_heard: Duration,
     /// How far it has read the metadata log.
     pub metadata_offset: Offset,
-    /// Where its registration stands in the log; it is caught up when it has read so far. `None` if another controller
-    /// wrote the registration and no heartbeat has arrived yet.
+    /// The log offset of its registration. The broker is caught up when it has read that far. `None` if another
+    /// controller wrote the registration and no heartbeat has arrived yet.
     registration_offset: Option<Offset>,
-    /// It has sent a heartbeat and was not told to shut down.
+    /// It has sent a heartbeat, and no response has allowed it to shut down.
     pub is_running: bool,
-    /// Set when it began to leave: the offset behind the last change made for that.
+    /// Set when its controlled shutdown begins: the offset of the last record written for that.
     pub controlled_shutdown_offset: Option<Offset>,
 }
 
@@ -84,14 +86,14 @@ impl Soft {
         session
     }
 
-    /// A broker has registered, and its registration stands at this offset.
+    /// Notes that a broker has registered at this offset.
     pub(super) fn registered(&mut self, broker: &Broker, registration_offset: Offset, now: Now) {
         let session = self.session(broker, now);
         session.last_heard = now.monotonic;
         session.registration_offset = Some(registration_offset);
     }
 
-    /// A broker is not registered any more.
+    /// Drops the session of an unregistered broker.
     pub(super) fn forget(&mut self, broker: NodeId) {
         self.sessions.remove(&broker);
         self.reports.remove(&broker);
@@ -124,7 +126,7 @@ impl Soft {
         active.map(|(_, session)| session.metadata_offset).min().unwrap_or(Offset::MAX)
     }
 
-    /// The unfenced broker that was silent the longest, if it was silent too long.
+    /// The unfenced broker that has been silent longest, if its session has expired.
     pub(super) fn stale_broker(
         &mut self,
         image: &ClusterImage,
@@ -140,28 +142,28 @@ impl Soft {
         (now.monotonic >= expiry(session, options)).then_some(*id)
     }
 
-    /// Is it time for periodic elections? If so the next time is set.
+    /// Returns whether the periodic elections are due, and if so schedules the next ones.
     pub(super) fn elections_due(&mut self, now: Now, interval_ms: i64) -> bool {
         is_due(&mut self.next_elections, now, interval_ms)
     }
 
-    /// Is it time to look for delegation tokens that have expired? If so the next time is set.
+    /// Returns whether the check for expired delegation tokens is due, and if so schedules the next one.
     pub(super) fn tokens_due(&mut self, now: Now, interval_ms: i64) -> bool {
         is_due(&mut self.next_token_check, now, interval_ms)
     }
 
-    /// There are more of them than could be removed at once.
+    /// Makes the token check due again, because one decision could not remove all expired tokens.
     pub(super) fn tokens_again(&mut self, now: Now) {
         self.next_token_check = Some(now.monotonic);
     }
 
-    /// Periodic elections were not finished.
+    /// Makes the periodic elections due again, because they were not finished.
     pub(super) fn elections_again(&mut self, now: Now) {
         self.next_elections = Some(now.monotonic);
     }
 
-    /// When `expire` has something to do: a session ends, elections are due, tokens or topics are to be looked at, or a
-    /// broker has no session yet.
+    /// When `expire` next has work: a session expires, elections or the checks of tokens or topics are due, or a broker
+    /// has no session yet.
     pub(super) fn deadline(&self, image: &ClusterImage, options: &ControllerOptions) -> Option<Duration> {
         if image.brokers().is_empty() {
             return None;
@@ -177,7 +179,7 @@ impl Soft {
     }
 }
 
-/// Is it time for what is done from time to time? The first time is an interval away.
+/// Returns whether a periodic task is due. Its first run is one interval away.
 fn is_due(next: &mut Option<Duration>, now: Now, interval_ms: i64) -> bool {
     let is_due = match *next {
         Some(at) if now.monotonic < at => return false,

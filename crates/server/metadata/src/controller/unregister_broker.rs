@@ -1,6 +1,6 @@
-//! A broker will never come back: its registration is removed (UnregisterBroker, key 64).
+//! Removes a broker's registration permanently (UnregisterBroker, key 64).
 //!
-//! What it still holds replicas of keeps it in the replica list; moving those is a reassignment.
+//! The broker stays in the replica lists of its partitions until a reassignment moves those replicas.
 
 use records::{MetadataRecord, UnregisterBrokerRecord};
 use types::{ErrorCode, NodeId};

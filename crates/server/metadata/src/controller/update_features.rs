@@ -1,8 +1,8 @@
-//! Features change their levels, all of the request or none (UpdateFeatures, key 57).
+//! Changes feature levels, atomically for the whole request (UpdateFeatures, key 57).
 //!
-//! A level must be supported by this program, by every registered broker and by every registered controller. Going down must
-//! be asked for as such; `metadata.version` goes down only where the format of the records is the same at both levels.
-//! `kraft.version` is the quorum's and not decided here.
+//! This node, every registered broker and every registered controller must support the level. A downgrade must be
+//! requested explicitly, and `metadata.version` can be downgraded only if both levels have the same record format. The
+//! quorum, not the controller, decides `kraft.version`.
 
 use std::collections::BTreeMap;
 
@@ -14,39 +14,39 @@ use crate::image::{ConfigResource, FeatureRange, ResourceType, feature_record};
 use crate::refusal::{REPEATED_BYTES, abridged};
 use crate::{MetadataVersion, Refusal};
 
-/// Features change their levels.
+/// Changes feature levels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateFeatures {
     /// The changes.
     pub updates: Vec<FeatureUpdate>,
-    /// Only say whether it could be done.
+    /// Validates the request without applying it.
     pub validate_only: bool,
 }
 
-/// A feature changes its level.
+/// The update of one feature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeatureUpdate {
     /// The feature's name.
     pub feature: Str,
     /// The level wanted; 0 switches it off.
     pub level: i16,
-    /// In which direction, and at which price.
+    /// Whether it is an upgrade, a safe downgrade or an unsafe one.
     pub upgrade_type: UpgradeType,
 }
 
-/// In which direction a level may go.
+/// The direction in which a level may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpgradeType {
-    /// Up.
+    /// An upgrade.
     Upgrade,
-    /// Down, if nothing is lost.
+    /// A downgrade that loses no metadata.
     SafeDowngrade,
-    /// Down, even if something is lost.
+    /// A downgrade that may lose metadata.
     UnsafeDowngrade,
 }
 
 impl UpgradeType {
-    /// The type with Kafka's number.
+    /// The type with Kafka's code.
     pub fn from_code(code: i8) -> Option<UpgradeType> {
         match code {
             1 => Some(UpgradeType::Upgrade),
@@ -85,7 +85,7 @@ fn update_all(draft: &mut Draft<'_>, updates: &[FeatureUpdate]) -> Result<(), Re
         let switches_on = update.level > 0 && draft.image().feature_level(&update.feature) == 0;
         draft.push(feature_record(&update.feature, update.level));
         if switches_on && update.feature == ELIGIBLE_LEADER_REPLICAS_VERSION {
-            settle_min_in_sync_replicas(draft);
+            unify_min_in_sync_replicas(draft);
         }
     }
     Ok(())
@@ -164,9 +164,9 @@ fn check_needs(draft: &Draft<'_>, update: &FeatureUpdate, metadata_level: Option
     Ok(())
 }
 
-/// With eligible leader replicas `min.insync.replicas` must mean the same everywhere: it is set for the cluster and for no
-/// single broker.
-fn settle_min_in_sync_replicas(draft: &mut Draft<'_>) {
+/// Eligible leader replicas need the same `min.insync.replicas` on all brokers. So it is set for the cluster, and
+/// removed from individual brokers.
+fn unify_min_in_sync_replicas(draft: &mut Draft<'_>) {
     let name = Str::from_static(MIN_IN_SYNC_REPLICAS);
     if draft.image().config(&ConfigResource::cluster(), &name).is_none() {
         let value = Str::from(draft.options().min_in_sync_replicas.to_string());

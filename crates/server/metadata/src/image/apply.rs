@@ -1,7 +1,8 @@
 //! How each record changes the image.
 //!
-//! A record that contradicts the image (a topic created twice, a partition of an unknown topic) is refused with an error and
-//! leaves the image as it was: whoever replays the log decides what a broken log means, this file never panics over one.
+//! A record that contradicts the image, such as a duplicate topic or a partition of an unknown topic, returns an error
+//! and leaves the image unchanged. This module never panics on one: the caller that replays the log decides how to
+//! handle a corrupt log.
 
 use std::sync::Arc;
 
@@ -21,10 +22,10 @@ use super::{
 use crate::MetadataVersion;
 use crate::features::METADATA_VERSION;
 
-/// A record that contradicts what the records before it said.
+/// A record that contradicts the records before it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidRecord {
-    /// The metadata version is not one that this program understands.
+    /// The metadata version is not supported.
     #[error("metadata.version {0} is not supported: the supported levels are {min} to {max}", min = MetadataVersion::MINIMUM.level(), max = MetadataVersion::LATEST.level())]
     MetadataVersion(i16),
     /// No broker with this id is registered.
@@ -58,7 +59,7 @@ pub enum InvalidRecord {
 }
 
 impl ClusterImage {
-    /// Enters one record. Records come in the order of the log; one that contradicts the image changes nothing.
+    /// Applies one record. Records must come in log order. One that contradicts the image changes nothing.
     pub fn apply(&mut self, record: &MetadataRecord) -> Result<(), InvalidRecord> {
         match record {
             MetadataRecord::FeatureLevel(record) => self.apply_feature(record)?,
@@ -116,7 +117,7 @@ impl ClusterImage {
         Ok(())
     }
 
-    /// Something came that takes so much, or went, or took the place of something.
+    /// Updates the memory total with the sizes of an added entry, a removed one, or both.
     fn count_entry(&mut self, came: Option<usize>, went: Option<usize>) {
         self.entry_bytes = self.entry_bytes + came.unwrap_or(0) - went.unwrap_or(0);
     }
@@ -207,7 +208,8 @@ impl ClusterImage {
         Ok(())
     }
 
-    /// Forgets the eligible leader replicas of one topic, or, with an empty name, of all. A topic that is gone is no error.
+    /// Forgets the eligible leader replicas of one topic, or, with an empty name, of all. A topic that is gone is no
+    /// error.
     fn apply_clear_elr(&mut self, record: &ClearElrRecord) {
         let ids: Vec<Uuid> = if record.topic_name.is_empty() {
             self.topics.keys().copied().collect()

@@ -1,8 +1,8 @@
-//! `Changes`: what differs between two images, so that a node acts on that alone.
+//! `Changes`: the differences between two images, so that a node acts only on those.
 //!
-//! They are found by comparing the images, not by collecting what records touched: records of an aborted transaction leave no
-//! trace, a topic that was deleted and created again under its name is two events with two ids, and an image loaded from a
-//! snapshot is compared just the same. Parts that both images share are skipped, so the cost is that of what differs.
+//! They come from comparing the images, not from tracking the records. So an aborted transaction leaves no trace, a
+//! topic that was deleted and recreated is two events with two ids, and an image from a snapshot needs no special case.
+//! The comparison skips the parts that both images share, so its cost is proportional to the differences.
 
 use std::sync::Arc;
 
@@ -34,33 +34,33 @@ pub struct TopicChange {
     pub partitions: Vec<i32>,
 }
 
-/// What differs between two images.
+/// The differences between two images.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Changes {
-    /// Features with another level, or none any more.
+    /// Features whose level changed or was removed.
     pub features: Vec<Str>,
     /// Brokers that registered, changed or left.
     pub brokers: Vec<NodeId>,
     /// Controllers that registered or changed.
     pub controllers: Vec<NodeId>,
-    /// Topics that came, changed or went; the deleted ones first, so that a name can be reused.
+    /// Topics that were created, changed or deleted. The deleted ones come first, so that a name can be reused.
     pub topics: Vec<TopicChange>,
-    /// Resources with another configuration.
+    /// Resources whose configs changed.
     pub configs: Vec<ConfigResource>,
-    /// Entities with other quotas.
+    /// Entities whose quotas changed.
     pub client_quotas: Vec<QuotaEntity>,
     /// Did the next producer id move?
     pub producer_ids: bool,
-    /// Ids of access control entries that came or went.
+    /// The ids of the ACLs that were created or deleted.
     pub acls: Vec<Uuid>,
-    /// Users with another SCRAM credential, or none any more; a user may appear once for each mechanism.
+    /// Users whose SCRAM credential changed or was deleted. A user may appear once for each mechanism.
     pub scram_users: Vec<Str>,
-    /// Delegation tokens that came, changed or went.
+    /// Delegation tokens that were created, changed or deleted.
     pub delegation_tokens: Vec<Str>,
 }
 
 impl Changes {
-    /// What differs between what the two images publish.
+    /// The differences between the published states of two images.
     pub fn between(older: &ClusterImage, newer: &ClusterImage) -> Changes {
         let (old, new) = (older.published(), newer.published());
         let mut changes = Changes { producer_ids: old.next_producer_id != new.next_producer_id, ..Changes::default() };
@@ -82,7 +82,7 @@ impl Changes {
         changes
     }
 
-    /// Do the images publish the same?
+    /// Whether the published states are equal.
     pub fn is_empty(&self) -> bool {
         *self == Changes::default()
     }

@@ -1,4 +1,4 @@
-//! Names of what can be configured or hold credentials.
+//! The keys of config resources and credentials.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::fmt;
 use records::{DelegationTokenRecord, UserScramCredentialRecord};
 use types::Str;
 
-/// What kind of thing a configuration belongs to, by Kafka's number.
+/// The type of a config resource, as Kafka's code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ResourceType(pub i8);
 
@@ -23,7 +23,7 @@ impl ResourceType {
     pub const GROUP: ResourceType = ResourceType(32);
 }
 
-/// What a configuration belongs to.
+/// A resource that can have configs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResource {
     /// Its kind.
@@ -48,7 +48,7 @@ impl ConfigResource {
         ConfigResource { kind: ResourceType::BROKER, name: Str::from(id.to_string()) }
     }
 
-    /// What is configured for all brokers.
+    /// The resource with the defaults for all brokers.
     pub fn cluster() -> ConfigResource {
         ConfigResource { kind: ResourceType::BROKER, name: Str::EMPTY }
     }
@@ -62,7 +62,7 @@ pub type Configs = BTreeMap<Str, Str>;
 pub struct ScramKey {
     /// The user.
     pub user: Str,
-    /// Kafka's number of the mechanism.
+    /// Kafka's code for the mechanism.
     pub mechanism: i8,
 }
 

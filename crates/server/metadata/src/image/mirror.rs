@@ -1,7 +1,8 @@
 //! The state of mirrors, which copy topics from another cluster.
 //!
 //! It is stored in ConfigRecords of the resource type UNKNOWN, which Apache Kafka replays and ignores, and which no
-//! config request can read or change. A mirrored topic's resource has the topic's name. The others have a colon in theirs.
+//! config request can read or change. A mirrored topic's resource has the topic's name. The others have a colon in
+//! theirs.
 
 use std::sync::Arc;
 

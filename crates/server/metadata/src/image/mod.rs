@@ -1,13 +1,14 @@
 //! `ClusterImage`: the cluster as the metadata log describes it, up to some record.
 //!
-//! An image is a value. Cloning it costs a few reference counts and changing a clone leaves the original as it was, so that
-//! the controller can try out a request on a clone, and a broker can hold the image it last acted on beside the newest one.
+//! An image is a value. A clone costs a few reference counts, and changing it does not affect the original. So the
+//! controller can try a request on a clone, and a broker can keep the image it last acted on beside the newest one.
 //! `apply` (file `apply.rs`) is the only way in which an image changes.
 //!
-//! A metadata transaction (BeginTransaction … EndTransaction over several batches) becomes visible as a whole: while one is
-//! open, `published` is the image from before it, and AbortTransaction goes back to that.
+//! A metadata transaction (BeginTransaction … EndTransaction over several batches) becomes visible as a whole: while
+//! one is open, `published` is the image from before it, and AbortTransaction goes back to that.
 //!
-//! The lookups that run for each request are `#[inline]`, so that they are optimized with the request path in every profile.
+//! The lookups that run for each request are `#[inline]`, so that they are optimized with the request path in every
+//! profile.
 
 pub(crate) mod acl;
 mod apply;
@@ -50,7 +51,8 @@ pub struct ClusterImage {
     controllers: SharedMap<NodeId, Arc<ControllerNode>>,
     topics: SharedMap<Uuid, Arc<Topic>>,
     topic_ids: SharedMap<Str, Uuid>,
-    /// Names with '.' or '_', each behind itself with every '.' made '_': such names must not meet.
+    /// The topic names that contain '.' or '_', each keyed by its form with every '.' replaced by '_'. Two topics must
+    /// not have the same form.
     collision_names: SharedMap<(Str, Str), ()>,
     partition_count: usize,
     unclean_elections: SharedMap<(Uuid, i32), [LeaderEpoch; 2]>,
@@ -63,19 +65,19 @@ pub struct ClusterImage {
     /// The number and the bytes of each owner's tokens, and the bytes of all.
     tokens_by_owner: SharedMap<Str, (usize, usize)>,
     token_bytes: usize,
-    /// What configurations, quotas, access control entries, credentials and tokens take.
+    /// The memory of configs, quotas, ACLs, credentials and tokens.
     entry_bytes: usize,
     /// The image from before the metadata transaction that is open.
     before_transaction: Option<Arc<ClusterImage>>,
 }
 
 impl ClusterImage {
-    /// A cluster of which nothing is known.
+    /// An empty image.
     pub fn new() -> ClusterImage {
         ClusterImage::default()
     }
 
-    /// What may be shown: this image, or the one from before the metadata transaction that is open.
+    /// The visible state: this image or, while a metadata transaction is open, the image from before it.
     pub fn published(&self) -> &ClusterImage {
         self.before_transaction.as_deref().unwrap_or(self)
     }
@@ -90,7 +92,7 @@ impl ClusterImage {
         MetadataVersion::from_level(*self.features.get(METADATA_VERSION)?)
     }
 
-    /// The metadata version to write by: the finalized one, or the minimum.
+    /// The metadata version in which records are written: the finalized one, or else the minimum.
     pub fn metadata_version(&self) -> MetadataVersion {
         self.finalized_metadata_version().unwrap_or(MetadataVersion::MINIMUM)
     }
@@ -122,7 +124,7 @@ impl ClusterImage {
         self.broker(id)?.endpoint(listener)
     }
 
-    /// Is this broker registered, unfenced and not leaving?
+    /// Whether this broker is registered, unfenced and not in controlled shutdown.
     #[inline]
     pub fn is_active(&self, id: NodeId) -> bool {
         self.broker(id).is_some_and(|broker| broker.is_active())
@@ -186,7 +188,7 @@ impl ClusterImage {
         self.topic(topic)?.partitions.get(&number)
     }
 
-    /// Who leads a partition; none if nobody does or there is no such partition.
+    /// The leader of a partition; `None` if it has no leader or does not exist.
     pub fn leader_of(&self, topic: &str, number: i32) -> Option<NodeId> {
         self.partition(topic, number).filter(|partition| partition.has_leader()).map(|partition| partition.leader)
     }
@@ -211,7 +213,7 @@ impl ClusterImage {
         following.take_while(|resource| resource.kind == ResourceType::GROUP).map(|resource| &resource.name)
     }
 
-    /// Everything configured for a resource; none if nothing is.
+    /// All configs that are set for a resource; `None` if there are none.
     pub fn configs_of(&self, resource: &ConfigResource) -> Option<&Arc<Configs>> {
         self.configs.get(resource)
     }
@@ -221,7 +223,7 @@ impl ClusterImage {
         &self.configs
     }
 
-    /// Quotas by whom they limit.
+    /// The client quotas by entity.
     pub fn client_quotas(&self) -> &SharedMap<QuotaEntity, Arc<std::collections::BTreeMap<Str, f64>>> {
         &self.client_quotas
     }
@@ -231,7 +233,7 @@ impl ClusterImage {
         self.next_producer_id.unwrap_or(0)
     }
 
-    /// Access control entries by their id.
+    /// ACLs by their id.
     pub fn acls(&self) -> &SharedMap<Uuid, Arc<AccessControlEntryRecord>> {
         &self.acls.by_id
     }
@@ -256,13 +258,13 @@ impl ClusterImage {
         self.token_bytes
     }
 
-    /// What configurations, quotas, access control entries, SCRAM credentials and delegation tokens take in memory.
+    /// The memory of configs, quotas, ACLs, SCRAM credentials and delegation tokens.
     pub fn entry_bytes(&self) -> usize {
         self.entry_bytes
     }
 }
 
-/// The name with every '.' made '_', if it has any of the two.
+/// The name with every '.' replaced by '_'; `None` if it contains neither character.
 fn unified_name(name: &str) -> Option<Str> {
     name.contains(['.', '_']).then(|| Str::from(name.replace('.', "_")))
 }

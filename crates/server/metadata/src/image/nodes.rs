@@ -10,17 +10,17 @@ use crate::MetadataVersion;
 /// Where a node listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// The listener's name, by which others choose.
+    /// The listener's name, by which clients and other nodes select the endpoint.
     pub listener: Str,
     /// Host name or address.
     pub host: Str,
     /// TCP port.
     pub port: u16,
-    /// Kafka's number of the security protocol: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
+    /// Kafka's code for the security protocol: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
     pub security_protocol: i16,
 }
 
-/// Which levels of a feature a node can work with.
+/// The levels of a feature that a node supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeatureRange {
     /// The feature's name.
@@ -49,22 +49,22 @@ pub struct Broker {
     pub incarnation_id: Uuid,
     /// Its listeners.
     pub endpoints: Vec<Endpoint>,
-    /// What it supports.
+    /// The features that it supports.
     pub features: Vec<FeatureRange>,
     /// Its rack, if it has one.
     pub rack: Option<Str>,
-    /// Is it kept out of leadership and in-sync sets?
+    /// Whether it is fenced, and so can neither lead nor join an ISR.
     pub fenced: bool,
-    /// Is it leaving in good order?
+    /// Whether it is in controlled shutdown.
     pub in_controlled_shutdown: bool,
     /// Its online log directories.
     pub log_dirs: Vec<Uuid>,
-    /// Those of them that take no new replicas.
+    /// The log directories that take no new replicas.
     pub cordoned_log_dirs: Vec<Uuid>,
 }
 
 impl Broker {
-    /// May it lead and be in in-sync sets?
+    /// Whether it may lead and join ISRs.
     #[inline]
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown
@@ -75,7 +75,8 @@ impl Broker {
         self.endpoints.iter().find(|endpoint| endpoint.listener == *listener)
     }
 
-    /// Is a replica in this directory readable? What is not yet assigned counts as online, what is lost does not.
+    /// Whether a replica in this directory is readable. An unassigned directory counts as online, and a lost one does
+    /// not.
     pub fn has_online_directory(&self, directory: Uuid) -> bool {
         match directory {
             Uuid::DIRECTORY_UNASSIGNED | Uuid::DIRECTORY_MIGRATING => true,
@@ -147,7 +148,7 @@ impl Broker {
         }
     }
 
-    /// The registration as one record, without what this metadata version has no place for.
+    /// The registration as one record, without the fields that this metadata version lacks.
     pub fn to_record(&self, version: MetadataVersion) -> RegisterBrokerRecord {
         RegisterBrokerRecord {
             broker_id: self.id,
@@ -194,7 +195,7 @@ pub struct ControllerNode {
     pub incarnation_id: Uuid,
     /// Its listeners.
     pub endpoints: Vec<Endpoint>,
-    /// What it supports.
+    /// The features that it supports.
     pub features: Vec<FeatureRange>,
 }
 

@@ -1,18 +1,19 @@
-//! Quotas: whom they limit, and in what.
+//! Client quotas: their entities and keys.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use types::Str;
 
-/// The type of an entity that is a user.
+/// The entity type of a user.
 pub const USER: &str = "user";
-/// The type of an entity that is a client by the name it gives itself.
+/// The entity type of a client id.
 pub const CLIENT_ID: &str = "client-id";
-/// The type of an entity that is an address.
+/// The entity type of an IP address.
 pub const IP: &str = "ip";
 
-/// Whom a quota limits: types ("user", "client-id", "ip") with names, or no name for the default of the type.
+/// The entity to which a quota applies: types ("user", "client-id", "ip"), each with a name or `None` for the type's
+/// default.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QuotaEntity(pub BTreeMap<Str, Option<Str>>);
 
@@ -29,14 +30,14 @@ impl fmt::Display for QuotaEntity {
     }
 }
 
-/// What a quota limits.
+/// The kind of a quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuotaKey {
     /// Bytes a second that clients produce.
     ProducerByteRate,
     /// Bytes a second that clients fetch.
     ConsumerByteRate,
-    /// Time in which the node works for clients, in percent of one processor.
+    /// The time that the node spends on the clients' requests, in percent of one core.
     RequestPercentage,
     /// Partitions a second that clients create and delete.
     ControllerMutationRate,
@@ -45,7 +46,7 @@ pub enum QuotaKey {
 }
 
 impl QuotaKey {
-    /// Every one of them.
+    /// All keys.
     pub const ALL: [QuotaKey; 5] = [
         QuotaKey::ProducerByteRate,
         QuotaKey::ConsumerByteRate,
@@ -70,7 +71,7 @@ impl QuotaKey {
         QuotaKey::ALL.into_iter().find(|key| key.name() == name)
     }
 
-    /// Is it set for addresses, or for users and clients?
+    /// Whether the key applies to IP addresses rather than to users and client ids.
     pub fn is_of_addresses(self) -> bool {
         self == QuotaKey::ConnectionCreationRate
     }

@@ -1,14 +1,16 @@
-//! What entries take in memory. Topics, partitions and nodes have limits of their own; of everything else a cluster can have any number.
+//! Estimates the memory of entries: configs, quotas, ACLs, credentials and tokens. Topics, partitions and nodes have
+//! their own limits, but the number of entries has none.
 
 use records::{AccessControlEntryRecord, DelegationTokenRecord, UserScramCredentialRecord};
 
 use super::{ConfigResource, Configs, QuotaEntity};
 
-/// What an entry takes beside its texts: its place in the image and its places with those who follow the image.
+/// The memory of an entry excluding its strings, in the image and in the components that follow the image.
 pub(super) const ENTRY: usize = 512;
-/// What an ACL takes beside its texts: its record, its places in the image's three orders, and the authorizer's rule.
+/// The memory of an ACL excluding its strings: its record, its entries in the image's three indexes, and the
+/// authorizer's rule.
 const ACL: usize = 896;
-/// What a value in an entry takes beside its texts.
+/// The memory of a value in an entry, excluding its strings.
 const VALUE: usize = 128;
 
 pub(super) fn of_acl(record: &AccessControlEntryRecord) -> usize {
@@ -24,17 +26,17 @@ pub(crate) fn of_token(record: &DelegationTokenRecord) -> usize {
     ENTRY + record.owner.len() + record.requester.len() + 2 * record.token_id.len() + renewers
 }
 
-/// With the name of its resource, which its record in a snapshot repeats.
+/// Includes the resource's name, which each record in a snapshot repeats.
 pub(super) fn of_config(resource: &ConfigResource, name: &str, value: &str) -> usize {
     VALUE + resource.name.len() + name.len() + value.len()
 }
 
-/// A resource with everything that is configured for it.
+/// The memory of a resource with all its configs.
 pub(crate) fn of_configs(resource: &ConfigResource, configs: &Configs) -> usize {
     ENTRY + configs.iter().map(|(name, value)| of_config(resource, name, value)).sum::<usize>()
 }
 
-/// With whom it limits, as its record has that.
+/// Includes the entity, which each quota record repeats.
 pub(super) fn of_quota(entity: &QuotaEntity, key: &str) -> usize {
     let parts = entity.0.iter().map(|(kind, name)| VALUE + kind.len() + name.as_ref().map_or(0, |name| name.len()));
     VALUE + key.len() + parts.sum::<usize>()

@@ -1,8 +1,9 @@
 //! The image as records, in the order in which Kafka writes a snapshot.
 //!
-//! Features come first, `metadata.version` before all others, because they say how the rest is to be read. Then nodes, topics
-//! with their partitions, configurations, quotas, producer ids, access control entries, SCRAM credentials, delegation tokens.
-//! Applied to an empty image the records give an equal image. A metadata transaction that is open is not part of a snapshot.
+//! Features come first, `metadata.version` before all others, because they say how the rest is to be read. Then nodes,
+//! topics with their partitions, configurations, quotas, producer ids, access control entries, SCRAM credentials,
+//! delegation tokens. Applied to an empty image the records give an equal image. A metadata transaction that is open is
+//! not part of a snapshot.
 
 use records::client_quota_record::Entity;
 use records::{ClientQuotaRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord, ProducerIdsRecord, TopicRecord};
@@ -12,7 +13,7 @@ use super::ClusterImage;
 use crate::features::METADATA_VERSION;
 
 impl ClusterImage {
-    /// Everything `published` says, as records.
+    /// The published state as records.
     pub fn to_records(&self) -> Vec<MetadataRecord> {
         self.published().records().collect()
     }

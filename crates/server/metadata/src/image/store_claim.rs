@@ -1,4 +1,5 @@
-//! The object store that the cluster uses. It is one ConfigRecord of the resource type UNKNOWN, like the state of mirrors.
+//! The object store that the cluster uses. It is one ConfigRecord of the resource type UNKNOWN, like the state of
+//! mirrors.
 
 use records::{ConfigRecord, MetadataRecord};
 
@@ -62,7 +63,8 @@ impl StoreClaim {
 }
 
 impl ClusterImage {
-    /// The store that the cluster uses. There is none until a broker has used one under a controller that knows this record.
+    /// The store that the cluster uses. There is none until a broker has used one under a controller that knows this
+    /// record.
     pub fn store_claim(&self) -> Option<StoreClaim> {
         StoreClaim::decode(self.config(&ConfigResource { kind: RESOURCE_TYPE, name: RESOURCE.into() }, KEY)?)
     }

@@ -1,4 +1,4 @@
-//! Topics and their partitions: who holds a replica, who is in sync, who leads.
+//! Topics and their partitions, with replicas, ISR and leader.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ pub(crate) const NO_LEADER_CHANGE: NodeId = -2;
 /// A topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its id, never given twice.
+    /// Its id, which is never reused.
     pub id: Uuid,
     /// Its name.
     pub name: Str,
@@ -24,19 +24,19 @@ pub struct Topic {
 }
 
 impl Topic {
-    /// How many replicas its partitions have, as far as one number can say it: those of partition 0.
+    /// The replica count of partition 0. Other partitions can differ.
     pub fn replication_factor(&self) -> usize {
         self.partitions.get(&0).map_or(0, |partition| partition.replicas.len())
     }
 }
 
-/// Has the leader caught up with what an unclean election may have cost?
+/// Whether the leader has recovered from an unclean election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum LeaderRecoveryState {
     /// Nothing to recover from.
     #[default]
     Recovered,
-    /// Elected from outside of the in-sync set.
+    /// Elected from outside of the ISR.
     Recovering,
 }
 
@@ -62,13 +62,13 @@ impl LeaderRecoveryState {
 /// A partition's state as the controller decided it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
-    /// Who holds a replica, the preferred leader first.
+    /// The brokers that hold a replica, the preferred leader first.
     pub replicas: Vec<NodeId>,
     /// For each replica the log directory it lives in.
     pub directories: Vec<Uuid>,
-    /// The in-sync set.
+    /// The ISR.
     pub isr: Vec<NodeId>,
-    /// Replicas that a reassignment will take away.
+    /// Replicas that a reassignment will remove.
     pub removing_replicas: Vec<NodeId>,
     /// Replicas that a reassignment has added.
     pub adding_replicas: Vec<NodeId>,
@@ -80,21 +80,21 @@ pub struct Partition {
     pub leader_epoch: LeaderEpoch,
     /// Goes up with every change.
     pub partition_epoch: i32,
-    /// Replicas out of the in-sync set that nevertheless hold everything committed (KIP-966).
+    /// Replicas outside the ISR that still have all committed records (KIP-966).
     pub eligible_leader_replicas: Vec<NodeId>,
-    /// Who led last, while nobody can lead safely.
+    /// The last leader, while no replica can lead safely.
     pub last_known_elr: Vec<NodeId>,
     /// Every leader after this leader epoch had all committed records.
     pub clean_since: LeaderEpoch,
-    /// The leader of the epoch `clean_since` may have lacked committed records. Otherwise the earlier elections are only
-    /// unknown, as after a snapshot of Apache Kafka.
+    /// The leader of the epoch `clean_since` may have lacked committed records. Otherwise the earlier elections are
+    /// only unknown, as after a snapshot of Apache Kafka.
     pub has_doubtful_election: bool,
     /// The code of the reason, while the running reassignment is the balancer's.
     pub balancer_reason: Option<i8>,
 }
 
 impl Partition {
-    /// Has it a leader?
+    /// Whether it has a leader.
     pub fn has_leader(&self) -> bool {
         self.leader != NO_NODE
     }
@@ -104,7 +104,7 @@ impl Partition {
         self.replicas.first().copied()
     }
 
-    /// Is a reassignment under way?
+    /// Is a reassignment in progress?
     pub fn is_reassigning(&self) -> bool {
         !self.removing_replicas.is_empty() || !self.adding_replicas.is_empty()
     }
@@ -137,7 +137,7 @@ impl Partition {
         partition
     }
 
-    /// The partition after a change: what the record leaves out stays as it is.
+    /// The partition after a change. Fields that the record omits stay unchanged.
     pub fn changed(&self, record: &PartitionChangeRecord) -> Partition {
         let elected = record.leader != NO_LEADER_CHANGE;
         let or_else = |new: &Option<Vec<NodeId>>, old: &Vec<NodeId>| new.as_ref().unwrap_or(old).clone();
@@ -177,7 +177,7 @@ impl Partition {
         changed
     }
 
-    /// The partition as one record, without what this metadata version has no place for.
+    /// The partition as one record, without the fields that this metadata version lacks.
     pub fn to_record(&self, topic_id: Uuid, number: i32, version: MetadataVersion) -> PartitionRecord {
         let eligible =
             |ids: &Vec<NodeId>| (version.has_eligible_leader_replicas() && !ids.is_empty()).then(|| ids.clone());

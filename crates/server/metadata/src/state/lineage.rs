@@ -1,5 +1,5 @@
-//! What a topic has been through, for the clients that depend on it. DescribeConfigs shows it as read-only entries, and
-//! a mirror inherits those of its source.
+//! A topic's history of restores and mirrors, for the clients that depend on it. DescribeConfigs shows it as read-only
+//! entries, and a mirror inherits those of its source.
 
 use std::sync::OnceLock;
 

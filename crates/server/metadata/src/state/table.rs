@@ -7,7 +7,7 @@ use Fate::{Kept, Lost};
 
 use super::StateTopic;
 
-/// What becomes of a kind of state in another cluster.
+/// What happens to a kind of state in another cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     /// It continues in this way, or applications do not need it.
@@ -19,7 +19,7 @@ pub enum Fate {
 /// One kind of state.
 #[derive(Debug)]
 pub struct StateKind {
-    /// What it is.
+    /// Its description.
     pub name: &'static str,
     /// The types of metadata records that hold it.
     pub records: &'static [&'static str],

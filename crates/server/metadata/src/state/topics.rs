@@ -32,7 +32,7 @@ pub(super) fn is_true(configs: &Configs, key: &str) -> bool {
 }
 
 impl StateTopic {
-    /// What a topic of this name usually is.
+    /// The kind of state that a topic of this name usually holds.
     pub fn named(name: &str) -> Option<StateTopic> {
         let has = |wanted: &[&str]| name.split(['-', '_', '.']).any(|word| wanted.contains(&word));
         match name {
@@ -45,7 +45,7 @@ impl StateTopic {
         }
     }
 
-    /// What the topic with these own configs is.
+    /// The kind of state that the topic with these config overrides holds.
     pub fn of(name: &str, configs: &Configs) -> Option<StateTopic> {
         if is_true(configs, "errors.deadletterqueue.group.enable") {
             return Some(StateTopic::DeadLetters);

@@ -87,7 +87,7 @@ impl Cluster {
         cluster
     }
 
-    /// A cluster of this version with so many unfenced brokers, numbered from 1.
+    /// A cluster of this version with `brokers` unfenced brokers, numbered from 1.
     pub fn of(version: MetadataVersion, brokers: NodeId) -> Cluster {
         let mut cluster = Cluster::empty(version);
         (1..=brokers).for_each(|broker| cluster.start(broker));
@@ -126,11 +126,11 @@ impl Cluster {
         self.wrote(command).0
     }
 
-    /// The answer to a command and the records it wrote.
+    /// The response to a command and the records it wrote.
     pub fn wrote(&mut self, command: Command) -> (Answer, Vec<MetadataRecord>) {
         let decision = self.controller.decide(&mut self.soft, self.now, 1, command);
         let (records, mut answers) = self.carry_out(decision);
-        assert_eq!(answers.len(), 1, "every command is answered once");
+        assert_eq!(answers.len(), 1, "every command gets one response");
         (answers.remove(0).1, records)
     }
 
@@ -274,7 +274,7 @@ impl Cluster {
         }
     }
 
-    /// The leader asks for this in-sync set, everything else being as it is.
+    /// The leader requests this ISR, and no other change.
     pub fn alter_isr(&mut self, topic: &str, number: i32, isr: &[NodeId]) -> Result<PartitionState, Refusal> {
         let partition = self.partition(topic, number);
         let command = AlterPartition {
@@ -327,7 +327,7 @@ impl Cluster {
         Partition::clone(self.image().partition(topic, number).expect("the partition exists"))
     }
 
-    /// Leader, in-sync set and eligible replicas of a partition, in one line.
+    /// Leader, ISR and eligible replicas of a partition, in one line.
     pub fn told(&self, topic: &str, number: i32) -> String {
         let it = self.partition(topic, number);
         format!("leader {} isr {:?} elr {:?}", it.leader, it.isr, it.eligible_leader_replicas)
@@ -354,7 +354,7 @@ pub fn code<T: std::fmt::Debug>(result: Result<T, Refusal>) -> ErrorCode {
     refusal.code
 }
 
-/// C2 and C4: what one record may do.
+/// Checks C2 and C4, the invariants of a single record.
 fn check_step(before: &ClusterImage, after: &ClusterImage) {
     for broker in after.brokers().values() {
         let earlier = before.broker(broker.id).map_or(-1, |earlier| earlier.epoch);
@@ -378,7 +378,7 @@ fn check_step(before: &ClusterImage, after: &ClusterImage) {
     }
 }
 
-/// C3 and C5: what always holds between commands.
+/// Checks C3 and C5, the invariants between commands.
 fn check_state(image: &ClusterImage) {
     let mut partitions = 0;
     for topic in image.topics() {
@@ -395,7 +395,7 @@ fn check_state(image: &ClusterImage) {
             assert!(!both, "C5: in the ISR and eligible, {what}");
             assert_eq!(it.directories.len(), it.replicas.len(), "{what}");
             for list in [&it.replicas, &it.isr, &it.eligible_leader_replicas] {
-                assert_eq!(list.iter().collect::<BTreeSet<_>>().len(), list.len(), "somebody is there twice, {what}");
+                assert_eq!(list.iter().collect::<BTreeSet<_>>().len(), list.len(), "a broker is listed twice, {what}");
             }
         }
     }
