@@ -1,6 +1,7 @@
 //! Checks that a decision's records fit into one batch of the offsets topic.
 //!
-//! The check comes before the decision takes effect. A batch that the log rejects would pause all groups of the partition.
+//! The check comes before the decision takes effect. A batch that the log rejects would pause all groups of the
+//! partition.
 
 use batch::{BatchBuilder, Codec};
 use machine::limits::{self, Rejections};

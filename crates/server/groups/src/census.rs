@@ -1,4 +1,4 @@
-//! `Census`: how many groups there are of each protocol, in which state, and how many members and committed offsets they have.
+//! `Census`: the number of groups by protocol and state, and of their members and committed offsets.
 
 use std::ops::AddAssign;
 
@@ -80,7 +80,7 @@ impl GroupCoordinator {
     pub fn census(&self, soft: &Soft) -> Census {
         let mut census = Census { offsets: self.offsets.len(), ..Census::default() };
         for group_id in self.groups.keys() {
-            // A group that is nothing but its record has no members.
+            // A group without in-memory state has no members.
             let group = soft.groups.get(group_id.as_str());
             census.classic[group.map_or(GroupState::Empty, ClassicGroup::state) as usize] += 1;
             census.classic_members += group.map_or(0, |group| group.members.len());

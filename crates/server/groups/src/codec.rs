@@ -1,6 +1,6 @@
-//! A `GroupRecord` as the key and the value of a record in the log, and back.
+//! Encodes and decodes a `GroupRecord` as the key and the value of a log record.
 //!
-//! What is read here is kept for long: names and bytes are copied out of the large buffers that a log is read with.
+//! Decoded records live long, so names and bytes are copied out of the log's large read buffers.
 
 use bytes::Bytes;
 use records::coordinator::decode_value;
@@ -15,17 +15,17 @@ use crate::{ConsumerRecord, GroupRecord, Producer, ShareRecord, StreamsRecord};
 /// Why a record cannot be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// The bytes are not what their key says.
+    /// The bytes do not match the record type in the key.
     #[error("malformed group record: {0}")]
     Malformed(#[from] RecordError),
-    /// A name or a text is longer than the record can say.
+    /// A string is too long for the record format.
     #[error("cannot encode the record: {0}")]
     Unwritable(String),
 }
 
 impl GroupRecord {
-    /// Reads a record of a data batch. `producer` is that of the batch if it is transactional. The control batch that ends a
-    /// transaction is not read here: whoever reads the log makes `GroupRecord::EndTransaction` of it.
+    /// Decodes a record of a data batch. `producer` is the batch's producer if the batch is transactional. The caller
+    /// handles the control batch that ends a transaction, and turns it into `GroupRecord::EndTransaction`.
     pub fn from_bytes(key: Bytes, value: Option<Bytes>, producer: Option<Producer>) -> Result<GroupRecord, CodecError> {
         match GroupRecordKey::from_bytes(key.clone()).map_err(RecordError::from)? {
             GroupRecordKey::LegacyOffsetCommit(key) => {
@@ -53,8 +53,8 @@ impl GroupRecord {
         }
     }
 
-    /// The key and the value to write, in the versions that Kafka writes. `None` for the end of a transaction, which is a
-    /// control batch.
+    /// The key and the value to write, in the versions that Kafka writes. `None` for the end of a transaction, which is
+    /// a control batch.
     pub fn to_bytes(&self) -> Result<Option<(Bytes, Option<Bytes>)>, CodecError> {
         match self {
             GroupRecord::OffsetCommit { key, value } => {
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_cut_are_malformed() {
+    fn truncated_bytes_are_malformed() {
         assert!(GroupRecord::from_bytes(Bytes::from_static(b"\0"), None, None).is_err());
         assert!(GroupRecord::from_bytes(Bytes::from_static(b"\0\x02\0\x05g"), None, None).is_err());
     }

@@ -1,7 +1,6 @@
-//! `Command` and `Answer`: what a coordinator can be asked, and what it says.
+//! `Command` and `Answer`: the coordinator's requests and responses.
 //!
-//! Every command has its file; here they only stand in a row, together with what a request is told when its answer cannot
-//! be given.
+//! Each command has its own file. This one lists them, and defines the error response of each.
 
 use machine::Ticket;
 use types::{ErrorCode, Str};
@@ -14,7 +13,7 @@ use crate::{
     StreamsHeartbeatAnswer, SyncAnswer, SyncGroup,
 };
 
-/// What can be asked of the groups of one partition of the offsets topic.
+/// A request to the coordinator of one partition of the offsets topic.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
     /// JoinGroup (11).
@@ -23,13 +22,13 @@ pub enum Command {
     Sync(SyncGroup),
     /// Heartbeat (12).
     Heartbeat(Heartbeat),
-    /// Answers a held heartbeat now, because another request waits behind it on its connection.
+    /// Responds to a held heartbeat now, because another request waits behind it on its connection.
     ReleaseHeartbeat {
         /// The group of the heartbeat.
         group_id: Str,
         /// The member of the heartbeat.
         member_id: Str,
-        /// The heartbeat itself: a newer one is left alone.
+        /// The heartbeat's ticket. A newer heartbeat stays held.
         held: Ticket,
     },
     /// LeaveGroup (13).
@@ -56,13 +55,13 @@ pub enum Command {
     FetchOffsets(FetchOffsets),
     /// OffsetDelete (47).
     DeleteOffsets(DeleteOffsets),
-    /// These topics were made, have grown, or are gone: groups that read them are assigned anew.
+    /// These topics were created, extended or deleted. The groups that read them get new assignments.
     TopicsChanged(Vec<Str>),
-    /// These topics are gone from the cluster, so are the offsets committed for them.
+    /// These topics were deleted, so their committed offsets are removed.
     TopicsDeleted(Vec<DeletedTopic>),
-    /// WriteTxnMarkers (27) for this partition: the offsets of a transaction take effect or vanish.
+    /// WriteTxnMarkers (27) for this partition: commits or discards the offsets of a transaction.
     EndTransaction {
-        /// Whose transaction it is.
+        /// The transaction's producer.
         producer: Producer,
         /// The epoch of the transaction coordinator that ends it.
         coordinator_epoch: i32,
@@ -71,7 +70,7 @@ pub enum Command {
     },
 }
 
-/// What a command is answered.
+/// The response to a command.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
     /// To `Command::Join`.
@@ -82,7 +81,7 @@ pub enum Answer {
     Heartbeat(ErrorCode),
     /// To `Command::ConsumerHeartbeat`.
     ConsumerHeartbeat(ConsumerHeartbeatAnswer),
-    /// To `Command::DescribeConsumers`, in the order of the question.
+    /// To `Command::DescribeConsumers`, in request order.
     DescribeConsumers(Vec<ConsumerGroupDescription>),
     /// To `Command::StreamsHeartbeat`.
     StreamsHeartbeat(Box<StreamsHeartbeatAnswer>),
@@ -92,26 +91,26 @@ pub enum Answer {
     Share(ShareAnswer),
     /// To `Command::Leave`.
     Leave(LeaveAnswer),
-    /// To `Command::Describe`, in the order of the question.
+    /// To `Command::Describe`, in request order.
     Describe(Vec<DescribedGroup>),
     /// To `Command::List`; an error code when the groups cannot be listed.
     List(Result<Vec<ListedGroup>, ErrorCode>),
-    /// To `Command::DeleteGroups`, in the order of the question.
+    /// To `Command::DeleteGroups`, in request order.
     DeleteGroups(Vec<DeletedGroup>),
-    /// To `Command::CommitOffsets`, in the order of the question.
+    /// To `Command::CommitOffsets`, in request order.
     CommitOffsets(Vec<CommittedTopic>),
-    /// To `Command::FetchOffsets`, in the order of the question.
+    /// To `Command::FetchOffsets`, in request order.
     FetchOffsets(Vec<FetchedGroup>),
     /// To `Command::DeleteOffsets`.
     DeleteOffsets(DeleteOffsetsAnswer),
-    /// To the commands that have nothing to tell.
+    /// To the commands that return only an error code.
     Done(ErrorCode),
 }
 
 impl Answer {
-    /// The same answer, saying that it could not be given because of `code`, a reason of the log or of the driver.
+    /// The error response of the same type, for a failure of the log or the driver with this `code`.
     pub(crate) fn refused(self, code: ErrorCode) -> Answer {
-        let told = told_code(code);
+        let told = client_error(code);
         match self {
             // Heartbeats that a producer's commit has released have nothing to do with that producer.
             held @ (Answer::Heartbeat(_) | Answer::ConsumerHeartbeat(_))
@@ -121,7 +120,7 @@ impl Answer {
             }
             Answer::Join(answer) => Answer::Join(JoinAnswer::refused(told, answer.member_id)),
             Answer::Sync(_) => Answer::Sync(SyncAnswer::refused(told)),
-            // A member of a group that is still being loaded has nothing to fear: its session begins after the load.
+            // A member of a group that is still loading is not at risk, because its session starts after the load.
             Answer::Heartbeat(_) if code == ErrorCode::CoordinatorLoadInProgress => Answer::Heartbeat(ErrorCode::None),
             Answer::Heartbeat(_) => Answer::Heartbeat(told),
             Answer::ConsumerHeartbeat(_) => Answer::ConsumerHeartbeat(ConsumerHeartbeatAnswer::refused(told.into())),
@@ -155,8 +154,8 @@ impl Answer {
     }
 }
 
-/// What clients of a group are told when the log of the offsets topic fails with `code`: they know the coordinator, not the log.
-fn told_code(code: ErrorCode) -> ErrorCode {
+/// Maps an error of the offsets topic's log to a coordinator error, because group clients do not know about the log.
+fn client_error(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::NotEnoughReplicas
@@ -169,9 +168,9 @@ fn told_code(code: ErrorCode) -> ErrorCode {
     }
 }
 
-/// Consumers before 3.9 do not know how to go on from COORDINATOR_NOT_AVAILABLE in an offset fetch.
+/// Consumers before 3.9 cannot recover from COORDINATOR_NOT_AVAILABLE in an offset fetch.
 fn fetch_code(code: ErrorCode) -> ErrorCode {
-    match told_code(code) {
+    match client_error(code) {
         ErrorCode::CoordinatorNotAvailable if code != ErrorCode::CoordinatorNotAvailable => ErrorCode::NotCoordinator,
         told => told,
     }
@@ -182,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_hear_of_the_coordinator_and_never_of_its_log() {
+    fn log_errors_become_coordinator_errors() {
         let told = Answer::Heartbeat(ErrorCode::None).refused(ErrorCode::NotLeaderOrFollower);
         assert_eq!(told, Answer::Heartbeat(ErrorCode::NotCoordinator));
         let told = Answer::Done(ErrorCode::None).refused(ErrorCode::NotEnoughReplicas);
@@ -190,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn members_do_not_hear_what_is_wrong_with_a_producer() {
+    fn producer_errors_do_not_reach_members() {
         let held = || Answer::Heartbeat(ErrorCode::None);
         assert_eq!(held().refused(ErrorCode::InvalidTxnState), held());
     }

@@ -1,4 +1,4 @@
-//! `GroupCoordinator`: the ledger over one partition of `__consumer_offsets`, and `Turn`, one decision being made.
+//! `GroupCoordinator`, the ledger of one partition of `__consumer_offsets`, and `Turn`, the context of one decision.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -16,14 +16,14 @@ use crate::streams::{StreamsGroup, StreamsRecord};
 use crate::timers::Timer;
 use crate::{Answer, Command, Decision, GroupOptions, GroupRecord, Soft, StoredGroup, Timeout};
 
-/// About what a group takes that is nothing but its name.
+/// The approximate memory of a group that has only a name.
 const GROUP_BYTES: usize = 512;
 
-/// The groups of one partition of the offsets topic, as its log has them.
+/// The ledger of one partition of the offsets topic: a replicated state machine with the groups and offsets in its log.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct GroupCoordinator {
     pub(crate) groups: BTreeMap<Str, StoredGroup>,
-    /// Groups of the consumer protocol. No id stands in both.
+    /// Groups of the consumer protocol. No id is in both maps.
     pub(crate) consumers: BTreeMap<Str, ConsumerGroup>,
     /// Streams groups. Their ids are in neither of the other maps.
     pub(crate) streams: BTreeMap<Str, StreamsGroup>,
@@ -31,16 +31,16 @@ pub struct GroupCoordinator {
     pub(crate) shares: BTreeMap<Str, ShareGroup>,
     pub(crate) offsets: Offsets,
     pub(crate) pending: PendingOffsets,
-    /// About what the groups' names take, and the consumer and streams groups.
+    /// The approximate memory of the groups' names, and that of the consumer and streams groups.
     name_bytes: usize,
     consumer_bytes: usize,
-    /// Records applied so far: tells which of two offsets came later in the log.
+    /// The number of records applied so far. It shows which of two offsets came later in the log.
     applied: u64,
 }
 
 impl GroupCoordinator {
-    /// The soft state of a coordinator that starts now: members that were stored begin a fresh session, and a group with
-    /// more members than `group.max.size` allows rebalances.
+    /// The soft state of a coordinator that starts now. Stored members get a new session, and a group with more members
+    /// than `group.max.size` rebalances.
     pub fn resume(&self, options: GroupOptions, now: Now) -> Soft {
         let mut soft = Soft::new(options, now);
         let mut turn = Turn::begin(self, &mut soft, now);
@@ -80,12 +80,12 @@ impl GroupCoordinator {
         self.groups.len() + self.consumers.len() + self.streams.len() + self.shares.len()
     }
 
-    /// About how many bytes the offsets take, with the names of all groups.
+    /// The approximate memory of the offsets and of all group names.
     fn offset_bytes(&self) -> usize {
         self.name_bytes + self.offsets.bytes() + self.pending.bytes()
     }
 
-    /// Tells the other coordinators what this one takes now. Its next decision, which does so too, may be far away.
+    /// Publishes this coordinator's memory use to the others. Its next decision does so too, but may be far away.
     pub fn share_usage(&self, soft: &mut Soft) {
         soft.own_groups.set(self.group_count());
         soft.consumer_bytes.set(self.consumer_bytes);
@@ -199,14 +199,15 @@ impl Ledger for GroupCoordinator {
     fn expire(&self, soft: &mut Soft, now: Now) -> Decision {
         let mut turn = Turn::begin(self, soft, now);
         let mut room = Room::new(&turn.soft.options);
-        // A timer that is set again for this very moment waits for the next call, so that this one ends.
+        // A timer that is rescheduled for this same moment waits for the next call, so that this call terminates.
         for _ in 0..turn.soft.timers.count_due(now.monotonic) {
             let Some(timer) = turn.soft.timers.pop_due(now.monotonic) else { break };
             let (written, is_cleanup) = (turn.out.records.len(), matches!(timer, Timer::Cleanup));
             turn.fire(timer);
             let written = &turn.out.records[written..];
             turn.soft.tally.note(written, is_cleanup);
-            // When a topic changes that all read, all groups have something to write: the others follow in the next call.
+            // A change of a topic that all groups read makes all of them write. The remaining ones follow in the next
+            // call.
             if !written.iter().all(|record| room.admits(record)) {
                 break;
             }
@@ -220,7 +221,7 @@ impl Ledger for GroupCoordinator {
 }
 
 impl GroupCoordinator {
-    /// Counts the name of the group that a record has made, or removed: never more than one.
+    /// Updates the memory of the names after a record has created or removed a group. A record affects at most one.
     fn count_name(&mut self, record: &GroupRecord, groups_before: usize) {
         let Some(group_id) = record.group_id() else { return };
         match self.group_count().cmp(&groups_before) {
@@ -230,7 +231,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// An offset of a group that does not exist makes one: that of a consumer which only commits.
+    /// Creates the group of an offset if it does not exist, as for a consumer that only commits offsets.
     fn hold_group(&mut self, group_id: &Str) {
         if !(self.groups.contains_key(group_id)
             || self.consumers.contains_key(group_id)
@@ -241,7 +242,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// An entry that says something makes the group, whichever of its entries comes first; one that removes does not.
+    /// Any entry except a tombstone creates the group, because any of its entries can come first.
     fn apply_consumer(&mut self, record: &ConsumerRecord) {
         let group_id = record.group.as_str();
         if matches!(record.entry, ConsumerEntry::Group(None)) {
@@ -256,7 +257,7 @@ impl GroupCoordinator {
             if record.entry.removes() {
                 return;
             }
-            // A group that only committed offsets so far becomes this one.
+            // This group replaces one that has only committed offsets so far.
             self.groups.remove(group_id);
             self.remove_streams(group_id);
             self.remove_share(group_id);
@@ -327,19 +328,20 @@ impl GroupCoordinator {
         removed.is_some()
     }
 
-    /// Are there offsets that keep a group of this id in being?
+    /// Whether a group of this id has offsets, which keep it from being removed.
     fn has_offsets(&self, group_id: &str) -> bool {
         self.offsets.group(group_id).is_some() || self.pending.has_group(group_id)
     }
 }
 
-/// One decision being made: what it may read, what it may change, what it has decided so far.
+/// A turn: the context of one decision, with the durable state to read, the soft state to change, and the output so
+/// far.
 pub(crate) struct Turn<'a> {
     pub(crate) durable: &'a GroupCoordinator,
     pub(crate) soft: &'a mut Soft,
     pub(crate) now: Now,
     pub(crate) out: Decision,
-    /// Groups of the consumer protocol as this decision leaves them so far; `None` for those that are gone.
+    /// The groups of the consumer protocol that this decision has changed; `None` for removed ones.
     pub(crate) drafts: BTreeMap<Str, Option<ConsumerGroup>>,
     /// The same for streams groups.
     pub(crate) streams_drafts: BTreeMap<Str, Option<StreamsGroup>>,
@@ -350,12 +352,12 @@ pub(crate) struct Turn<'a> {
 impl<'a> Turn<'a> {
     fn begin(durable: &'a GroupCoordinator, soft: &'a mut Soft, now: Now) -> Turn<'a> {
         while let Some(id) = soft.idle.pop_first() {
-            // Its record is applied by now and says all there is to say about it.
+            // The group's record is applied by now, and describes it fully.
             if soft.groups.get(id.as_str()).is_some_and(ClassicGroup::is_idle) {
                 soft.groups.remove(id.as_str());
             }
         }
-        // The log has what the last decision removed.
+        // The removals of the last decision are in the log.
         soft.cleared_topics.clear();
         durable.share_usage(soft);
         Turn {
@@ -379,7 +381,7 @@ impl<'a> Turn<'a> {
             Timer::Revocation { group, member } => self.fence_consumer(&group, &member, Timeout::Revocation),
             Timer::ClassicJoin { group, member } => self.fence_consumer(&group, &member, Timeout::Join),
             Timer::ClassicSync { group, member } => self.fence_consumer(&group, &member, Timeout::Sync),
-            Timer::Consumers(group_id) => self.tend_consumers(&group_id),
+            Timer::Consumers(group_id) => self.reconcile_consumers(&group_id),
             Timer::Session { group, member } => {
                 self.with_living(&group, |mut group| group.session_ended(&member));
             }
@@ -407,7 +409,7 @@ impl<'a> Turn<'a> {
         self.out.answers.push((ticket, answer));
     }
 
-    /// Is there such a group, alive or stored?
+    /// Whether the group exists, in memory or in the log.
     pub(crate) fn has_group(&self, group_id: &str) -> bool {
         self.soft.groups.contains_key(group_id)
             || self.durable.groups.contains_key(group_id)
@@ -417,7 +419,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Whether one more group may be created. If not, the rejection is noted.
-    pub(crate) fn has_room_for_group(&self) -> bool {
+    pub(crate) fn has_capacity_for_group(&self) -> bool {
         let Soft { options, usage, rejections, .. } = &*self.soft;
         let reached = if self.durable.group_count() >= options.max_groups {
             &machine::limits::GROUPS_OF_PARTITION
@@ -447,7 +449,7 @@ impl<'a> Turn<'a> {
         })
     }
 
-    /// A group brought to life from its record, or a new one.
+    /// The group's in-memory state, which is created from its record or as a new group if necessary.
     pub(crate) fn open_group(&mut self, group_id: &Str) -> GroupTurn<'_> {
         let stored = self.durable.groups.get(group_id.as_str());
         let key = match self.soft.groups.get_key_value(group_id.as_str()) {
@@ -476,7 +478,7 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// Does something with a group if it is alive, and lets it go if it is idle afterwards.
+    /// Runs `act` on a group that has in-memory state, and marks the group for release if it is idle afterwards.
     pub(crate) fn with_living<R: Default>(&mut self, group_id: &str, act: impl FnOnce(GroupTurn<'_>) -> R) -> R {
         let Some(group) = self.living_group(group_id) else { return R::default() };
         let result = act(group);
@@ -494,7 +496,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Forgets the soft state of a group that is removed.
-    pub(crate) fn bury(&mut self, group_id: &str) {
+    pub(crate) fn drop_soft_state(&mut self, group_id: &str) {
         self.soft.consumers.remove(group_id);
         if let Some(group) = self.soft.groups.remove(group_id) {
             group.cancel_timers(&mut self.soft.timers);

@@ -1,8 +1,8 @@
 //! DeleteGroups (42), versions 0-2: an administrator removes empty groups with all their offsets.
 //!
-//! A group may have more offsets than one decision can write. Then it is removed in steps, its own tombstone last, so that a
-//! coordinator that starts in between still knows the group. Between the steps nobody joins it or commits for it: they are
-//! told to come again, and find a new group. Requests are worked off one after the other.
+//! A group may have more offsets than one decision can write. It is then removed in steps, with its own tombstone last,
+//! so that a coordinator that starts in between still knows the group. Between the steps, joins and commits fail with a
+//! retriable error, and the retry finds a new group. Requests are processed one at a time.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -15,41 +15,41 @@ use crate::room::Room;
 use crate::timers::Timer;
 use crate::{Answer, GroupRecord};
 
-/// Groups are to be removed.
+/// A request to delete groups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeleteGroups {
-    /// Which.
+    /// The group ids.
     pub group_ids: Vec<Str>,
 }
 
-/// What became of one.
+/// The result for one group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeletedGroup {
     /// The group.
     pub group_id: Str,
-    /// Why it stays, or none.
+    /// The error code.
     pub error: ErrorCode,
 }
 
-/// A request of which not all groups are removed yet.
+/// A request whose groups are not all removed yet.
 #[derive(Debug)]
 pub(crate) struct Deletion {
     ticket: Ticket,
-    /// The groups to come, each once.
+    /// The remaining groups, without duplicates.
     left: VecDeque<Str>,
-    /// What became of those before.
+    /// The results so far.
     deleted: Vec<DeletedGroup>,
 }
 
 impl Deletion {
     fn new(ticket: Ticket, group_ids: Vec<Str>) -> Deletion {
-        // The answer is keyed by the group: one that is named twice is answered once.
+        // The response is keyed by group, so a group that is named twice gets one result.
         let mut seen = BTreeSet::new();
         let left = group_ids.into_iter().filter(|group_id| seen.insert(group_id.clone())).collect();
         Deletion { ticket, left, deleted: Vec::new() }
     }
 
-    /// The request is given up.
+    /// Abandons the request, and returns its ticket and response.
     pub(crate) fn abandon(self) -> (Ticket, Answer) {
         let left = self.left.into_iter().map(|group_id| DeletedGroup { group_id, error: ErrorCode::None });
         (self.ticket, Answer::DeleteGroups(self.deleted.into_iter().chain(left).collect()))
@@ -89,10 +89,10 @@ impl Turn<'_> {
         }
     }
 
-    /// What became of a group; `None` if there is more of it than there is room for.
+    /// Deletes a group and returns the result; `None` if the rest of it does not fit into this decision.
     fn delete_group(&mut self, group_id: &Str, room: &mut Room) -> Option<ErrorCode> {
         if !self.has_group(group_id) {
-            // Where it was begun, the last offsets have expired since, and the group with them.
+            // If the deletion had begun, the last offsets have expired since, and the group with them.
             let is_begun = self.soft.is_being_deleted(group_id);
             return Some(if is_begun { ErrorCode::None } else { ErrorCode::GroupIdNotFound });
         }
@@ -122,7 +122,7 @@ impl Turn<'_> {
             }
             self.out.records.push(record);
         }
-        self.bury(group_id);
+        self.drop_soft_state(group_id);
         if is_consumer {
             self.forget_consumer_group(group_id);
         } else if is_streams {

@@ -10,27 +10,27 @@ use crate::Answer;
 use crate::classic::{ClassicGroup, GroupState};
 use crate::coordinator::Turn;
 
-/// Groups are asked about.
+/// A request to describe groups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribeGroups {
-    /// Which.
+    /// The group ids.
     pub group_ids: Vec<Str>,
     /// Version 6 and later: a group that is not there is an error.
     pub reports_missing_group: bool,
 }
 
-/// A group as it is now.
+/// The description of a group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribedGroup {
     /// The group.
     pub group_id: Str,
-    /// Why it cannot be told, or none.
+    /// The error code.
     pub error: ErrorCode,
-    /// The same in words.
+    /// The error message.
     pub error_message: Option<Str>,
-    /// Its state; with another error than GROUP_ID_NOT_FOUND answers say "".
+    /// Its state. With an error other than GROUP_ID_NOT_FOUND, the response has "".
     pub state: GroupState,
-    /// What its members agree on.
+    /// The group's protocol type.
     pub protocol_type: Str,
     /// The selected protocol, if the group is stable.
     pub protocol_name: Str,
@@ -38,7 +38,7 @@ pub struct DescribedGroup {
     pub members: Vec<DescribedMember>,
 }
 
-/// A member as it is now.
+/// The description of a member.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribedMember {
     /// Its id.
@@ -47,11 +47,11 @@ pub struct DescribedMember {
     pub instance_id: Option<Str>,
     /// The client id of the request that made it a member.
     pub client_id: Str,
-    /// Where that request came from.
+    /// The client address of that request.
     pub client_host: Str,
-    /// What it said for the selected protocol, if the group is stable.
+    /// Its metadata for the selected protocol, if the group is stable.
     pub metadata: Bytes,
-    /// Its share.
+    /// The member's assignment.
     pub assignment: Bytes,
 }
 
@@ -68,7 +68,7 @@ impl DescribedGroup {
         }
     }
 
-    /// Groups of other types are not there either, as far as this question goes.
+    /// For DescribeGroups, groups of other types count as missing too.
     fn missing(group_id: Str, is_error: bool, is_other_type: bool) -> DescribedGroup {
         let reason = if is_other_type { "is not a classic group" } else { "not found" };
         let message = is_error.then(|| Str::from(format!("Group {group_id} {reason}.")));

@@ -3,8 +3,9 @@
 //! Both depend on client settings that a broker cannot see, such as the request timeout. So they apply only to
 //! `vltava-client`, and to other clients if `vltava.heartbeat.hold.ms` is set. All other members get Kafka's behavior.
 //!
-//! Nothing reaches a member between a response and its next heartbeat. So in groups whose coordinator sets the interval,
-//! a member gets a short one for a while after a change: changes seldom come alone, and most take several steps.
+//! Nothing reaches a member between a response and its next heartbeat. So in groups whose coordinator sets the
+//! interval, a member gets a short one for a while after a change: changes seldom come alone, and most take several
+//! steps.
 //!
 //! librdkafka sends a heartbeat one interval after the previous one, and closes the connection if the response takes
 //! longer than that interval. So in the consumer protocol, the coordinator leaves 1 s of each interval for the
@@ -51,7 +52,8 @@ impl Holding {
         }
     }
 
-    /// The hold for a member that was given this interval. It counts from the request, so the response must arrive in it.
+    /// The hold for a member that was given this interval. It counts from the request, so the response must arrive in
+    /// it.
     pub(crate) fn ms_within(self, interval_ms: i32) -> i32 {
         let margin_ms = match self {
             Holding::OwnClient => (interval_ms / 5).min(250),

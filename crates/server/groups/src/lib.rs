@@ -1,4 +1,4 @@
-//! Consumer groups and their offsets as a Ledger: one `GroupCoordinator` per partition of `__consumer_offsets`.
+//! Consumer groups and their offsets as a ledger: one `GroupCoordinator` per partition of `__consumer_offsets`.
 //!
 //! ```text
 //!  Command ──> Turn (coordinator.rs) ──> classic/{join,sync,heartbeat,leave}.rs   members come and go
@@ -6,22 +6,22 @@
 //!                                        consumer/                                groups that the coordinator assigns
 //!                                        streams/                                 streams groups (KIP-1071)
 //!                                        share/                                   share groups (KIP-932)
-//!                                        {describe,list,delete_groups}.rs         what people ask
-//!  Record  ──> GroupCoordinator::apply ──> stored.rs, offsets/                    what survives
+//!                                        {describe,list,delete_groups}.rs         administrative requests
+//!  Record  ──> GroupCoordinator::apply ──> stored.rs, offsets/                    the durable state
 //! ```
 //!
-//! Durable is what the log says: a group's last persisted generation (`StoredGroup`) and its offsets. `Soft` is the rest of a
-//! living group: its state machine, who waits for an answer, sessions and timers. Only groups with members or pending
-//! members live in `Soft`; an empty group is nothing but its record, and is brought to life by the next join.
+//! The durable state is in the log: a group's last persisted generation (`StoredGroup`) and its offsets. `Soft` has the
+//! rest, in memory only: state machines, waiting requests, sessions and timers. It holds only *living* groups, which
+//! have members or pending members. An empty group exists only as its record until the next join.
 //!
-//! What the driver must keep to:
-//! - Records of a decision are applied before the next decision is asked for.
-//! - An answer leaves when everything that was appended before it is committed, also if its own decision wrote nothing:
-//!   a follower that syncs right after the leader is answered from state whose record may still be on its way.
-//! - When an append fails, or the partition moves away: `Soft::abandon` answers all who wait, and the ledger is rebuilt from
-//!   its log with `GroupCoordinator::resume`.
-//! - A held heartbeat blocks the answers behind it on its connection. A commit, join, sync or leave of the same member
-//!   releases it; for every other request on that connection the driver sends `Command::ReleaseHeartbeat` first.
+//! The driver must follow these rules:
+//! - It applies the records of a decision before it requests the next one.
+//! - It sends a response when all earlier appends are committed, even if the response's own decision wrote nothing. A
+//!   follower that syncs right after the leader sees state whose record may not be committed yet.
+//! - When an append fails or the partition moves away, `Soft::abandon` fails all waiting requests, and
+//!   `GroupCoordinator::resume` rebuilds the soft state from the ledger.
+//! - A held heartbeat blocks the later responses on its connection. A commit, join, sync or leave of the same member
+//!   releases it; before any other request on that connection the driver sends `Command::ReleaseHeartbeat`.
 
 mod batch_size;
 mod census;
@@ -86,5 +86,5 @@ pub use streams::{
 pub use tally::Tally;
 pub use usage::Usage;
 
-/// What a turn of the coordinator decides.
+/// The records and responses of one decision of the coordinator.
 pub type Decision = machine::Decision<GroupRecord, Answer>;

@@ -9,10 +9,10 @@ use crate::Answer;
 use crate::classic::{CONSUMER, GroupState};
 use crate::coordinator::Turn;
 
-/// The type of a group: by which protocol its members share the work.
+/// The type of a group, which is the protocol of its members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupType {
-    /// The leader among the members assigns.
+    /// The group leader computes the assignment.
     Classic,
     /// The coordinator assigns (KIP-848).
     Consumer,
@@ -23,7 +23,7 @@ pub enum GroupType {
 }
 
 impl GroupType {
-    /// The name that answers use.
+    /// The name that responses use.
     pub const fn name(self) -> &'static str {
         match self {
             GroupType::Classic => "classic",
@@ -34,12 +34,12 @@ impl GroupType {
     }
 }
 
-/// Groups are to be listed.
+/// A ListGroups request.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ListGroups {
-    /// Only those in one of these states, in any case; empty for all. A state that is none matches nothing.
+    /// The states to list, ignoring case; empty for all. An unknown state matches nothing.
     pub states: Vec<Str>,
-    /// Only those of one of these types, in any case; empty for all.
+    /// The types to list, ignoring case; empty for all.
     pub types: Vec<Str>,
 }
 
@@ -48,11 +48,11 @@ pub struct ListGroups {
 pub struct ListedGroup {
     /// The group.
     pub group_id: Str,
-    /// What its members agree on; empty for a group that only commits offsets.
+    /// Its protocol type; empty for a group that only commits offsets.
     pub protocol_type: Str,
     /// Its type.
     pub group_type: GroupType,
-    /// Its state, as answers name it.
+    /// Its state, as responses name it.
     pub state: &'static str,
 }
 

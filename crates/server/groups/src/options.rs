@@ -12,15 +12,15 @@ use crate::{ConsumerOptions, ShareOptions, StreamsOptions};
 /// The settings of a coordinator.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GroupOptions {
-    /// `group.min.session.timeout.ms`: a join that asks for less is refused.
+    /// `group.min.session.timeout.ms`: a join with a shorter timeout is rejected.
     pub min_session_timeout_ms: i32,
-    /// `group.max.session.timeout.ms`: a join that asks for more is refused.
+    /// `group.max.session.timeout.ms`: a join with a longer timeout is rejected.
     pub max_session_timeout_ms: i32,
     /// `group.initial.rebalance.delay.ms`: how long the first rebalance of an empty group waits for more members.
     pub initial_rebalance_delay_ms: i32,
     /// `group.max.size`: members of one group.
     pub max_group_size: usize,
-    /// A new member whose join is not answered within this time is dropped: it may have gone without a word.
+    /// A new member whose join does not complete within this time is removed, because its client may be gone.
     pub new_member_join_timeout_ms: i32,
     /// Groups of the consumer protocol.
     pub consumer: ConsumerOptions,
@@ -50,21 +50,22 @@ pub struct GroupOptions {
     pub codec: Codec,
     /// `compression.type` of the offsets topic, unless it is `producer`. It takes precedence over `codec`.
     pub topic_compression: Option<Compression>,
-    /// Groups in one partition of the offsets topic; more are refused with POLICY_VIOLATION.
+    /// Groups in one partition of the offsets topic; more are rejected with POLICY_VIOLATION.
     pub max_groups: usize,
-    /// Groups of all coordinators that share a [`Usage`](crate::Usage); more are refused in the same way.
+    /// Groups of all coordinators that share a [`Usage`](crate::Usage); more are rejected in the same way.
     pub max_groups_of_node: usize,
-    /// Bytes that the members of their groups take, with what they say of themselves and what they are given. Who would take more
-    /// is refused with GROUP_MAX_SIZE_REACHED.
+    /// The memory limit for the members of those groups, with their metadata and assignments. A request that would
+    /// exceed it fails with GROUP_MAX_SIZE_REACHED.
     pub max_member_bytes: usize,
-    /// Bytes that the offsets of their groups take, with the groups' names. Groups and offsets that are new are refused with
-    /// POLICY_VIOLATION beyond it.
+    /// The memory limit for the offsets and names of those groups. Beyond it, new groups and offsets fail with
+    /// POLICY_VIOLATION.
     pub max_offset_bytes: usize,
-    /// Member ids of one group that were handed out and not used yet; more are refused with GROUP_MAX_SIZE_REACHED.
+    /// Member ids of one group that were handed out and not used yet; more are rejected with GROUP_MAX_SIZE_REACHED.
     pub max_pending_members: usize,
-    /// DeleteGroups requests that are not done; more are told to come again.
+    /// The maximum number of unfinished DeleteGroups requests. Further ones fail with a retriable error.
     pub max_pending_deletions: usize,
-    /// Deleted topics whose offsets are not removed yet; of more the offsets are left to expire.
+    /// The maximum number of deleted topics whose offsets wait for removal. The offsets of further topics are left to
+    /// expire.
     pub max_deleted_topics: usize,
 }
 

@@ -1,6 +1,6 @@
-//! `GroupRecord`: one entry of a partition of `__consumer_offsets`, as far as consumer groups and offsets care.
+//! `GroupRecord`: one record of a partition of `__consumer_offsets`.
 //!
-//! Records of other kinds are kept as they are and change nothing.
+//! Records of unknown types are kept unchanged and have no effect.
 
 use bytes::Bytes;
 use records::{GroupMetadataKey, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue};
@@ -11,7 +11,7 @@ use crate::offsets::OffsetAndMetadata;
 use crate::share::ShareRecord;
 use crate::streams::StreamsRecord;
 
-/// Who writes in a transaction.
+/// The producer of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Producer {
     /// The producer's id.
@@ -23,21 +23,21 @@ pub struct Producer {
 /// One entry of the log.
 #[derive(Clone, Debug, PartialEq)]
 pub enum GroupRecord {
-    /// An offset was committed, or is gone.
+    /// Commits or deletes an offset.
     OffsetCommit {
-        /// Whose offset it is.
+        /// The group, topic and partition.
         key: OffsetCommitKey,
         /// `None` removes it.
         value: Option<OffsetCommitValue>,
     },
-    /// A group has a new generation or state, or is gone.
+    /// Stores a group's new generation or state, or deletes the group.
     GroupMetadata {
         /// The group.
         key: GroupMetadataKey,
         /// `None` removes it.
         value: Option<GroupMetadataValue>,
     },
-    /// Something about a group of the consumer protocol.
+    /// A record of a group of the consumer protocol.
     Consumer(ConsumerRecord),
     /// A record of a streams group.
     Streams(StreamsRecord),
@@ -45,23 +45,23 @@ pub enum GroupRecord {
     Share(ShareRecord),
     /// An offset that takes effect when its transaction commits: a record of a transactional batch of this producer.
     TransactionalOffsetCommit {
-        /// Whose transaction it is.
+        /// The transaction's producer.
         producer: Producer,
-        /// Whose offset it is.
+        /// The group, topic and partition.
         key: OffsetCommitKey,
         /// The offset.
         value: OffsetCommitValue,
     },
     /// The transaction of this producer ended: a control batch.
     EndTransaction {
-        /// Whose transaction it was.
+        /// The transaction's producer.
         producer: Producer,
         /// The epoch of the transaction coordinator that ended it.
         coordinator_epoch: i32,
         /// Committed or aborted?
         committed: bool,
     },
-    /// Something else, kept as it is.
+    /// A record of an unknown type, kept unchanged.
     Unknown {
         /// The key's bytes, with the type number in front.
         key: Bytes,
@@ -70,7 +70,7 @@ pub enum GroupRecord {
     },
 }
 
-/// What a record costs beside its own bytes: lengths, deltas and version numbers, generously.
+/// A generous estimate of a record's overhead: lengths, deltas and version numbers.
 const FRAME_BYTES: usize = 64;
 /// The same for one member inside a group's record.
 const MEMBER_FRAME_BYTES: usize = 32;
@@ -96,7 +96,7 @@ impl GroupRecord {
         }
     }
 
-    /// The offset of a partition is gone.
+    /// The tombstone of a partition's offset.
     pub(crate) fn offset_tombstone(group: &Str, topic: &Str, partition: i32) -> GroupRecord {
         GroupRecord::OffsetCommit { key: offset_key(group, topic, partition), value: None }
     }
@@ -106,7 +106,7 @@ impl GroupRecord {
         GroupRecord::GroupMetadata { key: GroupMetadataKey { group: group.clone() }, value: Some(value) }
     }
 
-    /// A group is gone.
+    /// The tombstone of a group.
     pub(crate) fn group_tombstone(group: &Str) -> GroupRecord {
         GroupRecord::GroupMetadata { key: GroupMetadataKey { group: group.clone() }, value: None }
     }
@@ -125,7 +125,7 @@ impl GroupRecord {
         }
     }
 
-    /// About how many bytes it takes in the log; never less than it does.
+    /// An upper estimate of its size in the log.
     pub(crate) fn estimated_bytes(&self) -> usize {
         FRAME_BYTES
             + match self {

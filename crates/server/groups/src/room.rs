@@ -1,4 +1,4 @@
-//! `Room`: what one decision may still write. Long work is cut into decisions that the log can take.
+//! `Room`: the byte budget of one decision. Long work is split into decisions that each fit into a batch.
 
 use machine::{for_newcomers, limits};
 use types::ErrorCode;
@@ -7,20 +7,20 @@ use crate::consumer::Refusal;
 use crate::coordinator::Turn;
 use crate::{GroupOptions, GroupRecord};
 
-/// What is left of the bytes that one decision may write.
+/// The remaining bytes that one decision may write.
 pub(crate) struct Room {
     left: usize,
     is_untouched: bool,
 }
 
 impl Room {
-    /// Half of what the log takes: the sizes are estimates.
+    /// Half of the batch limit, because the sizes are estimates.
     pub(crate) fn new(options: &GroupOptions) -> Room {
         Room { left: options.max_record_bytes.min(options.max_uncompressed_bytes()) / 2, is_untouched: true }
     }
 
-    /// Takes what a record needs; false if there is not so much left. The first record is always let in: with settings that
-    /// leave no room for a single one, the log shall say so, rather than the work begin again and again.
+    /// Deducts a record's size, or returns false if it does not fit. The first record is always admitted. If even that
+    /// exceeds the limit, the log reports the error, and the work does not restart forever.
     pub(crate) fn admits(&mut self, record: &GroupRecord) -> bool {
         let size = record.estimated_bytes();
         if size > self.left && !self.is_untouched {
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_record_is_let_in_whatever_its_size() {
+    fn first_record_is_admitted_at_any_size() {
         let record = GroupRecord::group_tombstone(&Str::from("g"));
         let size = record.estimated_bytes();
         for (max_record_bytes, admitted) in [(0, 1), (2 * size, 1), (4 * size, 2), (5 * size, 2)] {

@@ -1,4 +1,4 @@
-//! `Soft`: what a coordinator keeps in memory only: living groups, who waits for an answer, and timers.
+//! `Soft`: the state that a coordinator keeps only in memory: living groups, waiting requests and timers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -19,21 +19,22 @@ use crate::tally::Tally;
 use crate::timers::{Timer, Timers};
 use crate::{Answer, GroupOptions, Usage};
 
-/// What need not survive the coordinator. Made by `GroupCoordinator::resume`.
+/// The soft state: state that is not in the log, and is lost when the coordinator moves. `GroupCoordinator::resume`
+/// creates it.
 #[derive(Debug)]
 pub struct Soft {
     pub(crate) options: GroupOptions,
-    /// What the groups of all coordinators take, this one's included.
+    /// The usage of all coordinators, including this one.
     pub(crate) usage: Usage,
-    /// Of that, the groups that are here.
+    /// This coordinator's part of the group count.
     pub(crate) own_groups: Share,
-    /// Of that, the bytes of the consumer and streams groups that are here. Classic groups have their own shares.
+    /// The memory of this coordinator's consumer and streams groups. Classic groups charge theirs separately.
     pub(crate) consumer_bytes: Share,
-    /// Of that, the bytes of the offsets that are here, with the names of all groups.
+    /// The memory of this coordinator's offsets and group names.
     pub(crate) offset_bytes: Share,
     /// Groups with members or pending members; an idle one stays until its record is applied.
     pub(crate) groups: BTreeMap<Str, ClassicGroup>,
-    /// Members of groups of the consumer protocol that were heard of; at most the members that are stored.
+    /// The members of consumer protocol groups that have contacted this coordinator; at most the stored members.
     pub(crate) consumers: BTreeMap<Str, LivingMembers>,
     /// Groups of that protocol whose topics may have changed; each has a timer.
     pub(crate) stale_groups: BTreeSet<Str>,
@@ -41,20 +42,20 @@ pub struct Soft {
     pub(crate) streams: BTreeMap<Str, LivingStreams>,
     /// Share groups with members or an unfinished change of share state.
     pub(crate) shares: BTreeMap<Str, LivingShare>,
-    /// What the cluster has.
+    /// The cluster's topics.
     pub(crate) topics: Topics,
     pub(crate) timers: Timers,
     /// Set while a search for expired offsets is unfinished.
     pub(crate) expiry_cursor: Option<crate::offsets::ExpiryCursor>,
-    /// Groups that were seen idle; they are dropped at the next turn. At most one entry a living group.
+    /// Groups that were found idle, which the next decision drops. There is at most one entry for each living group.
     pub(crate) idle: BTreeSet<Str>,
     /// DeleteGroups requests that are not done, at most `max_pending_deletions`.
     pub(crate) deletions: VecDeque<Deletion>,
-    /// The group of the first of them of which a part is removed.
+    /// The partly removed group of the first of those requests.
     pub(crate) deleting: Option<Str>,
     /// Topics whose offsets are not all removed yet, at most `max_deleted_topics`.
     pub(crate) deleted_topics: VecDeque<DeletedTopic>,
-    /// Those of which the last decision has removed the rest, if the log takes it.
+    /// The topics whose last offsets the previous decision removed, provided that its append succeeds.
     pub(crate) cleared_topics: Vec<DeletedTopic>,
     pub(crate) tally: Tally,
     /// The groups whose last assignment did not fit into memory; at most `MAX_UNASSIGNED`.
@@ -125,7 +126,7 @@ impl Soft {
         self
     }
 
-    /// Counts what is here with what other coordinators have, so that the limits hold for all of them together.
+    /// Counts this coordinator's memory in a shared `Usage`, so that the limits apply to all coordinators together.
     #[must_use]
     pub fn with_usage(mut self, usage: Usage) -> Soft {
         self.own_groups.move_to(&usage.groups);
@@ -136,7 +137,7 @@ impl Soft {
         self
     }
 
-    /// Notes there what is rejected at a limit.
+    /// Records the rejections at a limit in `rejections`.
     #[must_use]
     pub fn with_rejections(mut self, rejections: Rejections) -> Soft {
         self.rejections = rejections;
@@ -155,7 +156,7 @@ impl Soft {
         self.options = options;
     }
 
-    /// What was decided since this was asked last.
+    /// Takes the counts of the decisions since the last call.
     pub fn take_tally(&mut self) -> Tally {
         std::mem::take(&mut self.tally)
     }
@@ -165,15 +166,15 @@ impl Soft {
         self.events.take()
     }
 
-    /// The log has refused the last decision: these are the deleted topics whose offsets may still be there.
+    /// After the log has rejected the last decision, takes the deleted topics whose offsets may remain.
     pub fn take_deleted_topics(&mut self) -> Vec<DeletedTopic> {
         let mut topics = std::mem::take(&mut self.cleared_topics);
         topics.extend(self.deleted_topics.drain(..));
         topics
     }
 
-    /// Answers all who wait with this code, because the partition moves away or its log failed. The soft state is done
-    /// with afterwards: make a new one with `GroupCoordinator::resume`.
+    /// Fails all waiting requests with this code, because the partition moves away or its log failed. The soft state is
+    /// unusable afterwards: create a new one with `GroupCoordinator::resume`.
     pub fn abandon(&mut self, code: ErrorCode) -> Vec<(Ticket, Answer)> {
         let mut answers = Vec::new();
         for group in self.groups.values_mut() {
@@ -196,14 +197,14 @@ impl Soft {
         answers.into_iter().map(|(ticket, answer)| (ticket, answer.refused(code))).collect()
     }
 
-    /// How many requests wait for an answer: joins, syncs, held heartbeats and deletions.
+    /// How many requests wait for a response: joins, syncs, held heartbeats and deletions.
     pub fn waiting(&self) -> usize {
         let held = self.consumers.values().flat_map(BTreeMap::values).filter(|member| member.held.is_some()).count();
         let of_shares = self.shares.values().filter_map(LivingShare::waiting).count();
         self.groups.values().map(ClassicGroup::waiting).sum::<usize>() + of_shares + held + self.deletions.len()
     }
 
-    /// Is a part of this group removed, and the rest about to be?
+    /// Whether this group is partly removed, and the rest is about to be.
     pub(crate) fn is_being_deleted(&self, group_id: &str) -> bool {
         self.deleting.as_ref().is_some_and(|deleting| deleting.as_str() == group_id)
     }

@@ -1,4 +1,4 @@
-//! `StoredGroup`: a group as its last GroupMetadata record has it, which is all that a new coordinator knows of it.
+//! `StoredGroup`: the content of a group's last GroupMetadata record, which is all that a new coordinator knows of it.
 
 use bytes::Bytes;
 use records::GroupMetadataValue;
@@ -9,15 +9,15 @@ use types::{Str, TimestampMs};
 pub struct StoredGroup {
     /// The generation of the last completed rebalance.
     pub generation: i32,
-    /// What the members agree on, "consumer" for consumers; `None` for a group that only commits offsets.
+    /// The protocol type, "consumer" for consumers; `None` for a group that only commits offsets.
     pub protocol_type: Option<Str>,
     /// The selected protocol; `None` while the group is empty.
     pub protocol_name: Option<Str>,
-    /// The member that assigns; `None` while the group is empty.
+    /// The group leader; `None` while the group is empty.
     pub leader: Option<Str>,
-    /// When the group got into the state that was persisted; records of old versions do not say.
+    /// When the group entered the persisted state; `None` in old record versions.
     pub state_timestamp: Option<TimestampMs>,
-    /// The members of the generation. None: the group is empty. Some: it was stable.
+    /// The members of the generation. A group without members is empty, and any other was stable.
     pub members: Vec<StoredMember>,
 }
 
@@ -30,15 +30,15 @@ pub struct StoredMember {
     pub instance_id: Option<Str>,
     /// The client id of the request that made it a member.
     pub client_id: Str,
-    /// Where that request came from.
+    /// The client address of that request.
     pub client_host: Str,
     /// How long the group waits for it in a rebalance.
     pub rebalance_timeout_ms: i32,
-    /// How long it may stay silent.
+    /// Its session timeout.
     pub session_timeout_ms: i32,
-    /// What it said for the selected protocol.
+    /// Its metadata for the selected protocol.
     pub subscription: Bytes,
-    /// What the leader gave it.
+    /// Its assignment from the leader.
     pub assignment: Bytes,
 }
 

@@ -1,22 +1,22 @@
-//! `Tally`: what a coordinator has decided, for whoever counts it.
+//! `Tally`: counts of a coordinator's decisions, for metrics.
 
 use crate::GroupRecord;
 use crate::consumer::{ConsumerEntry, ConsumerRecord};
 
-/// What was decided since somebody asked last.
+/// The counts since the tally was last taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     /// Offsets that were committed, those of open transactions included.
     pub offsets_committed: u64,
-    /// Offsets that were removed because they were old.
+    /// Offsets that expired.
     pub offsets_expired: u64,
-    /// Offsets that were removed because somebody wanted it, or with their group or topic.
+    /// Offsets that were deleted on request, or with their group or topic.
     pub offsets_deleted: u64,
     /// Rebalances of classic groups that were completed.
     pub classic_rebalances: u64,
     /// Epochs that groups of the consumer protocol have begun: each is a rebalance.
     pub consumer_rebalances: u64,
-    /// Times that such a group went on with what it had, because there was no memory for what it should have.
+    /// How often such a group kept its assignment because the new target did not fit into memory.
     pub targets_put_off: u64,
     /// Epochs that streams groups have started.
     pub streams_rebalances: u64,
@@ -25,7 +25,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Counts what these records say. `of_age`: what they remove was too old.
+    /// Counts these records. `of_age` means that their tombstones are for expired offsets.
     pub(crate) fn note(&mut self, records: &[GroupRecord], of_age: bool) {
         for record in records {
             let count = match record {

@@ -1,28 +1,28 @@
-//! `Timer`: what a coordinator of groups is to do when its time has come.
+//! `Timer`: the scheduled work of a group coordinator.
 
 use types::Str;
 
-/// All that it is to do.
+/// All timers of a coordinator.
 pub(crate) type Timers = machine::Timers<Timer>;
 
-/// What happens when the time has come.
+/// The action of a timer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
     /// The join phase of this group ends.
     Join(Str),
     /// Members of this group that have not synced are dropped.
     Sync(Str),
-    /// This member, or this pending member, was not heard of for its session timeout.
+    /// The session of this member or pending member has expired.
     Session { group: Str, member: Str },
-    /// This member of a consumer group must have given up by now what it was asked to.
+    /// This member of a consumer group has not revoked its partitions within its rebalance timeout.
     Revocation { group: Str, member: Str },
     /// This classic member of a consumer group must have rejoined by now.
     ClassicJoin { group: Str, member: Str },
-    /// The same, synced.
+    /// This classic member of a consumer group must have synced by now.
     ClassicSync { group: Str, member: Str },
-    /// This consumer group is brought up to date, and its members that wait hear of it.
+    /// Reconciles this consumer group, and responds to its held heartbeats.
     Consumers(Str),
-    /// The held heartbeat of this member is answered.
+    /// Responds to this member's held heartbeat.
     HeldHeartbeat { group: Str, member: Str },
     /// The session of this member of a streams group has expired.
     StreamsSession { group: Str, member: Str },

@@ -1,9 +1,9 @@
-//! `Usage`: what the groups of a node take together. Each coordinator knows one partition of the offsets topic; limits that protect
-//! the node's memory hold for all of them.
+//! `Usage`: the total memory of a node's groups. Each coordinator has one partition of the offsets topic, but the
+//! limits that protect the node's memory apply to all of them together.
 
 use machine::Total;
 
-/// Counts that the coordinators of a node share. Clones are the same counts.
+/// Counts that the coordinators of a node share. Clones refer to the same counts.
 #[derive(Clone, Debug, Default)]
 pub struct Usage {
     pub(crate) groups: Total,
@@ -17,7 +17,7 @@ impl Usage {
         self.groups.get()
     }
 
-    /// About how many bytes the members of all groups take, with what they say of themselves and what they are given.
+    /// The approximate memory of the members of all groups, with their metadata and assignments.
     pub fn member_bytes(&self) -> usize {
         self.member_bytes.get()
     }
@@ -27,7 +27,7 @@ impl Usage {
         &self.offset_bytes
     }
 
-    /// About how many bytes committed offsets take, with the names of their groups.
+    /// The approximate memory of the committed offsets and their groups' names.
     pub fn offset_bytes(&self) -> usize {
         self.offset_bytes.get()
     }

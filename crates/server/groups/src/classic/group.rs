@@ -1,4 +1,4 @@
-//! `ClassicGroup`: a living group. Its fields, the questions asked of it and its record; what happens to it is in `turn.rs`.
+//! `ClassicGroup`: the in-memory state of a classic group, its queries and its record. `turn.rs` changes it.
 
 use std::collections::BTreeSet;
 
@@ -16,16 +16,17 @@ use crate::stored::StoredGroup;
 use crate::timers::{Timer, Timers};
 use crate::{Answer, GroupRecord, Usage};
 
-/// The first rebalance of a group waits while members keep coming: in steps, and not longer than their rebalance timeout.
+/// The first rebalance of a group waits while members keep joining. It waits in steps, and at most for their rebalance
+/// timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct InitialDelay {
-    /// The step under way.
+    /// The length of the current step.
     pub(crate) delay_ms: i32,
-    /// What is left for further steps.
+    /// The time left for further steps.
     pub(crate) remaining_ms: i32,
 }
 
-/// A living group.
+/// A living group: a classic group that has in-memory state, because it has members or pending members.
 #[derive(Debug)]
 pub(crate) struct ClassicGroup {
     pub(crate) id: Str,
@@ -40,13 +41,13 @@ pub(crate) struct ClassicGroup {
     pub(crate) pending_joins: PendingJoins,
     /// Members of this generation that have not synced yet.
     pub(crate) pending_syncs: BTreeSet<Str>,
-    /// Somebody joined during the step of the initial delay that is under way.
+    /// A member joined during the current step of the initial delay.
     pub(crate) new_member_added: bool,
     pub(crate) initial_delay: Option<InitialDelay>,
 }
 
 impl ClassicGroup {
-    /// A group that nobody has heard of yet.
+    /// A new, empty group.
     pub(crate) fn new(id: Str, wall_ms: TimestampMs) -> ClassicGroup {
         ClassicGroup {
             id,
@@ -65,7 +66,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A group as its record has it.
+    /// Restores a group from its record.
     pub(crate) fn from_stored(id: Str, stored: &StoredGroup) -> ClassicGroup {
         let mut group = ClassicGroup::new(id, 0);
         group.state = if stored.members.is_empty() { GroupState::Empty } else { GroupState::Stable };
@@ -81,7 +82,7 @@ impl ClassicGroup {
         group
     }
 
-    /// What it takes is a part of this from now on.
+    /// Charges the group's memory to `usage` from now on.
     pub(crate) fn count_in(&mut self, usage: &Usage) {
         self.members.count_in(usage);
         self.pending_joins.count_in(usage);
@@ -100,7 +101,7 @@ impl ClassicGroup {
         self.state_timestamp
     }
 
-    /// Moves on to another state.
+    /// Changes the group's state.
     pub(crate) fn transition_to(&mut self, next: GroupState, wall_ms: TimestampMs) {
         assert!(self.state.precedes(next), "group {} cannot go from {} to {next}", self.id, self.state);
         self.previous_state = self.state;
@@ -108,7 +109,7 @@ impl ClassicGroup {
         self.state_timestamp = Some(wall_ms);
     }
 
-    /// Nothing that its record does not say?
+    /// Whether the group is empty and has no pending members, so that its record describes it fully.
     pub(crate) fn is_idle(&self) -> bool {
         self.state == GroupState::Empty && self.pending_joins.is_empty()
     }
@@ -121,22 +122,22 @@ impl ClassicGroup {
         self.protocol_type.as_ref().is_some_and(|protocol_type| protocol_type.as_str() == CONSUMER)
     }
 
-    /// Have all members rejoined, and all who were given an id used it?
+    /// Whether all members have rejoined, and all pending members have joined.
     pub(crate) fn all_joined(&self) -> bool {
         self.members.len() == self.members.awaiting_join() && self.pending_joins.is_empty()
     }
 
-    /// Could a member that speaks these protocols be in the group?
+    /// Whether a member with these protocols is compatible with the group.
     pub(crate) fn supports_protocols<'n>(&self, protocol_type: &str, mut names: impl Iterator<Item = &'n Str>) -> bool {
         if self.state == GroupState::Empty {
             !protocol_type.is_empty() && names.next().is_some()
         } else {
             self.protocol_type.as_ref().is_some_and(|ours| ours.as_str() == protocol_type)
-                && names.any(|name| self.members.all_speak(name))
+                && names.any(|name| self.members.all_support(name))
         }
     }
 
-    /// Is this a member, and is it the one that its instance id stands for?
+    /// Checks that the member exists, and that it is the current member for its instance id.
     pub(crate) fn validate_member(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), ErrorCode> {
         if let Some(instance_id) = instance_id {
             match self.members.of_instance(instance_id) {
@@ -148,7 +149,8 @@ impl ClassicGroup {
         if self.members.contains(member_id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
     }
 
-    /// Those of these topics that the group reads. Of consumers it is assumed for all while their metadata does not tell.
+    /// The topics among these that the group reads. If the metadata of its consumers cannot be read, that is all of
+    /// them.
     pub(crate) fn read_among<'t>(&self, topics: impl Iterator<Item = &'t Str>) -> BTreeSet<&'t [u8]> {
         if !self.uses_consumer_protocol() {
             return BTreeSet::new();
@@ -156,14 +158,14 @@ impl ClassicGroup {
         let topics: BTreeSet<&[u8]> = topics.map(|topic| topic.as_bytes()).collect();
         let protocol_name = self.protocol_name.as_deref();
         let mut read = BTreeSet::new();
-        let is_told = self.members.iter().all(|member| {
-            // A static member that comes back with another subscription keeps what it had.
+        let are_subscriptions_known = self.members.iter().all(|member| {
+            // A static member that returns with another subscription keeps its assignment.
             each_assigned_topic(&member.assignment, |name| read.extend(topics.get(name)));
             protocol_name.is_some_and(|protocol_name| {
                 each_topic(&member.metadata(protocol_name), |name| read.extend(topics.get(name))).is_ok()
             })
         });
-        if is_told { read } else { topics }
+        if are_subscriptions_known { read } else { topics }
     }
 
     /// Visits the topics in the members' assignments and subscriptions, also before a protocol has been selected.
@@ -178,7 +180,7 @@ impl ClassicGroup {
         }
     }
 
-    /// What a member is told when the join phase is over; only the leader learns of the others.
+    /// A member's JoinGroup response at the end of the join phase. Only the leader gets the member list.
     pub(crate) fn join_answer(&self, member_id: &Str) -> JoinAnswer {
         JoinAnswer {
             error: ErrorCode::None,
@@ -202,7 +204,7 @@ impl ClassicGroup {
         joined.collect()
     }
 
-    /// What a member is told that has its assignment.
+    /// The SyncGroup response with this assignment.
     pub(crate) fn sync_answer(&self, assignment: Bytes) -> SyncAnswer {
         SyncAnswer {
             error: ErrorCode::None,
@@ -212,7 +214,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The group as it is now, for the log.
+    /// The record of the group's current state.
     pub(crate) fn record(&self) -> GroupRecord {
         let protocol_name = self.protocol_name.clone().unwrap_or_default();
         let members = self.members.iter().map(|member| records::group_metadata_value::Member {
@@ -238,7 +240,7 @@ impl ClassicGroup {
         GroupRecord::group(&self.id, value)
     }
 
-    /// Takes a member, or the id of one to come, out of the group. A leader that goes is followed by the first of the others.
+    /// Removes a member or a pending member. If it was the leader, the first remaining member becomes the leader.
     pub(crate) fn remove(&mut self, member_id: &str) -> Option<Member> {
         let removed = self.members.remove(member_id);
         if self.is_leader(member_id) {
@@ -259,7 +261,7 @@ impl ClassicGroup {
         self.members.iter().map(of_member).sum()
     }
 
-    /// Takes out every request that waits, each with an answer of its kind that is still to be refused.
+    /// Removes all waiting requests, each with a response of its type to which the caller must add the error.
     pub(crate) fn abandon(&mut self, answers: &mut Vec<(Ticket, Answer)>) {
         for member_id in self.members.ids() {
             if let Some(ticket) = self.members.set_awaiting_join(&member_id, None) {
@@ -275,7 +277,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Cancels all that was to happen to the group.
+    /// Cancels all timers of the group.
     pub(crate) fn cancel_timers(&self, timers: &mut Timers) {
         timers.cancel(Timer::Join(self.id.clone()));
         timers.cancel(Timer::Sync(self.id.clone()));

@@ -1,6 +1,7 @@
-//! Heartbeat (12), versions 0-4: a member says that it is alive, and hears whether it must rejoin.
+//! Heartbeat (12), versions 0-4: a member reports that it is alive, and learns whether it must rejoin.
 //!
-//! In a stable group, the coordinator can hold the response (`holding.rs`), and sends it when a rebalance begins. The rules:
+//! In a stable group, the coordinator can hold the response (`holding.rs`), and sends it when a rebalance begins. The
+//! rules:
 //!
 //! - The session runs from the moment a heartbeat arrives, so a client that dies behind a held heartbeat is removed no later.
 //! - A client counts its heartbeat interval, usually a third of the session timeout, from the response or from the request.
@@ -20,14 +21,14 @@ use crate::timers::Timer;
 /// What is left of a third of the session timeout for the network.
 const HOLD_MARGIN_MS: i32 = 500;
 
-/// A member is alive.
+/// A member's heartbeat.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Heartbeat {
     /// The group.
     pub group_id: Str,
     /// The generation the member is in.
     pub generation: i32,
-    /// Who it is.
+    /// The member id.
     pub member_id: Str,
     /// Its instance id, if it is static.
     pub instance_id: Option<Str>,
@@ -54,7 +55,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Answers a held heartbeat, if it is this one that is held.
+    /// Responds to the member's held heartbeat, if it has this ticket.
     pub(crate) fn release_heartbeat(&mut self, group_id: &str, member_id: &str, held: Ticket) {
         if let Some(mut group) = self.living_group(group_id) {
             let current = group.group.members.get(member_id).and_then(|member| member.held_heartbeat);
@@ -101,7 +102,7 @@ impl GroupTurn<'_> {
         true
     }
 
-    /// Answers the heartbeat of a member that is held, if one is.
+    /// Responds to the member's held heartbeat, if it has one.
     pub(crate) fn answer_held_heartbeat(&mut self, member_id: &str, code: ErrorCode) {
         let Some(member) = self.group.members.get_mut(member_id) else { return };
         let Some(ticket) = member.held_heartbeat.take() else { return };
@@ -110,7 +111,7 @@ impl GroupTurn<'_> {
         self.answer(ticket, Answer::Heartbeat(code));
     }
 
-    /// Answers all held heartbeats of the group.
+    /// Responds to all held heartbeats of the group.
     pub(crate) fn answer_held_heartbeats(&mut self, code: ErrorCode) {
         let holding = self.group.members.iter().filter(|member| member.held_heartbeat.is_some());
         let holding: Vec<Str> = holding.map(|member| member.member_id.clone()).collect();

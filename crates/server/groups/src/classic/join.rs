@@ -1,10 +1,10 @@
-//! JoinGroup (11), versions 0-9: a member enters a group or comes back to it in a rebalance.
+//! JoinGroup (11), versions 0-9: a member joins a group, or rejoins it in a rebalance.
 //!
-//! The answer waits until the join phase is over, unless nothing changes. Version 4 makes a dynamic member ask for its id
-//! first (MEMBER_ID_REQUIRED), so that a client that gives up in between leaves no member behind. Version 9 lets a static
-//! leader that comes back keep the assignment there is.
+//! The response waits for the end of the join phase, unless the join changes nothing. From version 4, a dynamic member
+//! must first obtain its id (MEMBER_ID_REQUIRED), so that a client that gives up in between leaves no member behind.
+//! Version 9 lets a returning static leader keep the current assignment.
 //!
-//! A join that is refused never creates a group.
+//! A rejected join never creates a group.
 
 use std::fmt::Write;
 
@@ -17,54 +17,54 @@ use super::{GroupState, GroupTurn};
 use crate::coordinator::Turn;
 use crate::{Answer, GroupRecord, RebalanceReason};
 
-/// The longest protocol type. It is kept with the group's name, also when no member is left to be charged with it.
-const MOST_TYPE_BYTES: usize = 255;
+/// The maximum length of a protocol type. The group keeps it even when it has no member to which it could be charged.
+const MAX_PROTOCOL_TYPE_BYTES: usize = 255;
 
-/// A member wants to be in a group.
+/// A JoinGroup request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JoinGroup {
     /// The group.
     pub group_id: Str,
-    /// Who the member is; empty when it has no id yet.
+    /// The member id; empty if it has none yet.
     pub member_id: Str,
     /// `group.instance.id` of a static member.
     pub instance_id: Option<Str>,
     /// What kind of group it expects: "consumer", "connect", "sr", ...
     pub protocol_type: Str,
-    /// The protocols it speaks, the preferred one first, with its metadata for each.
+    /// The protocols that it supports, the preferred one first, with its metadata for each.
     pub protocols: Vec<(Str, Bytes)>,
-    /// How long it may stay silent.
+    /// Its session timeout.
     pub session_timeout_ms: i32,
     /// How long it may take to rejoin; -1 (version 0) stands for the session timeout.
     pub rebalance_timeout_ms: i32,
     /// The client id of the request.
     pub client_id: Str,
-    /// Where the request came from, "/" and the address.
+    /// "/" and the client's address.
     pub client_host: Str,
-    /// The id it gets if it has none: `new_member_id` of fresh random bytes.
+    /// The id that it gets if it has none: `new_member_id` of new random bytes.
     pub new_member_id: Str,
-    /// Version 4 and later: a dynamic member must come again with its new id.
+    /// Version 4 and later: a dynamic member must join again with its new id.
     pub requires_known_member_id: bool,
-    /// Version 9 and later: the answer can say that there is nothing to assign.
+    /// Version 9 and later: the response can instruct the leader to skip the assignment.
     pub supports_skipping_assignment: bool,
 }
 
-/// What a member is told when the join phase is over.
+/// The JoinGroup response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JoinAnswer {
-    /// Why it is not a member, or none.
+    /// The error code.
     pub error: ErrorCode,
     /// The generation; -1 with an error.
     pub generation: i32,
     /// The group's protocol type.
     pub protocol_type: Option<Str>,
-    /// The selected protocol. Answers before version 7 know no null: they say "".
+    /// The selected protocol. Responses before version 7 have "" in place of null.
     pub protocol_name: Option<Str>,
-    /// The member that assigns.
+    /// The group leader, which computes the assignment.
     pub leader: Str,
-    /// The leader need not assign: the group keeps what it has.
+    /// The leader skips the assignment, and the group keeps its current one.
     pub skip_assignment: bool,
-    /// Who the member is from now on.
+    /// The member's id from now on.
     pub member_id: Str,
     /// For the leader: all members.
     pub members: Vec<JoinedMember>,
@@ -77,7 +77,7 @@ pub struct JoinedMember {
     pub member_id: Str,
     /// Its instance id, if it is static.
     pub instance_id: Option<Str>,
-    /// What it said for the selected protocol.
+    /// Its metadata for the selected protocol.
     pub metadata: Bytes,
 }
 
@@ -96,7 +96,8 @@ impl JoinAnswer {
     }
 }
 
-/// A member id: the instance id of a static member or else the client id, and a random UUID in hexadecimal as Java writes it.
+/// A member id: the instance id of a static member or else the client id, and a random UUID in hexadecimal as Java
+/// writes it.
 pub fn new_member_id(client_id: &str, instance_id: Option<&str>, random: [u8; 16]) -> Str {
     let mut random = random;
     random[6] = (random[6] & 0x0f) | 0x40;
@@ -131,18 +132,18 @@ impl Turn<'_> {
         if let Err(refusal) = joined {
             self.answer(ticket, Answer::Join(*refusal));
             if is_new_group {
-                self.bury(&group_id);
+                self.drop_soft_state(&group_id);
             }
         } else if is_new_group {
             if replaces_consumers {
-                self.bury_empty_consumers(&group_id);
+                self.remove_empty_consumer_group(&group_id);
             } else if replaces_streams {
                 let tombstones = self.streams_tombstones(&group_id);
                 self.out.records.extend(tombstones);
                 self.forget_streams_group(&group_id);
             }
             let Some(group) = self.living_group(&group_id) else { return };
-            // Written now, so that the group is known before its first generation is.
+            // Written now, so that the group is stored before its first generation.
             let record = group.group.empty_record();
             self.out.records.push(record);
         }
@@ -159,9 +160,9 @@ impl Turn<'_> {
         {
             Err(ErrorCode::InvalidSessionTimeout)
         } else if command.member_id.is_empty() && command.new_member_id.len() > i16::MAX as usize {
-            // Made of a client id that is as long as it can be. No answer and no record could name the member.
+            // The id comes from a client id of maximal length, and would fit into no response or record.
             Err(ErrorCode::InvalidRequest)
-        } else if command.protocol_type.len() > MOST_TYPE_BYTES
+        } else if command.protocol_type.len() > MAX_PROTOCOL_TYPE_BYTES
             || self.has_streams_members(&command.group_id)
             || self.share_group(&command.group_id).is_some()
         {
@@ -170,10 +171,10 @@ impl Turn<'_> {
             Err(ErrorCode::CoordinatorLoadInProgress)
         } else if is_new_group && !command.member_id.is_empty() {
             Err(ErrorCode::UnknownMemberId)
-        } else if is_new_group && !self.has_room_for_group() {
+        } else if is_new_group && !self.has_capacity_for_group() {
             Err(ErrorCode::PolicyViolation)
         } else if metadata_bytes > options.max_uncompressed_bytes() {
-            // The log could not take the group with it, and Kafka says so when the group syncs.
+            // With this metadata the group's record would be too large. Kafka reports that only when the group syncs.
             let rejections = &self.soft.rejections;
             Err(crate::batch_size::reject_uncompressed(options, rejections, &command.group_id, metadata_bytes))
         } else {
@@ -182,7 +183,7 @@ impl Turn<'_> {
     }
 }
 
-/// What a join that is refused is told.
+/// The response to a rejected join.
 type Refused = Box<JoinAnswer>;
 
 fn refused(error: ErrorCode, member_id: Str) -> Result<(), Refused> {
@@ -191,7 +192,7 @@ fn refused(error: ErrorCode, member_id: Str) -> Result<(), Refused> {
 
 impl GroupTurn<'_> {
     fn join(&mut self, ticket: Ticket, mut command: JoinGroup) -> Result<(), Refused> {
-        if !self.has_room_for(&command.member_id) {
+        if !self.has_capacity_for(&command.member_id) {
             self.rejections.note_for(&limits::CLASSIC_MEMBERS, &self.group.id, 0);
             self.drop_member(&command.member_id);
             return refused(ErrorCode::GroupMaxSizeReached, Str::EMPTY);
@@ -210,9 +211,9 @@ impl GroupTurn<'_> {
         if command.member_id.is_empty() { self.join_unknown(ticket, command) } else { self.join_known(ticket, command) }
     }
 
-    /// Is there room for one more, or is this one in already? While members join, those count that have: so the last to
-    /// rejoin are left out when the limit was lowered.
-    fn has_room_for(&self, member_id: &str) -> bool {
+    /// Whether the member is already in the group, or the group has capacity for it. During the join phase only the
+    /// members that have rejoined count, so the last ones to rejoin are excluded after the limit was lowered.
+    fn has_capacity_for(&self, member_id: &str) -> bool {
         let member = self.group.members.get(member_id);
         let limit = self.options.max_group_size;
         match self.group.state() {
@@ -226,7 +227,8 @@ impl GroupTurn<'_> {
         }
     }
 
-    /// Is there memory for what the member says? Who says no more than before is always heard, and new ones leave room for the others.
+    /// Whether the member's metadata fits into the memory limit. A member whose metadata does not grow is always
+    /// accepted. New members have a lower limit, which reserves memory for the existing ones.
     fn has_memory_for(&self, command: &JoinGroup) -> bool {
         let members = &self.group.members;
         let known = match &command.instance_id {
@@ -279,7 +281,7 @@ impl GroupTurn<'_> {
         let member_id = command.member_id.clone();
         if let Some(pending) = self.group.pending_joins.get(member_id.as_str()).cloned() {
             if command.instance_id.is_some() {
-                // Static members are never pending: whoever says so made the id up.
+                // Static members are never pending, so the client has invented this id.
                 return refused(ErrorCode::UnknownServerError, member_id);
             }
             self.add_member(ticket, command, pending);
@@ -294,9 +296,9 @@ impl GroupTurn<'_> {
         let reason = if is_changed { RebalanceReason::SubscriptionChanged } else { RebalanceReason::LeaderRejoined };
         match self.group.state() {
             GroupState::PreparingRebalance => self.update_member(ticket, &member_id, command, reason),
-            // With the same metadata its join answer was probably lost: it gets it again.
+            // If the metadata is unchanged, the JoinGroup response was probably lost, and the member gets it again.
             GroupState::CompletingRebalance if is_changed => self.update_member(ticket, &member_id, command, reason),
-            // The leader rejoins when what it assigns has changed, say the number of partitions.
+            // The leader rejoins when the input of its assignment has changed, such as the number of partitions.
             GroupState::Stable if is_changed || self.group.is_leader(&member_id) => {
                 self.update_member(ticket, &member_id, command, reason);
             }
@@ -335,7 +337,7 @@ impl GroupTurn<'_> {
             is_unheard: false,
             is_new: true,
         });
-        // It cannot heartbeat yet: its join itself must be answered, or sent again, within this time.
+        // The member cannot send heartbeats yet. Its join must complete, or be sent again, within this time.
         self.expect_member(member_id.clone(), self.options.new_member_join_timeout_ms);
         self.rebalance_or_complete_join(RebalanceReason::Joined, &member_id);
     }
@@ -345,7 +347,7 @@ impl GroupTurn<'_> {
         self.rebalance_or_complete_join(reason, member_id);
     }
 
-    /// Takes over what a member says anew, and lets its join wait.
+    /// Updates the member from the request, and parks its join.
     pub(crate) fn renew_member(&mut self, ticket: Ticket, member_id: &Str, command: JoinGroup) {
         self.group.members.set_protocols(member_id, command.protocols);
         if let Some(member) = self.group.members.get_mut(member_id) {
@@ -357,7 +359,7 @@ impl GroupTurn<'_> {
 }
 
 impl super::ClassicGroup {
-    /// The record of a group that was just made: it says no more than that it is there.
+    /// The record of a new group, which stores only that the group exists.
     fn empty_record(&self) -> GroupRecord {
         let value = records::GroupMetadataValue {
             protocol: None,

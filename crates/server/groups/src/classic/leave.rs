@@ -1,6 +1,6 @@
-//! LeaveGroup (13), versions 0-5: members go, by themselves or because an administrator removes static ones.
+//! LeaveGroup (13), versions 0-5: members leave, or an administrator removes static members.
 //!
-//! Before version 3 a request has one member, and its error stands at the top of the answer.
+//! Before version 3 a request has one member, whose error is the response's top-level error.
 
 use machine::Ticket;
 use types::{ErrorCode, Str};
@@ -14,36 +14,36 @@ use crate::{Answer, RebalanceReason};
 pub struct LeaveGroup {
     /// The group.
     pub group_id: Str,
-    /// Who leaves.
+    /// The members that leave.
     pub members: Vec<LeavingMember>,
 }
 
-/// One that leaves.
+/// A member that leaves.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LeavingMember {
-    /// Its id; empty when an administrator removes whoever has the instance id.
+    /// Its id; empty if an administrator removes the member by its instance id.
     pub member_id: Str,
     /// Its instance id, if it is static.
     pub instance_id: Option<Str>,
 }
 
-/// What those who leave are told.
+/// The LeaveGroup response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LeaveAnswer {
-    /// Why nobody could leave, or none.
+    /// The error code of the whole request.
     pub error: ErrorCode,
-    /// One by one, in the order of the request.
+    /// The result for each member, in request order.
     pub members: Vec<LeftMember>,
 }
 
-/// What one that leaves is told.
+/// The result for one member.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LeftMember {
     /// Its id, as in the request.
     pub member_id: Str,
     /// Its instance id, as in the request.
     pub instance_id: Option<Str>,
-    /// Why it could not leave, or none.
+    /// The error code.
     pub error: ErrorCode,
 }
 
@@ -59,7 +59,7 @@ impl Turn<'_> {
             return;
         }
         let codes = self.with_living(&command.group_id, |mut group| group.leave(&command.members));
-        // Of a group without members nobody is one.
+        // If the group has no members, every member id is unknown.
         let codes = codes.into_iter().chain(std::iter::repeat(ErrorCode::UnknownMemberId));
         let members = command.members.into_iter().zip(codes).map(|(member, error)| LeftMember {
             member_id: member.member_id,

@@ -1,4 +1,4 @@
-//! `Member`: one member of a living group, and the requests of it that wait for an answer.
+//! `Member`: one member of a classic group, and its waiting requests.
 
 use std::collections::BTreeSet;
 
@@ -11,17 +11,17 @@ use crate::stored::StoredMember;
 /// A member's protocols with its metadata for each, in the order of its preference.
 pub(crate) type Protocols = Vec<(Str, Bytes)>;
 
-/// About what a member takes beside texts, its timers included.
+/// The approximate memory of a member, including its timers and excluding its strings.
 pub(super) const MEMBER_BYTES: usize = 512;
-/// About what a protocol takes beside its name and its metadata, the count of those who speak it included.
+/// The approximate memory of a protocol, including its member count and excluding its name and metadata.
 const PROTOCOL_BYTES: usize = 160;
 
-/// About how many bytes protocols take.
+/// The approximate memory of these protocols.
 pub(super) fn bytes_of(protocols: &Protocols) -> usize {
     protocols.iter().map(|(name, metadata)| PROTOCOL_BYTES + name.len() + metadata.len()).sum()
 }
 
-/// About how many bytes a member takes with these texts, without its protocols.
+/// The approximate memory of a member with these strings, excluding its protocols.
 pub(super) fn bytes_with(member_id: &str, instance_id: Option<&str>, client_id: &str, client_host: &str) -> usize {
     MEMBER_BYTES + member_id.len() + instance_id.map_or(0, str::len) + client_id.len() + client_host.len()
 }
@@ -35,22 +35,22 @@ pub(crate) struct Member {
     pub(crate) client_host: Str,
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) session_timeout_ms: i32,
-    /// Counted by `Members`: changed through it only.
+    /// `Members` counts this, so only `Members` may change it.
     pub(super) protocols: Protocols,
-    /// Counted by `Members`: changed through it only.
+    /// `Members` counts this, so only `Members` may change it.
     pub(crate) assignment: Bytes,
-    /// Counted by `Members`: changed through it only.
+    /// `Members` counts this, so only `Members` may change it.
     pub(super) awaiting_join: Option<Ticket>,
     pub(crate) awaiting_sync: Option<Ticket>,
     pub(crate) held_heartbeat: Option<Ticket>,
     /// It was loaded from the log, and has sent this coordinator no heartbeat yet.
     pub(crate) is_unheard: bool,
-    /// Its first join is not answered yet, so it does not know that it is a member.
+    /// Its first join has had no response yet, so it does not know that it is a member.
     pub(crate) is_new: bool,
 }
 
 impl Member {
-    /// A member that was stored; it speaks only the protocol that had been selected.
+    /// Restores a member from its record, which has only the selected protocol.
     pub(crate) fn from_stored(stored: &StoredMember, protocol_name: Option<&Str>) -> Member {
         Member {
             member_id: stored.member_id.clone(),
@@ -69,13 +69,13 @@ impl Member {
         }
     }
 
-    /// About how many bytes it takes.
+    /// Its approximate memory, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let texts = bytes_with(&self.member_id, self.instance_id.as_deref(), &self.client_id, &self.client_host);
         texts + bytes_of(&self.protocols) + self.assignment.len()
     }
 
-    /// Static members keep their place while they are away, up to their session timeout.
+    /// A static member stays in the group while it is absent, up to its session timeout.
     pub(crate) fn is_static(&self) -> bool {
         self.instance_id.is_some()
     }
@@ -85,12 +85,13 @@ impl Member {
         self.awaiting_join.is_some()
     }
 
-    /// A member that waits for the group is not silent; a new one may have given up without our noticing.
+    /// Whether the member's session stays alive because its join or sync is waiting. That does not apply to a new
+    /// member, which may have given up unnoticed.
     pub(crate) fn is_excused(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 
-    /// What it said for this protocol.
+    /// Its metadata for this protocol.
     pub(crate) fn metadata(&self, protocol_name: &str) -> Bytes {
         let found = self.protocols.iter().find(|(name, _)| name.as_str() == protocol_name);
         found.map(|(_, metadata)| metadata.clone()).unwrap_or_default()
@@ -101,13 +102,13 @@ impl Member {
         &self.protocols
     }
 
-    /// Does it say the same as before?
+    /// Whether its protocols and their metadata equal these.
     pub(crate) fn has_protocols(&self, protocols: &Protocols) -> bool {
         self.protocols == *protocols
     }
 }
 
-/// Protocols in buffers of their own, for they outlive the request they came in; a name that comes twice counts once.
+/// Copies the protocols out of the request's buffer, because they outlive the request. A repeated name counts once.
 pub(crate) fn detached_protocols(protocols: Protocols) -> Protocols {
     let mut seen = BTreeSet::new();
     let mut detached: Protocols = Vec::with_capacity(protocols.len());
@@ -125,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_protocol_that_is_repeated_takes_the_room_of_one() {
+    fn repeated_protocol_is_charged_once() {
         assert_eq!(detached_protocols(vec![(Str::EMPTY, Bytes::new()); 1_000]).capacity(), 1);
     }
 }

@@ -1,4 +1,4 @@
-//! `Members`: the members of a group, and what is counted over them: who waits in a join, which protocols all speak.
+//! `Members`: the members of a group, with counts of their waiting joins and supported protocols.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,13 @@ pub(crate) struct Members {
     by_id: BTreeMap<Str, Member>,
     /// Instance id to member id, of static members.
     by_instance: BTreeMap<Str, Str>,
-    /// How many members speak each protocol.
-    speakers: BTreeMap<Str, usize>,
+    /// The number of members that support each protocol.
+    protocol_counts: BTreeMap<Str, usize>,
     awaiting_join: usize,
-    /// The bytes that they take.
+    /// The memory of the members.
     bytes: usize,
-    /// The most that they took since the group was stored. Its record, and the name of its protocol, outlive what members said.
+    /// Their peak memory since the group was last stored. The group's record and its protocol name keep replaced
+    /// metadata alive.
     outlived: usize,
     /// The larger of the two.
     charged: Share,
@@ -60,23 +61,23 @@ impl Members {
         self.by_instance.get(instance_id)
     }
 
-    /// Their bytes are a part of this from now on.
+    /// Charges their memory to `usage` from now on.
     pub(crate) fn count_in(&mut self, usage: &Usage) {
         self.charged.move_to(&usage.member_bytes);
     }
 
-    /// How many bytes they count for.
+    /// The memory that is charged for them.
     pub(crate) fn bytes(&self) -> usize {
         self.charged.amount()
     }
 
-    /// The group's record says what they say now.
+    /// Notes that the group's record now has the members' current metadata.
     pub(crate) fn note_stored(&mut self) {
         self.outlived = self.bytes;
         self.resize(0, 0);
     }
 
-    /// How many bytes the members of all groups take that are counted together.
+    /// The memory of the members of all groups that share the same `Usage`.
     pub(crate) fn bytes_of_all(&self) -> usize {
         self.charged.total().get()
     }
@@ -111,7 +112,7 @@ impl Members {
         Some(member)
     }
 
-    /// Replaces what a member says about its protocols.
+    /// Replaces a member's protocols and their metadata.
     pub(crate) fn set_protocols(&mut self, member_id: &str, protocols: Protocols) {
         let Some(member) = self.by_id.get_mut(member_id) else { return };
         let before = std::mem::replace(&mut member.protocols, protocols.clone());
@@ -121,7 +122,7 @@ impl Members {
         self.resize(bytes_of(&protocols), bytes_of(&before));
     }
 
-    /// Gives each member what is there for it, or nothing.
+    /// Gives each member its entry of `assignments`, or an empty assignment.
     pub(crate) fn assign(&mut self, mut assignments: BTreeMap<Str, Bytes>) {
         let (mut more, mut less) = (0, 0);
         for member in self.by_id.values_mut() {
@@ -133,7 +134,7 @@ impl Members {
         self.resize(more, less);
     }
 
-    /// Sets or takes the join that a member waits in; the one before is returned.
+    /// Sets or clears the member's waiting join, and returns the previous one.
     pub(crate) fn set_awaiting_join(&mut self, member_id: &str, ticket: Option<Ticket>) -> Option<Ticket> {
         let member = self.by_id.get_mut(member_id)?;
         let before = std::mem::replace(&mut member.awaiting_join, ticket);
@@ -142,16 +143,16 @@ impl Members {
         before
     }
 
-    /// Do all members speak this protocol?
-    pub(crate) fn all_speak(&self, protocol_name: &str) -> bool {
-        self.speakers.get(protocol_name).copied().unwrap_or(0) == self.by_id.len()
+    /// Whether all members support this protocol.
+    pub(crate) fn all_support(&self, protocol_name: &str) -> bool {
+        self.protocol_counts.get(protocol_name).copied().unwrap_or(0) == self.by_id.len()
     }
 
-    /// The protocol most members prefer among those that all speak; of equals the one whose name comes first.
+    /// The protocol that most members prefer among those that all support. In a tie, the first name wins.
     pub(crate) fn elected_protocol(&self) -> Option<Str> {
         let mut votes: BTreeMap<&Str, usize> = BTreeMap::new();
         for member in self.by_id.values() {
-            if let Some((name, _)) = member.protocols.iter().find(|(name, _)| self.all_speak(name)) {
+            if let Some((name, _)) = member.protocols.iter().find(|(name, _)| self.all_support(name)) {
                 *votes.entry(name).or_default() += 1;
             }
         }
@@ -176,10 +177,10 @@ impl Members {
 
     fn count(&mut self, protocols: &Protocols, more: bool) {
         for (name, _) in protocols {
-            let speakers = self.speakers.entry(name.clone()).or_default();
-            *speakers = if more { *speakers + 1 } else { speakers.saturating_sub(1) };
-            if *speakers == 0 {
-                self.speakers.remove(name.as_str());
+            let supporters = self.protocol_counts.entry(name.clone()).or_default();
+            *supporters = if more { *supporters + 1 } else { supporters.saturating_sub(1) };
+            if *supporters == 0 {
+                self.protocol_counts.remove(name.as_str());
             }
         }
     }
@@ -217,13 +218,13 @@ mod tests {
         members.insert(member("c", &["range"]));
         assert_eq!(members.elected_protocol(), Some(Str::from("range")));
         members.remove("c");
-        assert!(members.all_speak("sticky"));
+        assert!(members.all_support("sticky"));
         members.insert(member("d", &["roundrobin"]));
         assert_eq!(members.elected_protocol(), None);
     }
 
     #[test]
-    fn most_votes_win_among_protocols_that_all_speak() {
+    fn most_votes_win_among_protocols_that_all_support() {
         let mut members = Members::default();
         members.insert(member("a", &["range", "sticky"]));
         members.insert(member("b", &["sticky", "range"]));
@@ -232,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_members_say_counts_until_the_group_is_stored_without_it() {
+    fn replaced_metadata_is_charged_until_the_group_is_stored() {
         let usage = Usage::default();
         let mut members = Members::default();
         members.insert(member("a", &["range"]));

@@ -1,4 +1,5 @@
-//! Groups of the classic protocol: members join, the leader assigns, all heartbeat until somebody comes or goes.
+//! Groups of the classic protocol: members join, the leader assigns, and all send heartbeats until the membership
+//! changes.
 //!
 //! ```text
 //!            join                 all rejoined, or time is up          leader synced
@@ -8,7 +9,7 @@
 //!      all have left       └─────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! What members say about their protocols is opaque: consumers, Connect workers and schema registries are all the same here.
+//! The members' protocol metadata is opaque, so consumers, Connect workers and schema registries are treated alike.
 //!
 //! The first generation waits until no member has joined for `group.initial.rebalance.delay.ms`, and at least 3 ms.
 //! Otherwise early members would learn of later ones only at their first heartbeat.
@@ -36,5 +37,5 @@ pub use state::GroupState;
 pub use sync::{SyncAnswer, SyncGroup};
 pub(crate) use turn::GroupTurn;
 
-/// The protocol type of consumers: the only one whose metadata is looked into, for the topics a group reads.
+/// The protocol type of consumers. Only its metadata is parsed, to find the topics that a group reads.
 pub(crate) const CONSUMER: &str = "consumer";

@@ -7,19 +7,19 @@ use types::Str;
 
 use crate::Usage;
 
-/// About what an id takes beside its text, its timer included.
+/// The approximate memory of a pending id, including its timer and excluding its text.
 const PENDING_BYTES: usize = 256;
 
-/// Ids of members to come.
+/// The ids of pending members, which have received an id but have not joined with it yet.
 #[derive(Debug, Default)]
 pub(crate) struct PendingJoins {
     ids: BTreeSet<Str>,
-    /// The bytes that they take.
+    /// Their memory.
     bytes: Share,
 }
 
 impl PendingJoins {
-    /// Their bytes are a part of this from now on.
+    /// Charges their memory to `usage` from now on.
     pub(crate) fn count_in(&mut self, usage: &Usage) {
         self.bytes.move_to(&usage.member_bytes);
     }

@@ -1,4 +1,4 @@
-//! How a rebalance runs: it begins, members rejoin or are dropped, the next generation is made, members sync.
+//! The steps of a rebalance: it begins, members rejoin or are removed, the next generation starts, and members sync.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,11 @@ use super::{GroupState, GroupTurn, SyncAnswer};
 use crate::timers::Timer;
 use crate::{Answer, EventKind, RebalanceReason, Timeout};
 
-/// When nobody has rejoined the join phase goes on, in steps of the rebalance timeout but never in a tight loop.
+/// If no member has rejoined, the join phase is extended by the rebalance timeout. This minimum prevents a tight loop.
 const MIN_RETRY_MS: i32 = 100;
 
 impl GroupTurn<'_> {
-    /// Begins a rebalance: who waits for an assignment, or holds a heartbeat, hears of it now and rejoins.
+    /// Begins a rebalance. Waiting syncs and held heartbeats get their responses now, so that those members rejoin.
     pub(crate) fn prepare_rebalance(&mut self, reason: RebalanceReason, member_id: Option<&str>) {
         let started = EventKind::ClassicRebalance { generation: self.group.generation, reason };
         self.events.push(&self.group.id, member_id, started);
@@ -29,7 +29,7 @@ impl GroupTurn<'_> {
         let is_initial = self.group.state() == GroupState::Empty;
         self.transition_to(GroupState::PreparingRebalance);
         if is_initial {
-            // More members of a new group are probably on their way.
+            // More members of a new group are probably about to join.
             let delay_ms = self.options.initial_rebalance_delay_ms;
             let remaining_ms = self.group.members.rebalance_timeout_ms().saturating_sub(delay_ms).max(0);
             self.group.initial_delay = Some(InitialDelay { delay_ms, remaining_ms });
@@ -45,7 +45,7 @@ impl GroupTurn<'_> {
         self.timers.schedule(Timer::Join(self.group.id.clone()), self.now.after_ms(within_ms.into()));
     }
 
-    /// Ends the join phase when nobody is missing. The first rebalance of a group always takes its delay.
+    /// Ends the join phase if all members have joined. The first rebalance of a group always waits for its delay.
     pub(crate) fn complete_join_if_all_joined(&mut self) {
         if self.group.state() == GroupState::PreparingRebalance
             && self.group.previous_state() != GroupState::Empty
@@ -55,7 +55,7 @@ impl GroupTurn<'_> {
         }
     }
 
-    /// The time for joining is over; the initial delay is prolonged while members keep coming.
+    /// Handles the timeout of the join phase. The initial delay is extended while members keep joining.
     pub(crate) fn join_phase_ended(&mut self) {
         if self.group.state() != GroupState::PreparingRebalance {
             return;
@@ -72,7 +72,7 @@ impl GroupTurn<'_> {
         }
     }
 
-    /// Ends the join phase: who has not rejoined is dropped, static members excepted, and the next generation begins.
+    /// Ends the join phase: removes the dynamic members that have not rejoined, and starts the next generation.
     pub(crate) fn complete_join(&mut self) {
         self.timers.cancel(Timer::Join(self.group.id.clone()));
         self.group.initial_delay = None;
@@ -89,12 +89,12 @@ impl GroupTurn<'_> {
             self.next_generation(GroupState::CompletingRebalance);
             self.answer_joins();
         } else {
-            // Only static members are left and none has rejoined: they come back or their sessions end.
+            // Only static members are left, and none has rejoined. Wait until they return or their sessions expire.
             self.await_joins(self.group.members.rebalance_timeout_ms().max(MIN_RETRY_MS));
         }
     }
 
-    /// Makes sure that the leader is one of those who rejoined; false when nobody has.
+    /// Ensures that the leader is a member that has rejoined. Returns false if no member has.
     fn elect_leader(&mut self) -> bool {
         let current = self.group.leader.as_ref().and_then(|leader| self.group.members.get(leader));
         if current.is_some_and(|leader| leader.is_awaiting_join()) {
@@ -129,7 +129,7 @@ impl GroupTurn<'_> {
         self.timers.schedule(Timer::Sync(self.group.id.clone()), self.now.after_ms(within_ms.into()));
     }
 
-    /// The time for syncing is over: who has not synced is dropped and the others rebalance.
+    /// Handles the timeout of the sync phase: removes the members that have not synced, and rebalances the others.
     pub(crate) fn sync_phase_ended(&mut self) {
         let is_syncing = matches!(self.group.state(), GroupState::CompletingRebalance | GroupState::Stable);
         if !is_syncing || self.group.pending_syncs.is_empty() {
@@ -142,7 +142,7 @@ impl GroupTurn<'_> {
         self.prepare_rebalance(RebalanceReason::TimedOut(Timeout::Sync), missing.first().map(Str::as_str));
     }
 
-    /// Takes every assignment back and tells all who wait for one why.
+    /// Clears all assignments, and fails the waiting syncs with this code.
     pub(crate) fn fail_syncs(&mut self, code: ErrorCode) {
         self.group.members.assign(BTreeMap::new());
         for member_id in self.group.members.ids() {
@@ -150,7 +150,8 @@ impl GroupTurn<'_> {
         }
     }
 
-    /// Answers a sync that waits, if one does. A session may have run out unnoticed meanwhile: it begins anew.
+    /// Responds to the member's waiting sync, if it has one. Restarts its session, which may have expired during the
+    /// wait.
     pub(crate) fn answer_waiting_sync(&mut self, member_id: &Str, answer: SyncAnswer) {
         let waiting = self.group.members.get_mut(member_id).and_then(|member| member.awaiting_sync.take());
         if let Some(ticket) = waiting {

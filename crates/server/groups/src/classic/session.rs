@@ -1,10 +1,10 @@
-//! What happens when a member was silent for too long.
+//! Handles session timeouts.
 
 use super::{GroupState, GroupTurn};
 use crate::{RebalanceReason, Timeout};
 
 impl GroupTurn<'_> {
-    /// The session of a member, or the patience with a pending one, is over.
+    /// Handles the session timeout of a member or a pending member.
     pub(crate) fn session_ended(&mut self, member_id: &str) {
         let is_excused = self.group.members.get(member_id).is_some_and(|member| member.is_excused());
         if is_excused {
@@ -14,13 +14,13 @@ impl GroupTurn<'_> {
             let was_member = self.group.members.contains(member_id);
             let client = self.client_of(member_id);
             self.time_out_member(member_id, Timeout::Session);
-            self.go_on_without_member(member_id, was_member);
+            self.continue_without_member(member_id, was_member);
             self.events.identify(member_id, client);
         }
     }
 
-    /// A member that goes makes the others rebalance; in a join phase it may have been the last one missing.
-    fn go_on_without_member(&mut self, member_id: &str, was_member: bool) {
+    /// The removal of a member starts a rebalance. In a join phase, it may have been the last member that was missing.
+    fn continue_without_member(&mut self, member_id: &str, was_member: bool) {
         match self.group.state() {
             GroupState::Stable | GroupState::CompletingRebalance if was_member => {
                 self.prepare_rebalance(RebalanceReason::TimedOut(Timeout::Session), Some(member_id));

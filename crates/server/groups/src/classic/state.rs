@@ -1,4 +1,4 @@
-//! `GroupState`: the states of a classic group and which may follow which.
+//! `GroupState`: the states of a classic group and their transitions.
 
 use std::fmt;
 
@@ -7,13 +7,13 @@ use std::fmt;
 pub enum GroupState {
     /// No members; perhaps offsets.
     Empty,
-    /// Members are joining: heartbeats say so, joins wait.
+    /// Members are joining. Heartbeats get REBALANCE_IN_PROGRESS, and joins wait.
     PreparingRebalance,
     /// All have joined: syncs wait for the leader's assignment.
     CompletingRebalance,
     /// Every member has its assignment.
     Stable,
-    /// There is no such group: said in answers, never held.
+    /// The group does not exist. This state appears only in responses.
     Dead,
 }
 
@@ -27,7 +27,7 @@ impl GroupState {
         GroupState::Dead,
     ];
 
-    /// The name that Kafka's answers and tools use.
+    /// The name that Kafka's responses and tools use.
     pub const fn name(self) -> &'static str {
         match self {
             GroupState::Empty => "Empty",
@@ -38,12 +38,12 @@ impl GroupState {
         }
     }
 
-    /// May a rebalance begin here? In PreparingRebalance one is under way.
+    /// Whether a rebalance may begin in this state. In PreparingRebalance one is already in progress.
     pub(crate) fn can_rebalance(self) -> bool {
         matches!(self, GroupState::Empty | GroupState::CompletingRebalance | GroupState::Stable)
     }
 
-    /// May `next` follow?
+    /// Whether the transition to `next` is valid.
     pub(crate) fn precedes(self, next: GroupState) -> bool {
         match next {
             GroupState::Empty | GroupState::CompletingRebalance => self == GroupState::PreparingRebalance,

@@ -1,5 +1,5 @@
-//! A static member comes back (KIP-345): a process with the same `group.instance.id` and no member id takes the place of
-//! the one before it, which is fenced. A stable group whose protocol stays the same does not rebalance for it.
+//! A static member returns (KIP-345): a process with the same `group.instance.id` and no member id replaces the
+//! previous member, which is fenced. A stable group does not rebalance for this unless its protocol changes.
 
 use machine::Ticket;
 use types::{ErrorCode, Str};
@@ -27,7 +27,7 @@ impl GroupTurn<'_> {
         }
     }
 
-    /// Gives the member its new id; whoever still waits under the old one is fenced.
+    /// Gives the member its new id, and fences the requests that still wait under the old one.
     fn fence(&mut self, old_id: &Str, new_id: &Str) {
         self.answer_waiting_join(old_id, JoinAnswer::refused(ErrorCode::FencedInstanceId, old_id.clone()));
         self.cancel_member_timers(old_id);
@@ -51,7 +51,7 @@ impl GroupTurn<'_> {
         }
     }
 
-    /// The generation goes on with the new id in it, which must survive before the member hears of it.
+    /// Continues the generation with the new id. The id must be committed before the member receives it.
     fn keep_generation(&mut self, new_id: &Str, old_leader: Option<Str>, can_skip: bool) {
         let record = self.group.record();
         if self.check_size(&record).is_err() {
@@ -63,8 +63,8 @@ impl GroupTurn<'_> {
         if can_skip {
             answer.skip_assignment = self.group.is_leader(new_id);
         } else {
-            // It must not take itself for the leader: the assignment it would make is not wanted. With the old id as
-            // the leader's it takes itself for a follower.
+            // The member must not act as the leader, because its assignment would be ignored. With the old id as the
+            // leader's, it acts as a follower.
             answer.leader = old_leader.unwrap_or_default();
             answer.members.clear();
         }

@@ -1,6 +1,6 @@
-//! Which topics a consumer reads: the front of ConsumerProtocolSubscription, which every version of it begins with.
+//! Reads a consumer's topics from the prefix that all versions of ConsumerProtocolSubscription share.
 //!
-//! The version number in front is not looked at, so that newer clients are understood; a version may only append fields.
+//! The version number is ignored, so that newer clients work too; a version may only append fields.
 
 use bytes::Buf;
 
@@ -9,24 +9,26 @@ use bytes::Buf;
 #[error("malformed consumer subscription")]
 pub(crate) struct MalformedSubscription;
 
-/// Shows the name of each topic that a consumer subscribes to. Nothing is kept: as texts they would take many times their bytes.
+/// Visits the name of each subscribed topic. The names are not collected, because as strings they would take many times
+/// their encoded size.
 pub(crate) fn each_topic(mut rest: &[u8], mut show: impl FnMut(&[u8])) -> Result<(), MalformedSubscription> {
     rest.try_get_i16().map_err(|_| MalformedSubscription)?;
     let count = rest.try_get_i32().map_err(|_| MalformedSubscription)?;
     if count < 0 {
         return Err(MalformedSubscription);
     }
-    // Every round takes at least two bytes or fails, so a false count ends soon.
+    // Each iteration consumes at least two bytes or fails, so a wrong count ends the loop soon.
     for _ in 0..count {
         let length = rest.try_get_i16().map_err(|_| MalformedSubscription)?;
         show(take(&mut rest, usize::try_from(length).map_err(|_| MalformedSubscription)?)?);
     }
-    // The user data that follows is not wanted, but must be whole; -1 stands for none.
+    // The user data that follows is unused, but must be complete; -1 means none.
     let length = rest.try_get_i32().map_err(|_| MalformedSubscription)?;
     take(&mut rest, usize::try_from(length).unwrap_or(0)).map(drop)
 }
 
-/// The same for the topics of which it was assigned partitions (ConsumerProtocolAssignment), as far as that can be read.
+/// The same for the topics of which it was assigned partitions (ConsumerProtocolAssignment), as far as that can be
+/// read.
 pub(crate) fn each_assigned_topic(mut rest: &[u8], mut show: impl FnMut(&[u8])) -> Option<()> {
     rest.try_get_i16().ok()?;
     for _ in 0..rest.try_get_i32().ok()? {
@@ -54,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_is_read_by_its_front() {
+    fn newer_version_is_read_by_its_known_prefix() {
         let topics = subscribed_topics(TWO_TOPICS).unwrap();
         assert_eq!(topics, [&b"a"[..], b"bc"]);
     }
@@ -68,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_is_malformed_and_nothing_panics() {
+    fn every_truncation_is_malformed_and_nothing_panics() {
         let whole = TWO_TOPICS.len() - 4;
         for end in 0..whole {
             assert_eq!(subscribed_topics(&TWO_TOPICS[..end]), Err(MalformedSubscription), "{end}");
@@ -77,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_and_lengths_that_lie_are_malformed() {
+    fn wrong_counts_and_lengths_are_malformed() {
         assert!(subscribed_topics(b"\0\0\x7f\xff\xff\xff").is_err());
         assert!(subscribed_topics(b"\0\0\xff\xff\xff\xff\0\0\0\0").is_err());
         assert!(subscribed_topics(b"\0\0\0\0\0\x01\xff\xffa\0\0\0\0").is_err());

@@ -1,6 +1,6 @@
-//! SyncGroup (14), versions 0-5: the leader hands in the assignment, everybody gets his share.
+//! SyncGroup (14), versions 0-5: the leader submits the assignment, and each member receives its part.
 //!
-//! Nobody is answered before the record with the assignment is committed; then the group is stable.
+//! No member gets a response before the record with the assignment is committed. The group is then stable.
 
 use bytes::Bytes;
 use machine::Ticket;
@@ -11,35 +11,35 @@ use crate::coordinator::Turn;
 use crate::timers::Timer;
 use crate::{Answer, GroupRecord};
 
-/// A member wants its assignment; the leader brings those of all.
+/// A SyncGroup request. The leader's request carries the assignments of all members.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SyncGroup {
     /// The group.
     pub group_id: Str,
     /// The generation it joined.
     pub generation: i32,
-    /// Who it is.
+    /// The member id.
     pub member_id: Str,
     /// Its instance id, if it is static.
     pub instance_id: Option<Str>,
-    /// Version 5: the protocol type it was told.
+    /// Version 5: the protocol type from its JoinGroup response.
     pub protocol_type: Option<Str>,
-    /// Version 5: the protocol it was told.
+    /// Version 5: the protocol from its JoinGroup response.
     pub protocol_name: Option<Str>,
-    /// From the leader: what each member gets.
+    /// From the leader: the assignment of each member.
     pub assignments: Vec<(Str, Bytes)>,
 }
 
-/// What a member is told when the group is stable.
+/// The SyncGroup response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SyncAnswer {
-    /// Why it gets nothing, or none.
+    /// The error code.
     pub error: ErrorCode,
     /// The group's protocol type.
     pub protocol_type: Option<Str>,
     /// The selected protocol.
     pub protocol_name: Option<Str>,
-    /// Its share.
+    /// The member's assignment.
     pub assignment: Bytes,
 }
 
@@ -107,7 +107,7 @@ impl GroupTurn<'_> {
         Ok(())
     }
 
-    /// Lets a sync wait for the leader; one that waited already was given up by its client.
+    /// Parks a sync until the leader has assigned. It replaces an earlier waiting sync, which the client has given up.
     fn await_sync(&mut self, member_id: &str, ticket: Ticket) {
         let before = self.group.members.get_mut(member_id).and_then(|member| member.awaiting_sync.replace(ticket));
         if let Some(before) = before {
@@ -122,8 +122,8 @@ impl GroupTurn<'_> {
         }
     }
 
-    /// Takes the leader's assignment: it is written, everybody who waits is answered, the group is stable. Members that the
-    /// leader forgot get nothing; what it says about strangers is dropped.
+    /// Writes the leader's assignment, responds to the waiting syncs, and makes the group stable. Members that the
+    /// leader omitted get an empty assignment, and entries for unknown members are dropped.
     fn assign(&mut self, assignments: Vec<(Str, Bytes)>) {
         let before = self.group.members.bytes();
         self.group.members.assign(assignments.into_iter().collect());
@@ -143,7 +143,7 @@ impl GroupTurn<'_> {
         self.tally.classic_rebalances += 1;
     }
 
-    /// May the group be as it is assigned now? `before` is what its members took until then.
+    /// Checks the new assignment against the batch size and memory limits. `before` is the members' memory without it.
     fn check_assigned(&self, record: &GroupRecord, before: usize) -> Result<(), ErrorCode> {
         self.check_size(record)?;
 
@@ -156,7 +156,7 @@ impl GroupTurn<'_> {
     }
 }
 
-/// Do both sides say something, and not the same?
+/// Whether both values are set and differ.
 fn differs(told: &Option<Str>, ours: &Option<Str>) -> bool {
     matches!((told, ours), (Some(told), Some(ours)) if told != ours)
 }

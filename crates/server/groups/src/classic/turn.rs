@@ -1,6 +1,6 @@
-//! `GroupTurn`: a living group with all that a decision about it needs: its timers, the time and what is decided so far.
+//! `GroupTurn`: a living group with the context of the current decision: its timers, the time and the output so far.
 //!
-//! Here are the small steps; joins, syncs and the like are made of them in their own files.
+//! This file has the basic steps. Joins, syncs and the other requests combine them in their own files.
 
 use machine::{Now, Ticket};
 use types::{ErrorCode, Str};
@@ -12,7 +12,7 @@ use crate::tally::Tally;
 use crate::timers::{Timer, Timers};
 use crate::{Answer, Decision, EventKind, GroupOptions, RebalanceReason, Timeout};
 
-/// A living group and what can be done with it now.
+/// A living group together with the context of the current decision.
 pub(crate) struct GroupTurn<'a> {
     pub(crate) group: &'a mut ClassicGroup,
     pub(crate) timers: &'a mut Timers,
@@ -30,7 +30,7 @@ impl GroupTurn<'_> {
         crate::batch_size::check(self.options, self.rejections, &self.group.id, std::slice::from_ref(record))
     }
 
-    /// Writes the group's record, which takes the place of the one before it in memory too.
+    /// Writes the group's record, which also replaces the previous one in memory.
     pub(crate) fn store(&mut self, record: crate::GroupRecord) {
         self.group.members.note_stored();
         self.out.records.push(record);
@@ -40,14 +40,14 @@ impl GroupTurn<'_> {
         self.out.answers.push((ticket, answer));
     }
 
-    /// Every member's session begins now.
+    /// Restarts the sessions of all members.
     pub(crate) fn restart_sessions(&mut self) {
         for member_id in self.group.members.ids() {
             self.restart_session(&member_id);
         }
     }
 
-    /// The coordinator has just started: sessions begin now.
+    /// Starts the sessions after the coordinator has loaded the group.
     pub(crate) fn resume(&mut self) {
         self.restart_sessions();
         if self.group.members.len() > self.options.max_group_size && self.group.state().can_rebalance() {
@@ -55,7 +55,7 @@ impl GroupTurn<'_> {
         }
     }
 
-    /// The member was heard of: it may be silent for its session timeout from now on.
+    /// Restarts the member's session timeout.
     pub(crate) fn restart_session(&mut self, member_id: &str) {
         let session =
             self.group.members.get(member_id).map(|member| (member.member_id.clone(), member.session_timeout_ms));
@@ -64,35 +64,35 @@ impl GroupTurn<'_> {
         }
     }
 
-    /// The member, or the pending one, must be heard of within this time.
+    /// Sets the time within which the member or pending member must send its next request.
     pub(crate) fn expect_member(&mut self, member_id: Str, within_ms: i32) {
         let timer = Timer::Session { group: self.group.id.clone(), member: member_id };
         self.timers.schedule(timer, self.now.after_ms(within_ms.into()));
     }
 
-    /// Answers a join that waits, if one does.
+    /// Responds to the member's waiting join, if it has one.
     pub(crate) fn answer_waiting_join(&mut self, member_id: &str, answer: JoinAnswer) {
         if let Some(ticket) = self.group.members.set_awaiting_join(member_id, None) {
             self.answer(ticket, Answer::Join(answer));
         }
     }
 
-    /// Lets a join wait for the end of the join phase. One that waited already is told to come again: its client has
-    /// given it up, or it would not have sent another.
+    /// Parks a join until the join phase ends. An earlier waiting join gets a response that requests a rejoin: its
+    /// client has given it up, or it would not have sent another.
     pub(crate) fn await_join(&mut self, member_id: &Str, ticket: Ticket) {
         if let Some(before) = self.group.members.set_awaiting_join(member_id, Some(ticket)) {
             self.answer(before, Answer::Join(JoinAnswer::refused(ErrorCode::RebalanceInProgress, member_id.clone())));
         }
     }
 
-    /// Takes a member, or a pending one, out of the group. Its requests that wait are answered: it is unknown now.
+    /// Removes a member or a pending member. Its waiting requests fail with UNKNOWN_MEMBER_ID.
     pub(crate) fn drop_member(&mut self, member_id: &str) {
         self.answer_waiting_join(member_id, JoinAnswer::refused(ErrorCode::UnknownMemberId, Str::EMPTY));
         let pending = self.group.pending_joins.get(member_id).cloned();
         let removed = self.group.remove(member_id);
         if let Some(member) = removed {
             self.cancel_member_timers(&member.member_id);
-            self.turn_away(member, ErrorCode::UnknownMemberId);
+            self.fail_member_requests(member, ErrorCode::UnknownMemberId);
         } else if let Some(member_id) = pending {
             self.cancel_member_timers(&member_id);
         }
@@ -109,8 +109,8 @@ impl GroupTurn<'_> {
         self.drop_member(member_id);
     }
 
-    /// Answers the sync and the heartbeat of a member that is not in the group any more.
-    pub(crate) fn turn_away(&mut self, member: Member, code: ErrorCode) {
+    /// Fails the waiting sync and the held heartbeat of a removed member.
+    pub(crate) fn fail_member_requests(&mut self, member: Member, code: ErrorCode) {
         if let Some(ticket) = member.awaiting_sync {
             self.answer(ticket, Answer::Sync(SyncAnswer::refused(code)));
         }
@@ -124,7 +124,7 @@ impl GroupTurn<'_> {
         self.timers.cancel(Timer::HeldHeartbeat { group: self.group.id.clone(), member: member_id.clone() });
     }
 
-    /// Members have come or gone or said something new: rebalance, or go on with the rebalance that is under way.
+    /// After a change of the members or their metadata, starts a rebalance or continues the one in progress.
     pub(crate) fn rebalance_or_complete_join(&mut self, reason: RebalanceReason, member_id: &str) {
         if self.group.state().can_rebalance() {
             self.prepare_rebalance(reason, Some(member_id));
@@ -133,7 +133,7 @@ impl GroupTurn<'_> {
         }
     }
 
-    /// Moves on to another state.
+    /// Changes the group's state.
     pub(crate) fn transition_to(&mut self, next: GroupState) {
         self.group.transition_to(next, self.now.wall_ms);
     }

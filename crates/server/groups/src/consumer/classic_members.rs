@@ -1,9 +1,9 @@
-//! Members that speak the classic protocol in a group of the consumer protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup.
+//! Classic members in a group of the consumer protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup.
 //!
-//! To such a member the group looks like a classic one whose rebalances are short: a generation is its member epoch, a join
-//! and a sync are answered at once, and nobody is leader. A heartbeat tells it to rejoin when there is a new target, when it must
-//! give something up, or when something it waits for is free. While a target is not due it would rejoin in vain, again and again
-//! (KAFKA-20272).
+//! To such a member the group looks like a classic group with short rebalances. The generation is its member epoch,
+//! joins and syncs get an immediate response, and there is no leader. A heartbeat response requests a rejoin when there
+//! is a new target, when the member must revoke partitions, or when a partition that it waits for is free. It does not
+//! while the target is delayed, because the member would rejoin repeatedly in vain (KAFKA-20272).
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ use crate::{
 };
 
 impl Turn<'_> {
-    /// Is this a group of the consumer protocol with members? An empty one gives way to a classic group.
+    /// Whether this is a group of the consumer protocol with members. A classic group can replace an empty one.
     pub(crate) fn has_consumers(&self, group_id: &str) -> bool {
         self.consumer_group(group_id).is_some_and(|group| !group.is_empty())
     }
@@ -61,8 +61,8 @@ impl Turn<'_> {
         let said = command.protocols.first().map(|(_, metadata)| consumer_protocol::subscription(metadata));
         let said = said.and_then(Result::ok).ok_or(ErrorCode::InconsistentGroupProtocol)?;
         let mut change = find_classic_member(&mut draft, command, given, is_unknown)?;
-        take_in(&mut change.after, command, &said);
-        // A static member whose place was taken may have been the last that spoke the consumer protocol.
+        apply_join(&mut change.after, command, &said);
+        // The replaced static member may have been the last one that used the consumer protocol.
         let may_downgrade = change.replaced.is_some() && self.may_downgrade_with(draft.group(), &change.id);
         let (names_changed, regex_changed) =
             self.note_subscription(&mut draft, &change, &Viewer::of_everything(), &options)?;
@@ -115,7 +115,7 @@ impl Turn<'_> {
         {
             return Err(ErrorCode::InconsistentGroupProtocol.into());
         }
-        // One that gives something up has rejoined already, and does so again when it has.
+        // A member that is revoking partitions has already rejoined, and rejoins again when it has revoked them.
         if target_epoch > member.epoch && member.state != MemberState::UnrevokedPartitions {
             self.expect_classic_join(&command.group_id, &id, &member);
             return Err(ErrorCode::RebalanceInProgress.into());
@@ -183,7 +183,7 @@ impl Turn<'_> {
         self.answer(ticket, Answer::Leave(answer));
     }
 
-    /// A member that speaks the classic protocol.
+    /// A member that uses the classic protocol.
     fn classic_member(
         &self,
         group_id: &str,
@@ -208,7 +208,7 @@ impl Turn<'_> {
         self.soft.timers.schedule(timer, self.now.after_ms(session_ms.into()));
     }
 
-    /// The member must rejoin within its rebalance timeout, counted from the first time it was told.
+    /// The member must rejoin within its rebalance timeout, counted from the first response that requested it.
     fn expect_classic_join(&mut self, group_id: &Str, member_id: &Str, member: &ConsumerMember) {
         let timer = Timer::ClassicJoin { group: group_id.detached(), member: member_id.clone() };
         self.soft.timers.schedule_once(timer, self.now.after_ms(member.rebalance_timeout_ms.into()));
@@ -249,7 +249,7 @@ fn find_classic_member(
     }
 }
 
-fn take_in(member: &mut ConsumerMember, command: &JoinGroup, said: &Subscription) {
+fn apply_join(member: &mut ConsumerMember, command: &JoinGroup, said: &Subscription) {
     member.instance_id = command.instance_id.as_ref().map(Str::detached).or_else(|| member.instance_id.clone());
     member.rack_id = said.rack_id.clone().or_else(|| member.rack_id.clone());
     member.rebalance_timeout_ms = match command.rebalance_timeout_ms {
@@ -272,7 +272,7 @@ pub(super) fn owned_partitions(said: &Subscription, topics: &Topics) -> Partitio
     collect(said.owned.iter().filter_map(|(name, numbers)| Some((topics.topic(name)?.id, numbers.clone()))))
 }
 
-/// Does somebody else hold something that the member shall have?
+/// Whether another member still owns a partition of this member's target.
 fn waits_for_others(group: &ConsumerGroup, id: &Str, member: &ConsumerMember) -> bool {
     let target = group.target(id);
     let wanted = target.into_iter().flatten().flat_map(|(topic, numbers)| numbers.iter().map(|it| (*topic, *it)));
@@ -296,7 +296,7 @@ fn leaving_member(group: &ConsumerGroup, leaving: &LeavingMember) -> Result<Str,
     Ok(id.clone())
 }
 
-/// An assignment as classic members know it: by name. Topics that are gone are left out.
+/// An assignment by topic name, as classic members expect it. Deleted topics are omitted.
 pub(super) fn named_assignment(partitions: &Partitions, version: i16, topics: &Topics) -> Bytes {
     let named = partitions
         .iter()

@@ -1,4 +1,4 @@
-//! A `ConsumerRecord` as the key and the value of a record in the log, and back.
+//! Encodes and decodes a `ConsumerRecord` as the key and the value of a log record.
 
 use bytes::Bytes;
 use records::coordinator::{CoordinatorValue, decode_value};
@@ -12,7 +12,7 @@ use types::Str;
 
 use super::record::{ConsumerEntry, ConsumerRecord};
 
-/// All values of these records have this version and no other.
+/// The only version of these values.
 const VALUE_VERSION: i16 = 0;
 
 impl ConsumerRecord {

@@ -1,26 +1,26 @@
-//! What classic consumers say and are told in opaque bytes: ConsumerProtocolSubscription and ConsumerProtocolAssignment.
+//! The opaque payloads of classic consumers: ConsumerProtocolSubscription and ConsumerProtocolAssignment.
 //!
-//! Both begin with a version. Newer versions only append fields: what is appended later is not read, and an assignment is
-//! written in the version that the member speaks.
+//! Both begin with a version. Newer versions only append fields, and unknown fields are not read. An assignment is
+//! written in the member's version.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use types::Str;
 
-/// The bytes are not what they should be.
+/// The bytes are malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed embedded consumer protocol")]
 pub(crate) struct MalformedProtocol;
 
-/// What a classic consumer subscribes to.
+/// A classic consumer's subscription.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Subscription {
     pub(crate) version: i16,
     pub(crate) topics: BTreeSet<Str>,
-    /// Version 1 and later: what it holds.
+    /// Version 1 and later: its owned partitions.
     pub(crate) owned: Vec<(Str, Vec<i32>)>,
-    /// Version 3 and later: where it runs.
+    /// Version 3 and later: its rack.
     pub(crate) rack_id: Option<Str>,
 }
 
@@ -45,11 +45,11 @@ pub(crate) fn subscription(metadata: &Bytes) -> Result<Subscription, MalformedPr
     Ok(said)
 }
 
-/// What a classic leader has given to a member.
+/// The assignment that a classic leader gave to a member.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Assignment {
     pub(crate) topics: Vec<(Str, Vec<i32>)>,
-    /// The assignor has written something of its own beside it.
+    /// The assignor has added user data.
     pub(crate) has_user_data: bool,
 }
 
@@ -94,7 +94,7 @@ fn topic_partitions(rest: &mut Bytes) -> Result<Vec<(Str, Vec<i32>)>, MalformedP
     Ok(topics)
 }
 
-/// Every element takes bytes, so a false count ends soon and nothing is allocated on its word.
+/// Every element consumes bytes, so a wrong count fails soon. The count is never used to allocate memory.
 fn count(rest: &mut Bytes) -> Result<usize, MalformedProtocol> {
     let count = rest.try_get_i32().map_err(|_| MalformedProtocol)?;
     usize::try_from(count).map_err(|_| MalformedProtocol)
@@ -107,7 +107,7 @@ fn text(rest: &mut Bytes) -> Result<Option<Str>, MalformedProtocol> {
     }
     let bytes = take(rest, usize::try_from(length).map_err(|_| MalformedProtocol)?)?;
     let text = String::from_utf8_lossy(&bytes);
-    // What is no UTF-8 grows when it is replaced, and no record can say a longer text.
+    // Replacing invalid UTF-8 makes the text longer, and it could then exceed the limit of a record's string.
     if text.len() > i16::MAX as usize {
         return Err(MalformedProtocol);
     }
@@ -142,14 +142,14 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_is_malformed_and_nothing_panics() {
+    fn every_truncation_is_malformed_and_nothing_panics() {
         for end in 0..SUBSCRIPTION.len() {
             assert!(subscription(&Bytes::from_static(&SUBSCRIPTION[..end])).is_err(), "{end}");
         }
     }
 
     #[test]
-    fn a_name_that_no_record_can_say_is_malformed() {
+    fn name_too_long_for_a_record_is_malformed() {
         let named = |length: i16, byte: u8| {
             let mut bytes = BytesMut::from(&b"\0\0\0\0\0\x01"[..]);
             bytes.put_i16(length);

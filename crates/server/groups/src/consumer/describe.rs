@@ -1,4 +1,4 @@
-//! ConsumerGroupDescribe (69), versions 0-1: groups of the consumer protocol and their members, as they are.
+//! ConsumerGroupDescribe (69), versions 0-1: describes groups of the consumer protocol and their members.
 
 use machine::Ticket;
 use types::{ErrorCode, Str};
@@ -10,23 +10,23 @@ use super::state::ConsumerGroupState;
 use crate::Answer;
 use crate::coordinator::Turn;
 
-/// Groups are asked about.
+/// A request to describe groups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribeConsumerGroups {
-    /// Which.
+    /// The group ids.
     pub group_ids: Vec<Str>,
 }
 
-/// A group as it is now.
+/// The description of a group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerGroupDescription {
     /// The group.
     pub group_id: Str,
-    /// Why it cannot be told, or none.
+    /// The error code.
     pub error: ErrorCode,
-    /// The same in words.
+    /// The error message.
     pub error_message: Option<Str>,
-    /// What it is doing; `Dead` with an error.
+    /// Its state; `Dead` with an error.
     pub state: ConsumerGroupState,
     /// Its epoch.
     pub epoch: i32,
@@ -38,16 +38,16 @@ pub struct ConsumerGroupDescription {
     pub members: Vec<ConsumerMemberDescription>,
 }
 
-/// A member as it is now.
+/// The description of a member.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerMemberDescription {
     /// Its id.
     pub member_id: Str,
-    /// What it said.
+    /// Its metadata and state.
     pub member: ConsumerMember,
     /// Its partitions, including those that it has not revoked yet.
     pub assigned: Partitions,
-    /// What it shall have.
+    /// Its target assignment.
     pub target: Partitions,
 }
 

@@ -1,7 +1,8 @@
-//! A group of the consumer protocol becomes a classic one, because the last member that spoke that protocol is gone.
+//! Downgrades a group of the consumer protocol to a classic one when the last member with that protocol is gone.
 //!
-//! The others keep what they shall have, and rebalance as classic members do. A static member that comes back with the
-//! classic protocol takes its old place; then nobody else need rejoin, unless it reads something else now.
+//! The other members keep their target assignments, and rebalance as classic members. A static member that returns with
+//! the classic protocol replaces its old member. No other member then has to rejoin, unless its subscription has
+//! changed.
 
 use std::collections::BTreeMap;
 
@@ -20,12 +21,13 @@ use crate::stored::{StoredGroup, StoredMember};
 use crate::{GroupRecord, JoinAnswer, JoinGroup, RebalanceReason};
 
 impl Turn<'_> {
-    /// Is the group classic once this member is gone?
+    /// Whether the group is downgraded when this member is removed.
     pub(super) fn may_downgrade_without(&self, group: &ConsumerGroup, member_id: &Str) -> bool {
         group.len() > 1 && group.len() - 1 <= self.soft.options.max_group_size && self.is_left_classic(group, member_id)
     }
 
-    /// Is the group classic once this member, which joins with the classic protocol, has its new place?
+    /// Whether the group is downgraded when this member, which joins with the classic protocol, has replaced its
+    /// predecessor.
     pub(super) fn may_downgrade_with(&self, group: &ConsumerGroup, member_id: &Str) -> bool {
         group.len() <= self.soft.options.max_group_size
             && group.member(member_id).is_some_and(|member| !member.is_classic())
@@ -36,7 +38,7 @@ impl Turn<'_> {
         group.is_classic_but_for(member_id) && self.soft.options.consumer.migration.allows_downgrade()
     }
 
-    /// The member leaves, and the others go on as a classic group.
+    /// Removes the member, and continues with the others as a classic group.
     pub(super) fn downgrade_without(
         &mut self,
         draft: Draft<'_>,
@@ -49,7 +51,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// The member joins in the place that it had, and the group goes on as a classic one.
+    /// Lets the member replace its predecessor, and continues as a classic group.
     pub(super) fn downgrade_with(
         &mut self,
         mut draft: Draft<'_>,
@@ -62,7 +64,7 @@ impl Turn<'_> {
         if !has_changed {
             self.reconcile(&mut draft, change, false, Some(owned))?;
         }
-        // Targets become assignments, and may not be reached yet.
+        // Targets become assignments, although members may not have reached them yet.
         let is_settled = draft.group().state() == super::state::ConsumerGroupState::Stable;
         self.become_classic(draft, None)?;
         if let Some(replaced) = &change.replaced {
@@ -73,11 +75,11 @@ impl Turn<'_> {
             group.prepare_rebalance(RebalanceReason::StaticMemberReplaced, Some(&change.id));
         }
         let answer = group.group.join_answer(&change.id);
-        // The assignment that it would make is not wanted: the group has one.
+        // The leader skips the assignment, because the group already has one.
         Ok(JoinAnswer { skip_assignment: command.supports_skipping_assignment, members: Vec::new(), ..answer })
     }
 
-    /// Writes the group anew as a classic one, without this member, and brings that to life.
+    /// Rewrites the group as a classic one without this member, and creates its in-memory state.
     fn become_classic(&mut self, mut draft: Draft<'_>, without: Option<&Str>) -> Result<(), Refusal> {
         let group_id = draft.id.clone();
         let group = draft.group().clone();
@@ -102,9 +104,13 @@ impl Turn<'_> {
         Ok(())
     }
 
-    fn classic_form(&self, group: &ConsumerGroup, without: Option<&Str>) -> Result<(StoredGroup, Spoken), Refusal> {
+    fn classic_form(
+        &self,
+        group: &ConsumerGroup,
+        without: Option<&Str>,
+    ) -> Result<(StoredGroup, MemberProtocols), Refusal> {
         let members: Vec<(&Str, &ConsumerMember)> = group.members().filter(|(id, _)| Some(*id) != without).collect();
-        let mut spoken = Spoken::new();
+        let mut spoken = MemberProtocols::new();
         for (id, member) in &members {
             let Some(classic) = &member.classic else { return Err(ErrorCode::UnknownServerError.into()) };
             spoken.insert((*id).clone(), classic.protocols.clone());
@@ -140,11 +146,11 @@ impl Turn<'_> {
     }
 }
 
-/// What each member speaks.
-type Spoken = BTreeMap<Str, Vec<(Str, bytes::Bytes)>>;
+/// The protocols of each member.
+type MemberProtocols = BTreeMap<Str, Vec<(Str, bytes::Bytes)>>;
 
-/// The protocol that all speak and most prefer.
-fn elected(spoken: &Spoken) -> Option<Str> {
+/// The protocol that all members support and most prefer.
+fn elected(spoken: &MemberProtocols) -> Option<Str> {
     let is_spoken_by_all =
         |name: &Str| spoken.values().all(|protocols| protocols.iter().any(|(spoken, _)| spoken == name));
     let mut votes: BTreeMap<&Str, usize> = BTreeMap::new();
@@ -157,14 +163,14 @@ fn elected(spoken: &Spoken) -> Option<Str> {
 }
 
 impl Turn<'_> {
-    /// An empty group of the consumer protocol gives way to a classic one of the same id.
-    pub(crate) fn bury_empty_consumers(&mut self, group_id: &Str) {
+    /// Removes an empty group of the consumer protocol, so that a classic group can take its id.
+    pub(crate) fn remove_empty_consumer_group(&mut self, group_id: &Str) {
         let mut records = self.consumer_tombstones(group_id);
         self.out.records.append(&mut records);
         self.forget_consumer_group(group_id);
     }
 
-    /// The group is gone, as far as this decision is concerned.
+    /// Hides the group from the rest of this decision.
     pub(crate) fn forget_consumer_group(&mut self, group_id: &Str) {
         self.drafts.insert(group_id.clone(), None);
         self.soft.consumers.remove(group_id.as_str());

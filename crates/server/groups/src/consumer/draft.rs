@@ -1,7 +1,7 @@
-//! `Draft`: a group as it will be when the records of the decision under way are applied.
+//! `Draft`: a group with the records of the current decision already applied.
 //!
-//! What a draft writes it applies to itself at once, with the code that will apply it to the ledger: later steps of the same
-//! decision see what the earlier ones did, and the ledger ends where the draft ended. A draft that writes nothing copies nothing.
+//! A draft applies each record to itself at once, with the same code as the ledger. So later steps of a decision see
+//! the earlier ones, and the ledger ends in the draft's state. A draft that writes nothing copies nothing.
 
 use types::Str;
 
@@ -9,7 +9,7 @@ use super::group::ConsumerGroup;
 use super::record::{ConsumerEntry, ConsumerRecord};
 use crate::{GroupRecord, RebalanceReason};
 
-/// A group with what is being decided about it.
+/// A draft: a working copy of a group, with the records that the current decision has written for it.
 #[derive(Clone)]
 pub(crate) struct Draft<'a> {
     pub(crate) id: Str,
@@ -19,7 +19,7 @@ pub(crate) struct Draft<'a> {
     pub(crate) records: Vec<GroupRecord>,
     /// Why the epoch was raised, and by which member. It becomes an event if the draft is committed.
     pub(crate) rebalance: Option<(RebalanceReason, Option<Str>)>,
-    /// About what the records take.
+    /// The estimated size of the records.
     bytes: usize,
 }
 
@@ -42,7 +42,7 @@ impl<'a> Draft<'a> {
         Draft { changed: Some(changed), ..Draft::of(id, None) }
     }
 
-    /// The group as it will be.
+    /// The group with the draft's records applied.
     pub(crate) fn group(&self) -> &ConsumerGroup {
         self.changed.as_ref().or(self.base).unwrap_or(&self.empty)
     }
@@ -54,7 +54,7 @@ impl<'a> Draft<'a> {
         self.write_beside(GroupRecord::Consumer(ConsumerRecord { group: self.id.clone(), entry }));
     }
 
-    /// Writes a record that changes nothing in the draft: one about the classic group of the same id.
+    /// Writes a record about the classic group of the same id, which does not change the draft.
     pub(crate) fn write_beside(&mut self, record: GroupRecord) {
         self.bytes += record.estimated_bytes();
         self.records.push(record);
@@ -65,17 +65,17 @@ impl<'a> Draft<'a> {
         !self.records.is_empty()
     }
 
-    /// What has been written.
+    /// The records written so far.
     pub(crate) fn records(&self) -> &[GroupRecord] {
         &self.records
     }
 
-    /// About how many bytes were written.
+    /// The estimated size of the records written so far.
     pub(crate) fn estimated_bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The records and the group as they leave it.
+    /// Returns the records and the resulting group.
     pub(crate) fn finish(self) -> (Vec<GroupRecord>, Option<ConsumerGroup>) {
         (self.records, self.changed)
     }

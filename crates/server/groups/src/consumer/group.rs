@@ -1,8 +1,8 @@
-//! `ConsumerGroup`: a group of the consumer protocol as its records have it, and the questions asked of it.
+//! `ConsumerGroup`: the durable state of a group of the consumer protocol, and its queries.
 //!
 //! ```text
 //!  epoch         grows whenever members, what they subscribe to, or their topics change
-//!  target epoch  the group epoch for which the target was computed: what every member shall have
+//!  target epoch  the group epoch for which the target assignment was computed
 //!  member epoch  the target epoch up to which a member has followed
 //! ```
 
@@ -19,31 +19,31 @@ use super::regex::ResolvedRegex;
 use super::size;
 use super::state::ConsumerGroupState;
 
-/// A group. Cheap to copy and to change, however many members it has: every decision does both.
+/// A group. Copying and changing it is cheap for any number of members, because every decision does both.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConsumerGroup {
     pub(crate) epoch: i32,
     pub(crate) metadata_hash: i64,
     pub(crate) target_epoch: i32,
-    /// When the target was computed, or the last member went; 0 for never, or long ago.
+    /// When the target was computed, or the last member left; 0 for never, or long ago.
     pub(crate) target_timestamp: i64,
     members: SharedMap<Str, Arc<ConsumerMember>>,
     /// Instance id to member id, of static members.
     instances: SharedMap<Str, Str>,
     targets: SharedMap<Str, Arc<Partitions>>,
     regexes: BTreeMap<Str, Arc<ResolvedRegex>>,
-    /// How many members hold each partition: one, except while a log is read that compaction has been through.
+    /// The number of owners of each partition. It is one, except during the replay of a compacted log.
     owners: SharedMap<(Uuid, i32), u32>,
-    /// How many members name each topic that they read.
+    /// The number of members that subscribe to each topic by name.
     readers: SharedMap<Str, u32>,
-    /// About what the members take with what they say.
-    said_bytes: usize,
-    /// About what their targets take, and patterns with their topics.
-    given_bytes: usize,
-    /// About what the partitions take that members hold, and what those of their targets will.
+    /// The approximate memory of the members and their metadata.
+    subscription_bytes: usize,
+    /// The approximate memory of the targets, and of the patterns with their topics.
+    target_bytes: usize,
+    /// The approximate memory of the owned partitions, and the memory that they will take when the targets are reached.
     held_bytes: usize,
     promised_bytes: usize,
-    /// How many members subscribe to a pattern, and the most topics that one stands for.
+    /// The number of members that subscribe to a pattern, and the largest number of topics that a pattern matches.
     pattern_readers: usize,
     most_matched: usize,
 }
@@ -64,30 +64,31 @@ impl ConsumerGroup {
         self.members.iter().map(|(id, member)| (id, &**member))
     }
 
-    /// What a member shall have.
+    /// A member's target assignment.
     pub fn target(&self, member_id: &str) -> Option<&Partitions> {
         self.targets.get(member_id).map(|target| &**target)
     }
 
-    /// Was the last target for anybody?
+    /// Whether any member has a target assignment.
     pub(crate) fn has_targets(&self) -> bool {
         !self.targets.is_empty()
     }
 
-    /// Which topics a pattern stands for.
+    /// The topics that a pattern matches.
     pub fn regex(&self, pattern: &str) -> Option<&ResolvedRegex> {
         self.regexes.get(pattern).map(|resolved| &**resolved)
     }
 
-    /// About how many bytes the members take with what they say.
-    pub(crate) fn said_bytes(&self) -> usize {
-        self.said_bytes
+    /// The approximate memory of the members and their metadata.
+    pub(crate) fn subscription_bytes(&self) -> usize {
+        self.subscription_bytes
     }
 
-    /// About how many bytes the group takes. What a target promises counts at once, so that members need no more to reach it.
+    /// The approximate memory of the group. A target is charged in full at once, so members need no more memory to
+    /// reach it.
     pub(crate) fn bytes(&self) -> usize {
         let matched = self.pattern_readers * self.most_matched * size::MATCHED_BYTES;
-        self.said_bytes + self.given_bytes + self.held_bytes.max(self.promised_bytes) + matched
+        self.subscription_bytes + self.target_bytes + self.held_bytes.max(self.promised_bytes) + matched
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -119,7 +120,7 @@ impl ConsumerGroup {
         self.regexes.iter().map(|(regex, resolved)| (regex, &**resolved))
     }
 
-    /// Does anybody hold this partition?
+    /// Whether any member owns this partition.
     pub(crate) fn is_held(&self, topic: Uuid, partition: i32) -> bool {
         self.owners.contains_key(&(topic, partition))
     }
@@ -148,7 +149,7 @@ impl ConsumerGroup {
         self.readers.contains_key(topic) || self.regexes.values().any(|resolved| resolved.topics.contains(topic))
     }
 
-    /// What the group is doing.
+    /// The group's state.
     pub fn state(&self) -> ConsumerGroupState {
         if self.members.is_empty() {
             ConsumerGroupState::Empty
@@ -161,7 +162,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The assignor that most members would like; the first in the alphabet where several are equal.
+    /// The assignor that most members prefer. In a tie, the first name wins.
     pub(crate) fn preferred_assignor(&self) -> Option<&Str> {
         let mut votes: BTreeMap<&Str, usize> = BTreeMap::new();
         for assignor in self.members.values().filter_map(|member| member.assignor.as_ref()) {
@@ -171,18 +172,18 @@ impl ConsumerGroup {
         votes.into_iter().find(|(_, count)| *count == most).map(|(assignor, _)| assignor)
     }
 
-    /// Do all members but this one speak the classic protocol?
+    /// Do all members but this one use the classic protocol?
     pub(crate) fn is_classic_but_for(&self, member_id: &str) -> bool {
         self.members.iter().all(|(id, member)| id.as_str() == member_id || member.is_classic())
     }
 
-    /// Could a member that speaks these classic protocols be in the group?
+    /// Whether a member with these classic protocols is compatible with the group.
     pub(crate) fn supports_protocols<'n>(&self, mut names: impl Iterator<Item = &'n Str>) -> bool {
         let classic: Vec<_> = self.members.values().filter_map(|member| member.classic.as_ref()).collect();
         names.any(|name| classic.iter().all(|member| member.protocols.iter().any(|(ours, _)| ours == name)))
     }
 
-    /// Takes over an entry of the log. The entry that removes the whole group does nothing here: its owner forgets it.
+    /// Applies a log entry. The group's tombstone has no effect here, because the coordinator removes the group.
     pub(crate) fn apply(&mut self, entry: &ConsumerEntry) {
         match entry {
             ConsumerEntry::Group(Some(value)) => {
@@ -220,27 +221,27 @@ impl ConsumerGroup {
     }
 
     fn set_target(&mut self, id: &Str, target: Option<Partitions>) {
-        self.given_bytes += target.as_ref().map_or(0, size::of_target);
+        self.target_bytes += target.as_ref().map_or(0, size::of_target);
         self.promised_bytes += target.as_ref().map_or(0, size::of_promised);
         let before = match target {
             Some(target) => self.targets.insert(id.clone(), Arc::new(target)),
             None => self.targets.remove(id.as_str()),
         };
-        self.given_bytes -= before.as_deref().map_or(0, size::of_target);
+        self.target_bytes -= before.as_deref().map_or(0, size::of_target);
         self.promised_bytes -= before.as_deref().map_or(0, size::of_promised);
     }
 
     fn set_regex(&mut self, regex: &Str, resolved: Option<ResolvedRegex>) {
-        self.given_bytes += resolved.as_ref().map_or(0, |resolved| size::of_pattern(regex, resolved));
+        self.target_bytes += resolved.as_ref().map_or(0, |resolved| size::of_pattern(regex, resolved));
         let before = match resolved {
             Some(resolved) => self.regexes.insert(regex.clone(), Arc::new(resolved)),
             None => self.regexes.remove(regex.as_str()),
         };
-        self.given_bytes -= before.map_or(0, |resolved| size::of_pattern(regex, &resolved));
+        self.target_bytes -= before.map_or(0, |resolved| size::of_pattern(regex, &resolved));
         self.most_matched = self.regexes.values().map(|resolved| resolved.topics.len()).max().unwrap_or(0);
     }
 
-    /// Changes a member, or a new one: after compaction any of its records may come first.
+    /// Changes a member, and creates it if necessary: after compaction, any of its records may come first.
     fn change(&mut self, id: &Str, change: impl FnOnce(&mut ConsumerMember)) {
         let before = self.members.get(id.as_str()).cloned();
         let mut after = before.as_deref().cloned().unwrap_or_else(ConsumerMember::new);
@@ -255,10 +256,10 @@ impl ConsumerGroup {
         }
     }
 
-    /// Counts what a member holds, reads and takes now instead of what it did before.
+    /// Updates the counts of owners, subscriptions and memory after a change of a member.
     fn recount(&mut self, id: &Str, before: Option<&ConsumerMember>, after: Option<&ConsumerMember>) {
-        self.said_bytes += after.map_or(0, |member| size::of_member(id, member));
-        self.said_bytes -= before.map_or(0, |member| size::of_member(id, member));
+        self.subscription_bytes += after.map_or(0, |member| size::of_member(id, member));
+        self.subscription_bytes -= before.map_or(0, |member| size::of_member(id, member));
         self.held_bytes += after.map_or(0, size::of_held);
         self.held_bytes -= before.map_or(0, size::of_held);
         self.pattern_readers += usize::from(after.and_then(ConsumerMember::pattern).is_some());
@@ -285,7 +286,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Everything about the group is gone. The topics' metadata is removed too, where an older broker wrote any.
+    /// The tombstones that delete the group. They include the partition metadata if an older broker wrote any.
     pub(crate) fn tombstones(&self) -> Vec<ConsumerEntry> {
         let members = || self.members.keys().cloned();
         let mut entries: Vec<ConsumerEntry> = members().map(|id| ConsumerEntry::Assignment(id, None)).collect();
@@ -299,7 +300,7 @@ impl ConsumerGroup {
     }
 }
 
-/// There is one more of something, or one less. What there is none of has no entry.
+/// Increments or decrements a count. A count of zero has no entry.
 fn count<K: Ord + Clone>(counts: &mut SharedMap<K, u32>, key: &K, is_more: bool) {
     let before = counts.get(key).copied().unwrap_or(0);
     let after = if is_more { before + 1 } else { before.saturating_sub(1) };
@@ -337,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_are_read_as_long_as_somebody_names_them() {
+    fn topic_stays_subscribed_while_any_member_names_it() {
         let mut group = ConsumerGroup::default();
         let reader = |topics: &[&str]| ConsumerMember {
             topics: topics.iter().map(|topic| Str::from(*topic)).collect(),

@@ -1,14 +1,15 @@
-//! ConsumerGroupHeartbeat (68), versions 0-1: a member joins, says what it reads and what it holds, and hears what it shall hold.
+//! ConsumerGroupHeartbeat (68), versions 0-1: a member joins, reports its subscription and owned partitions, and
+//! receives its assignment.
 //!
 //! ```text
-//!  check the request ─▶ the group ─▶ the member ─▶ what it says now ─▶ epoch ─▶ target ─▶ the member's next step ─▶ answer
+//!  check the request ─▶ the group ─▶ the member ─▶ its new metadata ─▶ epoch ─▶ target ─▶ the member's next step ─▶ response
 //!                       (upgraded,                 (patterns are      (if any of it
 //!                        or new)                    resolved)          is new)
 //! ```
 //!
-//! A member that sends the epoch before its own and holds no more than it may is let through: the answer with the new epoch
-//! was probably lost. A response without news can be held (`holding.rs`) until there is some: see `tend.rs`. The heartbeat of a
-//! member that must revoke partitions, or confirm its assignment, is never held.
+//! The previous member epoch is accepted if the member owns only assigned partitions, because the response with the new
+//! epoch was probably lost. A response without changes can be held (`holding.rs`) until there is one: see `tend.rs`.
+//! The heartbeat of a member that must revoke partitions, or confirm its assignment, is never held.
 
 use std::collections::BTreeSet;
 
@@ -26,36 +27,36 @@ use crate::coordinator::Turn;
 use crate::timers::Timer;
 use crate::{Answer, RebalanceReason};
 
-/// A member is alive, and perhaps has something to say. `None` stands for "as before".
+/// A member's heartbeat. `None` means unchanged.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerHeartbeat {
     /// The group.
     pub group_id: Str,
-    /// Who it is; empty only when a client of version 0 joins.
+    /// The member id; empty only when a client of version 0 joins.
     pub member_id: Str,
-    /// The epoch it is in; 0 joins, -1 leaves, -2 leaves for a while.
+    /// The member epoch; 0 joins, -1 leaves, and -2 leaves temporarily.
     pub member_epoch: i32,
     /// Its instance id, if it is static.
     pub instance_id: Option<Str>,
-    /// Where it runs.
+    /// Its rack.
     pub rack_id: Option<Str>,
-    /// How long it may take to give partitions up.
+    /// Its rebalance timeout: how long it may take to revoke partitions.
     pub rebalance_timeout_ms: Option<i32>,
-    /// The topics it names.
+    /// The topics that it subscribes to by name.
     pub topics: Option<Vec<Str>>,
     /// The pattern it subscribes to.
     pub regex: Option<Str>,
-    /// The assignor it would like.
+    /// Its preferred assignor.
     pub assignor: Option<Str>,
-    /// What it holds.
+    /// The partitions that it owns.
     pub owned: Option<Vec<(Uuid, Vec<i32>)>>,
     /// The client id of the request.
     pub client_id: Str,
-    /// Where the request came from, "/" and the address.
+    /// "/" and the client's address.
     pub client_host: Str,
     /// The id it gets if it has none.
     pub new_member_id: Str,
-    /// Version 1 and later: a member makes its own id.
+    /// Version 1 and later: the member generates its own id.
     pub requires_member_id: bool,
     /// The client is `vltava-client`.
     pub is_own_client: bool,
@@ -63,24 +64,24 @@ pub struct ConsumerHeartbeat {
     pub viewer: Viewer,
 }
 
-/// What a member is told.
+/// The ConsumerGroupHeartbeat response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerHeartbeatAnswer {
-    /// Why not, or none.
+    /// The error code.
     pub error: ErrorCode,
-    /// The same in words.
+    /// The error message.
     pub message: Option<Str>,
-    /// Who it is.
+    /// The member id.
     pub member_id: Option<Str>,
-    /// The epoch it is in from now on.
+    /// The member's epoch from now on.
     pub member_epoch: i32,
-    /// When it shall be heard of again.
+    /// The time until its next heartbeat.
     pub heartbeat_interval_ms: i32,
-    /// What it may hold; `None` where nothing has changed.
+    /// Its assignment; `None` if that is unchanged.
     pub assignment: Option<Partitions>,
 }
 
-/// Why a member is sent away.
+/// The error with which a request is rejected.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Refusal {
     pub(crate) code: ErrorCode,
@@ -133,7 +134,7 @@ pub(super) struct Change {
     pub(super) id: Str,
     pub(super) before: ConsumerMember,
     pub(super) after: ConsumerMember,
-    /// The static member whose place it takes.
+    /// The static member that it replaces.
     pub(super) replaced: Option<Str>,
 }
 
@@ -176,7 +177,7 @@ impl Turn<'_> {
             return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
         }
         let mut change = find_member(&mut draft, &command)?;
-        take_in(&mut change.after, &command);
+        apply_heartbeat(&mut change.after, &command);
         let (names_changed, regex_changed) = self.note_subscription(&mut draft, &change, &command.viewer, &options)?;
         let topics = self.soft.topics.clone();
         if names_changed || regex_changed {
@@ -191,7 +192,7 @@ impl Turn<'_> {
         let is_quiet = !draft.has_changed();
         self.commit_draft(draft)?;
         if is_upgraded {
-            self.bury_upgraded(&group_id);
+            self.remove_upgraded_group(&group_id);
         }
         if let Some(replaced) = &change.replaced {
             self.forget_consumer(&group_id, replaced, ErrorCode::FencedInstanceId);
@@ -208,7 +209,7 @@ impl Turn<'_> {
         let living = self.soft.consumers.entry(group_id.clone()).or_default().entry(change.id.clone()).or_default();
         living.viewer = after.pattern().is_some().then_some(command.viewer);
         living.is_own_client = command.is_own_client;
-        // A full heartbeat alone is no change: everybody sends one to a new coordinator.
+        // A full heartbeat alone is no change, because every member sends one to a new coordinator.
         let has_changed =
             command.member_epoch == JOINS || partitions_of(&after.assigned) != partitions_of(&change.before.assigned);
         if has_changed || !is_quiet {
@@ -221,7 +222,8 @@ impl Turn<'_> {
         };
         let since = living.unconfirmed_since.filter(|_| !has_changed).unwrap_or(self.now.monotonic);
         living.unconfirmed_since = (!is_confirmed).then_some(since);
-        // A client may drop a response that takes longer than the interval, and then never requests the assignment again.
+        // A client may drop a response that takes longer than the interval, and then never requests the assignment
+        // again.
         let unconfirmed_ms = self.now.monotonic.saturating_sub(since).as_millis();
         let is_overdue = !is_confirmed && unconfirmed_ms >= options.heartbeat_interval_ms as u128;
         let has_news = has_news || is_overdue;
@@ -241,7 +243,8 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Writes what the member says now; says whether the topics it names, and its pattern or what that matches, are others than before.
+    /// Writes the member's current metadata. Returns whether its topic names changed, and whether its pattern or the
+    /// pattern's matches changed.
     pub(super) fn note_subscription(
         &mut self,
         draft: &mut Draft<'_>,
@@ -269,12 +272,13 @@ impl Turn<'_> {
             }
             let refresh_ms = i64::from(options.regex_refresh_interval_ms);
             let is_old = resolved_ms.is_none_or(|at| !(0..refresh_ms).contains(&self.now.wall_ms.saturating_sub(at)));
-            // Since the coordinator started, nobody may have been there for whom new topics could be looked at.
+            // Since the coordinator started, it may have had no subscriber with whose permissions it could match new
+            // topics.
             let living = self.soft.consumers.get(draft.id.as_str()).and_then(|all| all.get(change.id.as_str()));
             if is_old || (!is_new && !change.after.is_classic() && living.is_none_or(|it| it.viewer.is_none())) {
                 let mut tried = draft.clone();
                 let are_others = self.resolve_pattern(&mut tried, pattern, viewer);
-                // Without memory for more topics, a pattern goes on with those that it had.
+                // If more topics do not fit into memory, the pattern keeps its previous ones.
                 if resolved_ms.is_none() || self.check_memory(&tried).is_ok() {
                     (*draft, matches_others) = (tried, are_others);
                 }
@@ -288,7 +292,7 @@ impl Turn<'_> {
         Ok((change.before.topics != change.after.topics, old != new || matches_others))
     }
 
-    /// Looks which topics a pattern stands for now, and writes it; true where they are others than before.
+    /// Resolves a pattern against the current topics and writes the result. Returns whether the matches changed.
     pub(super) fn resolve_pattern(&self, draft: &mut Draft<'_>, pattern: &Str, viewer: &Viewer) -> bool {
         let topics = resolve(pattern, &self.soft.topics, viewer);
         let are_others = draft.group().regex(pattern).is_none_or(|resolved| resolved.topics != topics);
@@ -324,7 +328,7 @@ impl Turn<'_> {
     }
 }
 
-/// What can be said about a request without looking at the group.
+/// The checks of a request that do not depend on the group.
 fn check_request(command: &ConsumerHeartbeat, options: &ConsumerOptions) -> Result<(), Refusal> {
     let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     let is_blank = |text: &Option<Str>| text.as_ref().is_some_and(|text| text.trim().is_empty());
@@ -411,7 +415,7 @@ fn find_member(draft: &mut Draft<'_>, command: &ConsumerHeartbeat) -> Result<Cha
 }
 
 impl Draft<'_> {
-    /// The member of this id takes the place of the one before it, with all that it had and shall have.
+    /// Replaces a static member with the new id, which inherits its assignment and its target.
     pub(super) fn replace_static(&mut self, old_id: &Str, new_id: &Str, mut member: ConsumerMember) -> ConsumerMember {
         member.epoch = JOINS;
         member.previous_epoch = JOINS;
@@ -428,7 +432,7 @@ pub(super) fn unknown_member(group_id: &Str, member_id: &Str) -> Refusal {
     Refusal::new(ErrorCode::UnknownMemberId, format!("Member {member_id} is not a member of group {group_id}."))
 }
 
-/// Is the member that comes the one that its instance id stands for?
+/// Checks that the request comes from the current member for its instance id.
 pub(super) fn check_instance(current_id: &Str, instance_id: &Str, member_id: &Str) -> Result<(), Refusal> {
     if current_id == member_id {
         return Ok(());
@@ -467,8 +471,8 @@ fn owns_no_more(command: &ConsumerHeartbeat, member: &ConsumerMember) -> bool {
     })
 }
 
-/// What the member says now stands for what it said before. It speaks the consumer protocol from now on.
-fn take_in(member: &mut ConsumerMember, command: &ConsumerHeartbeat) {
+/// Updates the member's metadata from the heartbeat. The member uses the consumer protocol from now on.
+fn apply_heartbeat(member: &mut ConsumerMember, command: &ConsumerHeartbeat) {
     let text = |said: &Option<Str>, before: &Option<Str>| said.as_ref().map(Str::detached).or_else(|| before.clone());
     member.instance_id = text(&command.instance_id, &member.instance_id);
     member.rack_id = text(&command.rack_id, &member.rack_id);

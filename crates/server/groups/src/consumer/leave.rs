@@ -1,6 +1,6 @@
-//! Members go: by themselves, or because they were silent, or slow, for too long.
+//! Removes members that leave, or that miss their session or rebalance timeout.
 //!
-//! The group of the others goes on. Where all of them speak the classic protocol, it becomes a classic one: see `downgrade.rs`.
+//! If all remaining members use the classic protocol, the group becomes a classic one: see `downgrade.rs`.
 
 use machine::Ticket;
 use types::{ErrorCode, Str};
@@ -36,7 +36,7 @@ impl Turn<'_> {
             ..ConsumerHeartbeatAnswer::refused(ErrorCode::None.into())
         };
         if command.member_epoch == AWAY {
-            self.go_away(draft, &member_id)?;
+            self.leave_temporarily(draft, &member_id)?;
         } else {
             self.remove_consumers(draft, &[member_id], RebalanceReason::Left)?;
         }
@@ -44,11 +44,11 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// A static member means to come back within its session timeout: it keeps all it has.
-    fn go_away(&mut self, mut draft: Draft<'_>, member_id: &Str) -> Result<(), Refusal> {
+    /// A static member leaves temporarily. It keeps its assignment until its session expires.
+    fn leave_temporarily(&mut self, mut draft: Draft<'_>, member_id: &Str) -> Result<(), Refusal> {
         let mut member = draft.group().member(member_id).cloned().unwrap_or_else(ConsumerMember::new);
         member.epoch = AWAY;
-        // What it was giving up it has given up by going; others may wait for it.
+        // Leaving completes its revocation, for which other members may be waiting.
         member.revoking = HeldPartitions::new();
         draft.write(ConsumerEntry::assignment(member_id, &member));
         let (group_id, target) = (draft.id.clone(), super::target::Target::Current);
@@ -90,7 +90,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// A member was silent for too long, or did not do in time what it was asked to.
+    /// Removes a member that has missed its session or rebalance timeout.
     pub(crate) fn fence_consumer(&mut self, group_id: &Str, member_id: &Str, timeout: Timeout) {
         let draft = self.draft(group_id);
         if draft.group().member(member_id).is_some() {
@@ -99,7 +99,8 @@ impl Turn<'_> {
             if removed.is_ok() {
                 self.soft.events.push(group_id, Some(member_id), EventKind::MemberTimedOut(timeout));
             } else {
-                // The log could not take it now. The group may be smaller when the member is silent for as long again.
+                // The records do not fit into a batch now. Try again after another session timeout, when the group may
+                // be smaller.
                 let session_ms = self.soft.options.of_group(group_id).session_timeout_ms;
                 self.restart_classic_session(group_id, member_id, session_ms);
             }

@@ -1,4 +1,4 @@
-//! `LivingMember`: what a coordinator keeps of a member in memory only.
+//! `LivingMember`: the state of a member that the coordinator keeps only in memory.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use types::Str;
 use super::regex::Viewer;
 use crate::holding::RecentChange;
 
-/// The members of a group that were heard of since the coordinator started.
+/// The members of a group that have contacted the coordinator since it started.
 pub(crate) type LivingMembers = BTreeMap<Str, LivingMember>;
 
-/// One of them.
+/// The in-memory state of one member.
 #[derive(Debug, Default)]
 pub(crate) struct LivingMember {
-    /// Its heartbeat that waits for news.
+    /// Its held heartbeat.
     pub(crate) held: Option<Ticket>,
     /// Its client is `vltava-client`.
     pub(crate) is_own_client: bool,
@@ -24,6 +24,6 @@ pub(crate) struct LivingMember {
     pub(crate) recent_change: RecentChange,
     /// The heartbeat interval of its last response; 0 if another coordinator sent that.
     pub(crate) interval_ms: i32,
-    /// What it may describe, for the pattern that it subscribes to.
+    /// The topics that it may describe, for resolving its pattern.
     pub(crate) viewer: Option<Viewer>,
 }

@@ -1,4 +1,4 @@
-//! `ConsumerMember`: a member as its records have it: what it said, and what it holds.
+//! `ConsumerMember`: the durable state of a member: its metadata and its assignment.
 
 use std::collections::BTreeSet;
 
@@ -14,20 +14,20 @@ use super::partitions::{HeldPartitions, Partitions, each, holds};
 pub(crate) const JOINS: i32 = 0;
 /// The epoch of a member that leaves, and of one that is no member yet.
 pub(crate) const LEAVES: i32 = -1;
-/// The epoch of a static member that is away and means to come back.
+/// The epoch of a static member that has left temporarily.
 pub(crate) const AWAY: i32 = -2;
 
-/// How far a member is on the way to its target.
+/// A member's progress toward its target assignment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MemberState {
-    /// It holds what it shall hold.
+    /// It has its target assignment.
     #[default]
     Stable,
-    /// It must give up partitions before it may go on.
+    /// It must revoke partitions before it gets the next epoch.
     UnrevokedPartitions,
-    /// It waits for partitions that others have not given up.
+    /// It waits for other members to revoke partitions.
     UnreleasedPartitions,
-    /// Written by a later program.
+    /// A state that a newer version wrote.
     Unknown(i8),
 }
 
@@ -51,10 +51,10 @@ impl MemberState {
     }
 }
 
-/// What a member that speaks the classic protocol said when it joined.
+/// The JoinGroup parameters of a member that uses the classic protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClassicMember {
-    /// How long it may stay silent.
+    /// Its session timeout.
     pub session_timeout_ms: i32,
     /// Its protocols with its metadata for each, the preferred one first.
     pub protocols: Vec<(Str, Bytes)>,
@@ -65,41 +65,41 @@ pub struct ClassicMember {
 pub struct ConsumerMember {
     /// `group.instance.id` of a static member.
     pub instance_id: Option<Str>,
-    /// Where it runs.
+    /// Its rack.
     pub rack_id: Option<Str>,
-    /// The client id of its last request that said something new.
+    /// The client id of its last request that changed its metadata.
     pub client_id: Str,
-    /// Where that request came from.
+    /// The client address of that request.
     pub client_host: Str,
-    /// The topics it names.
+    /// The topics that it subscribes to by name.
     pub topics: BTreeSet<Str>,
     /// The pattern it subscribes to; empty for none.
     pub regex: Option<Str>,
-    /// How long it may take to give partitions up.
+    /// Its rebalance timeout: how long it may take to revoke partitions.
     pub rebalance_timeout_ms: i32,
-    /// The assignor it would like.
+    /// Its preferred assignor.
     pub assignor: Option<Str>,
-    /// Set while it speaks the classic protocol.
+    /// Set while it uses the classic protocol.
     pub classic: Option<ClassicMember>,
     /// The epoch of the assignment it has.
     pub epoch: i32,
     /// The epoch before.
     pub previous_epoch: i32,
-    /// How far it is.
+    /// Its progress toward its target.
     pub state: MemberState,
-    /// What it may read.
+    /// Its assigned partitions.
     pub assigned: HeldPartitions,
-    /// What it must give up.
+    /// The partitions that it must revoke.
     pub revoking: HeldPartitions,
 }
 
 impl ConsumerMember {
-    /// One that has just come.
+    /// A new member.
     pub(crate) fn new() -> ConsumerMember {
         ConsumerMember { rebalance_timeout_ms: -1, ..ConsumerMember::default() }
     }
 
-    /// Speaks it the classic protocol?
+    /// Whether it uses the classic protocol.
     pub(crate) fn is_classic(&self) -> bool {
         self.classic.is_some()
     }
@@ -109,32 +109,32 @@ impl ConsumerMember {
         self.regex.as_ref().filter(|regex| !regex.is_empty())
     }
 
-    /// Has it all that the target of this epoch gives it?
+    /// Whether it has its full target assignment of this epoch.
     pub(crate) fn is_reconciled_to(&self, target_epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == target_epoch
     }
 
-    /// The name of the protocol that a classic member is told.
+    /// A classic member's preferred protocol, which its responses name.
     pub(crate) fn classic_protocol(&self) -> Option<&(Str, Bytes)> {
         self.classic.as_ref().and_then(|classic| classic.protocols.first())
     }
 
-    /// Moves on to another epoch; the one before is remembered.
+    /// Sets the member epoch, and remembers the previous one.
     pub(crate) fn advance_to(&mut self, epoch: i32) {
         self.previous_epoch = self.epoch;
         self.epoch = epoch;
     }
 
-    /// Since which epoch it holds a partition, if it does.
+    /// The epoch since which it has owned a partition, if it owns it.
     pub(crate) fn held_since(&self, topic: Uuid, partition: i32) -> Option<i32> {
         let of = |held: &HeldPartitions| held.get(&topic).and_then(|numbers| numbers.get(&partition)).copied();
         of(&self.assigned).or_else(|| of(&self.revoking))
     }
 
-    /// All that it holds, whether it must give it up or not.
+    /// All partitions that it owns, including those that it must revoke.
     pub(crate) fn held(&self) -> impl Iterator<Item = (Uuid, i32)> {
         let assigned = each(&self.assigned).map(|(topic, partition, _)| (topic, partition));
-        // Nothing stands in both, unless a record says so.
+        // The two sets are disjoint, unless a stored record has a partition in both.
         let revoking = each(&self.revoking).filter(|&(topic, partition, _)| !holds(&self.assigned, topic, partition));
         assigned.chain(revoking.map(|(topic, partition, _)| (topic, partition)))
     }
@@ -166,7 +166,7 @@ impl ConsumerMember {
         }
     }
 
-    /// Takes over what its metadata record says.
+    /// Applies its metadata record.
     pub(crate) fn set_metadata(&mut self, value: &ConsumerGroupMemberMetadataValue) {
         self.instance_id = value.instance_id.clone();
         self.rack_id = value.rack_id.clone();
@@ -209,7 +209,8 @@ impl ConsumerMember {
         }
     }
 
-    /// Takes over what its assignment record says. Records from before KIP-1251 have no epochs: the member's serves.
+    /// Applies its assignment record. Records from before KIP-1251 have no assignment epochs, so the member epoch is
+    /// used.
     pub(crate) fn set_assignment(&mut self, value: &ConsumerGroupCurrentMemberAssignmentValue) {
         let epoch = value.member_epoch;
         self.epoch = epoch;
@@ -221,7 +222,7 @@ impl ConsumerMember {
         self.revoking = held_of(revoking.map(|it| (it.topic_id, &it.partitions, &it.assignment_epochs)), epoch);
     }
 
-    /// Takes all it holds from it: its assignment record is gone.
+    /// Clears its assignment, for the tombstone of its assignment record.
     pub(crate) fn reset_assignment(&mut self) {
         self.epoch = LEAVES;
         self.previous_epoch = LEAVES;
@@ -245,7 +246,7 @@ fn held_of<'v>(
     held
 }
 
-/// What a target or an answer has.
+/// The partitions without their epochs, as targets and responses have them.
 pub(crate) fn partitions_of(held: &HeldPartitions) -> Partitions {
     super::partitions::without_epochs(held)
 }

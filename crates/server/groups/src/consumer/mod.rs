@@ -1,15 +1,15 @@
-//! Groups of the consumer protocol (KIP-848): the coordinator assigns, and every member follows at its own pace.
+//! Groups of the consumer protocol (KIP-848): the coordinator assigns, and each member reconciles independently.
 //!
 //! ```text
-//!  heartbeat ─▶ heartbeat.rs ── what a member says ──▶ epoch + 1 ─▶ target.rs ─▶ assignors/
-//!                    │                                                   what all shall have
-//!                    └────────▶ reconcile.rs  what the member may have now ─▶ answer, or hold it ─▶ tend.rs
-//!  records  ◀── draft.rs        record.rs, member.rs, group.rs: what survives
-//!  classic members in such a group: classic_members.rs · groups that change sides: upgrade.rs, downgrade.rs
+//!  heartbeat ─▶ heartbeat.rs ── a member's changes ──▶ epoch + 1 ─▶ target.rs ─▶ assignors/
+//!                    │                                                   the target assignment
+//!                    └────────▶ reconcile.rs  the member's next assignment ─▶ respond, or hold it ─▶ tend.rs
+//!  records  ◀── draft.rs        record.rs, member.rs, group.rs: the durable state
+//!  classic members in such a group: classic_members.rs · groups that change protocol: upgrade.rs, downgrade.rs
 //! ```
 //!
-//! No partition belongs to two members: one is given out only when nobody holds it, and a member holds it until it has said
-//! that it does not, or is gone.
+//! No partition belongs to two members. A partition is assigned only when it has no owner, and a member owns it until
+//! it has confirmed the revocation or has been removed.
 //!
 //! A partition is free when no member has it assigned or pending revocation. That count does not depend on record
 //! order, so a compacted log gives the same group. An upgrade or downgrade between the protocols rewrites the group in

@@ -1,7 +1,7 @@
-//! Which commits and fetches of offsets a group of the consumer protocol lets through: those of its members, in their epoch.
+//! Which offset commits and fetches a group of the consumer protocol accepts: those of its members, with their epoch.
 //!
-//! A commit of an earlier epoch is good for a partition that the member has held since then (KIP-1251): while it gives others
-//! up it goes on reading this one.
+//! A commit with an older epoch is accepted for a partition that the member has owned since that epoch (KIP-1251),
+//! because the member keeps reading it while it revokes others.
 
 use types::{ErrorCode, Str, Uuid};
 
@@ -9,7 +9,7 @@ use super::group::ConsumerGroup;
 use super::member::ConsumerMember;
 use crate::CommitOffsets;
 
-/// Of a commit of an earlier epoch only those partitions are good that the member has held since.
+/// The partitions that a member has owned since an epoch. A commit with that older epoch may include only these.
 #[derive(Clone, Debug)]
 pub(crate) struct HeldSince {
     member: ConsumerMember,
@@ -24,20 +24,20 @@ impl HeldSince {
 }
 
 impl ConsumerGroup {
-    /// May this be committed, and is it only for what has been held since?
+    /// Checks a commit. `Some` limits it to the partitions that the member has owned since the commit's epoch.
     pub(crate) fn check_commit(&self, command: &CommitOffsets) -> Result<Option<HeldSince>, ErrorCode> {
         let epoch = command.generation;
         if epoch < 0 && self.is_empty() {
             return Ok(None);
         }
         let is_transactional = command.transaction.is_some();
-        // Old producers commit in transactions without saying for which member.
+        // Old producers commit in transactions without a member id.
         if is_transactional && epoch == -1 && command.member_id.is_empty() && command.instance_id.is_none() {
             return Ok(None);
         }
         let member = self.member(&command.member_id).ok_or(ErrorCode::UnknownMemberId)?;
         if !is_transactional && !member.is_classic() && !command.reports_missing_group {
-            // The versions that say so are also those that know STALE_MEMBER_EPOCH.
+            // The versions that report a missing group are also those that support STALE_MEMBER_EPOCH.
             return Err(ErrorCode::UnsupportedVersion);
         }
         match epoch.cmp(&member.epoch) {

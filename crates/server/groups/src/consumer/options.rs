@@ -36,22 +36,23 @@ impl MigrationPolicy {
     }
 }
 
-/// The settings of one group: its own, or else those of all.
+/// The settings of one group: its own, or else the broker's.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerOptions {
-    /// `consumer.session.timeout.ms`: how long a member may stay silent.
+    /// `consumer.session.timeout.ms`: a member without a heartbeat for this long is removed.
     pub session_timeout_ms: i32,
-    /// `consumer.heartbeat.interval.ms`: how often members shall be heard of.
+    /// `consumer.heartbeat.interval.ms`: the interval between a member's heartbeats.
     pub heartbeat_interval_ms: i32,
-    /// `consumer.assignment.interval.ms`: how long a target stands at least.
+    /// `consumer.assignment.interval.ms`: the minimum time between two target assignments.
     pub assignment_interval_ms: i32,
     /// `group.consumer.max.size`: members of one group.
     pub max_group_size: usize,
-    /// `group.consumer.assignors`: those that members may ask for; the first is taken where nobody asks.
+    /// `group.consumer.assignors`: the assignors that members may request. The first is the default.
     pub assignors: Vec<Assignor>,
     /// `group.consumer.migration.policy`.
     pub migration: MigrationPolicy,
-    /// `group.consumer.regex.refresh.interval.ms`: how often patterns are looked at again, for what the member may describe.
+    /// `group.consumer.regex.refresh.interval.ms`: how often patterns are resolved again, to follow the member's
+    /// permissions.
     pub regex_refresh_interval_ms: i32,
 }
 

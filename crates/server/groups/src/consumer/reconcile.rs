@@ -1,4 +1,4 @@
-//! How a member is brought from what it has to what it shall have, in steps that never give a partition to two members.
+//! Moves a member from its assignment to its target, in steps that never give a partition to two members.
 //!
 //! ```text
 //!             new target takes something away              it has given it up
@@ -6,11 +6,11 @@
 //!     ▲ ▲                                    Partitions                           │
 //!     │ └──────── nothing is missing ───────────────────────────────────────────◀─┤
 //!     │                                                                           │
-//!     └── the last one is free ── Unreleased ◀── others hold what it shall have ◀─┘
+//!     └── the last one is free ── Unreleased ◀── others own parts of its target ◀─┘
 //!                                 Partitions
 //! ```
 //!
-//! A member stays in its epoch while it has something to give up, and enters that of the target with the first step after.
+//! A member keeps its epoch while it has partitions to revoke, and gets the target's epoch in the next step after that.
 
 use std::collections::BTreeSet;
 
@@ -20,25 +20,25 @@ use super::group::ConsumerGroup;
 use super::member::{ConsumerMember, MemberState};
 use super::partitions::{HeldPartitions, Partitions, contains, each, holds};
 
-/// What is known of a member when it is brought forward.
+/// The input of one reconciliation step of a member.
 pub(crate) struct Step<'a> {
-    /// The group as it is now, for what others hold.
+    /// The current group, which shows the partitions that other members own.
     pub(crate) group: &'a ConsumerGroup,
     /// The epoch of the target.
     pub(crate) target_epoch: i32,
-    /// What the member shall have.
+    /// The member's target assignment.
     pub(crate) target: &'a Partitions,
     /// The topics that it reads.
     pub(crate) subscribed: &'a BTreeSet<Uuid>,
-    /// It has just changed what it reads.
+    /// Its subscription has just changed.
     pub(crate) has_subscription_changed: bool,
-    /// What it says it holds; `None` if it says nothing.
+    /// The partitions that it reports as owned; `None` if it reports none.
     pub(crate) owned: Option<&'a Partitions>,
 }
 
 impl Step<'_> {
-    /// The member as it is after the step; unchanged if nothing can be done now. A member in a state that only a later program
-    /// knows must join again with nothing.
+    /// Returns the member after the step, unchanged if no progress is possible. A member in a state that only a newer
+    /// version knows must rejoin without partitions.
     pub(crate) fn take(&self, member: &ConsumerMember) -> Result<ConsumerMember, ErrorCode> {
         match member.state {
             MemberState::Stable if member.epoch != self.target_epoch => Ok(self.next(member, member.epoch)),
@@ -47,7 +47,7 @@ impl Step<'_> {
             MemberState::UnrevokedPartitions if self.owns_any(&member.revoking) => {
                 Ok(if self.has_subscription_changed { self.without_unsubscribed(member) } else { member.clone() })
             }
-            // Where it gave up what it does not read any more, there need not be a new target yet.
+            // If it revoked partitions because it unsubscribed, there may be no new target yet.
             MemberState::UnrevokedPartitions => {
                 Ok(self.next(member, member.epoch.saturating_add(1).min(self.target_epoch)))
             }
@@ -59,7 +59,7 @@ impl Step<'_> {
         }
     }
 
-    /// Holds the member any of these still, as far as is known?
+    /// Whether the member may still own any of these partitions.
     fn owns_any(&self, partitions: &HeldPartitions) -> bool {
         match self.owned {
             None => true,
@@ -67,7 +67,7 @@ impl Step<'_> {
         }
     }
 
-    /// Takes from the member what it does not read any more, and nothing else.
+    /// Revokes only the partitions of topics that the member no longer subscribes to.
     fn without_unsubscribed(&self, member: &ConsumerMember) -> ConsumerMember {
         let mut next = member.clone();
         next.assigned.retain(|topic, numbers| {
@@ -112,7 +112,7 @@ impl Step<'_> {
                 if holds(&member.assigned, topic, partition) {
                     continue;
                 }
-                // What the member itself was about to give up is nobody else's.
+                // A partition that this member itself was revoking has no other owner.
                 let is_held = self.group.is_held(topic, partition) && !canary::planted("assignment-before-revocation");
                 if is_held && !holds(&member.revoking, topic, partition) {
                     is_waiting = true;

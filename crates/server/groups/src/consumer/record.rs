@@ -1,4 +1,4 @@
-//! `ConsumerRecord`: one entry of the log about a group of the consumer protocol (KIP-848); `None` removes what the key names.
+//! `ConsumerRecord`: one entry of the log about a group of the consumer protocol (KIP-848); `None` is a tombstone.
 
 use records::consumer_group_target_assignment_member_value::TopicPartition;
 use records::{
@@ -17,32 +17,32 @@ use super::regex::ResolvedRegex;
 pub struct ConsumerRecord {
     /// The group.
     pub group: Str,
-    /// What it says.
+    /// The entry.
     pub entry: ConsumerEntry,
 }
 
-/// What an entry says.
+/// The content of an entry.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ConsumerEntry {
     /// The group's epoch and the hash of the topics it reads.
     Group(Option<ConsumerGroupMetadataValue>),
     /// The topics it reads, as Kafka 4.0 wrote them; since then only tombstones are written.
     PartitionMetadata(Option<ConsumerGroupPartitionMetadataValue>),
-    /// What a member said.
+    /// A member's metadata.
     Member(Str, Option<ConsumerGroupMemberMetadataValue>),
     /// The epoch of the target assignment.
     TargetEpoch(Option<ConsumerGroupTargetAssignmentMetadataValue>),
-    /// What a member shall have.
+    /// A member's target assignment.
     Target(Str, Option<ConsumerGroupTargetAssignmentMemberValue>),
-    /// What a member has.
+    /// A member's current assignment.
     Assignment(Str, Option<ConsumerGroupCurrentMemberAssignmentValue>),
-    /// Which topics a pattern stands for.
+    /// The topics that a pattern matches.
     Regex(Str, Option<ConsumerGroupRegularExpressionValue>),
 }
 
-/// What a list of partitions costs a topic.
+/// The size of a topic in a list, without its partitions.
 const TOPIC_BYTES: usize = 24;
-/// What a partition costs, with its epoch.
+/// The size of a partition with its epoch.
 const PARTITION_BYTES: usize = 10;
 
 impl ConsumerEntry {
@@ -87,7 +87,7 @@ impl ConsumerEntry {
         ConsumerEntry::Regex(regex.clone(), Some(value))
     }
 
-    /// Does it remove what its key names?
+    /// Whether it is a tombstone.
     pub(crate) fn removes(&self) -> bool {
         match self {
             ConsumerEntry::Group(value) => value.is_none(),
@@ -100,7 +100,7 @@ impl ConsumerEntry {
         }
     }
 
-    /// Everything about a member is gone.
+    /// The tombstones that delete a member.
     pub(crate) fn member_tombstones(member_id: &Str) -> [ConsumerEntry; 3] {
         [
             ConsumerEntry::Assignment(member_id.clone(), None),
@@ -109,7 +109,7 @@ impl ConsumerEntry {
         ]
     }
 
-    /// About how many bytes it takes beside the frame of a record.
+    /// Its estimated size, without the frame of a record.
     pub(crate) fn estimated_bytes(&self) -> usize {
         match self {
             ConsumerEntry::Group(_) | ConsumerEntry::TargetEpoch(_) => 0,

@@ -1,10 +1,11 @@
-//! Patterns that members subscribe to: which topics each stands for.
+//! Resolves the patterns (regular expressions) that members subscribe to.
 //!
-//! A pattern is matched against whole names, in linear time whatever it is, and its size is limited. Its topics are those that
-//! the member who asked may describe; they are written to the log, so that every coordinator agrees on them.
+//! A pattern must match the whole name. Matching takes linear time for any pattern, and the pattern's size is limited.
+//! The result has only topics that the requesting member may describe. It is written to the log, so that every
+//! coordinator agrees on it.
 //!
-//! Names of topics are ASCII, and so are the classes of patterns, as in Kafka's RE2. Folding the case of all Unicode takes milliseconds for
-//! each class, whatever the limits are.
+//! Topic names are ASCII, and so are the character classes, as in Kafka's RE2. Unicode case folding would take
+//! milliseconds for each class, regardless of the limits.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,18 +17,18 @@ use types::Str;
 use super::topics::Topics;
 
 /// The longest pattern, in bytes.
-const MOST_PATTERN_BYTES: usize = 4_096;
-/// The largest machine a pattern may be made into, and the largest cache that it may use, in bytes.
-const MOST_COMPILED_BYTES: usize = 256 * 1024;
+const MAX_PATTERN_BYTES: usize = 4_096;
+/// The size limit of a compiled pattern, and of its cache, in bytes.
+const MAX_COMPILED_BYTES: usize = 256 * 1024;
 
-/// Which topics a pattern stands for.
+/// The topics that a pattern matches.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ResolvedRegex {
     /// The topics.
     pub topics: BTreeSet<Str>,
-    /// Grows with every look at the topics.
+    /// Increases each time a pattern is resolved.
     pub version: i64,
-    /// When that was.
+    /// When it was resolved.
     pub timestamp: i64,
 }
 
@@ -36,12 +37,12 @@ pub struct ResolvedRegex {
 pub struct Viewer(Arc<dyn Fn(&str) -> bool + Send + Sync>);
 
 impl Viewer {
-    /// Someone who sees the topics for which this holds.
+    /// A viewer that may describe the topics for which `may_describe` returns true.
     pub fn new(may_describe: impl Fn(&str) -> bool + Send + Sync + 'static) -> Viewer {
         Viewer(Arc::new(may_describe))
     }
 
-    /// Someone who sees all.
+    /// A viewer that may describe all topics.
     pub fn of_everything() -> Viewer {
         Viewer::new(|_| true)
     }
@@ -63,15 +64,15 @@ impl PartialEq for Viewer {
     }
 }
 
-/// Makes a pattern ready, or says why it is none.
+/// Compiles a pattern, or returns why it is invalid.
 pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
-    if pattern.len() > MOST_PATTERN_BYTES {
-        return Err(format!("it is longer than {MOST_PATTERN_BYTES} bytes"));
+    if pattern.len() > MAX_PATTERN_BYTES {
+        return Err(format!("it is longer than {MAX_PATTERN_BYTES} bytes"));
     }
     if asks_for_unicode(pattern) {
         return Err("the flag u is not supported".to_owned());
     }
-    // Checked alone first: what is put around it must not close a group that it has left open.
+    // Check the pattern alone first, so that the wrapper cannot close a group that the pattern left open.
     build(pattern)?;
     build(&format!("^(?:{pattern})$"))
 }
@@ -88,11 +89,11 @@ fn asks_for_unicode(pattern: &str) -> bool {
 
 fn build(pattern: &str) -> Result<Regex, String> {
     let mut builder = RegexBuilder::new(pattern);
-    builder.unicode(false).size_limit(MOST_COMPILED_BYTES).dfa_size_limit(MOST_COMPILED_BYTES);
+    builder.unicode(false).size_limit(MAX_COMPILED_BYTES).dfa_size_limit(MAX_COMPILED_BYTES);
     builder.build().map_err(|error| error.to_string())
 }
 
-/// The topics that a pattern stands for, as this viewer sees them. A pattern that is none, read from a log, stands for nothing.
+/// The topics that a pattern matches and this viewer may describe. An invalid pattern from a log matches nothing.
 pub(crate) fn resolve(pattern: &str, topics: &Topics, viewer: &Viewer) -> BTreeSet<Str> {
     match compile(pattern) {
         Ok(regex) => topics.names_that(|name| regex.is_match(name.as_bytes()) && viewer.sees(name)),
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_pattern_or_too_large_is_refused() {
+    fn invalid_or_oversized_pattern_is_rejected() {
         for pattern in ["(", "a)(b", "[", "*", "((((a{99}){99}){99}){99})", &"a".repeat(5_000)] {
             assert!(compile(pattern).is_err(), "{pattern}");
         }

@@ -1,4 +1,4 @@
-//! A coordinator starts: members that were stored begin a fresh session.
+//! Starts new sessions for the stored members when a coordinator starts.
 
 use types::Str;
 
@@ -8,7 +8,7 @@ use crate::coordinator::Turn;
 use crate::timers::Timer;
 
 impl Turn<'_> {
-    /// Brings a group to life. Its topics may have changed while nobody looked.
+    /// Creates a group's in-memory state. Its topics may have changed while no coordinator had it loaded.
     pub(crate) fn resume_consumers(&mut self, group_id: &Str, group: &ConsumerGroup) {
         if group.is_empty() {
             return;

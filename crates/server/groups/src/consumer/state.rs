@@ -1,8 +1,8 @@
-//! `ConsumerGroupState`: what a group of the consumer protocol is doing, as answers and metrics name it.
+//! `ConsumerGroupState`: the state of a group of the consumer protocol, as responses and metrics name it.
 
 use std::fmt;
 
-/// The state of a group; it follows from the group and is never stored.
+/// The state of a group. It is derived from the group and never stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConsumerGroupState {
     /// No members; perhaps offsets.
@@ -13,12 +13,12 @@ pub enum ConsumerGroupState {
     Reconciling,
     /// Every member has its assignment.
     Stable,
-    /// There is no such group: said in answers only.
+    /// There is no such group: said in responses only.
     Dead,
 }
 
 impl ConsumerGroupState {
-    /// Those that a group can be in.
+    /// All states.
     pub const ALL: [ConsumerGroupState; 5] = [
         ConsumerGroupState::Empty,
         ConsumerGroupState::Assigning,
@@ -27,7 +27,7 @@ impl ConsumerGroupState {
         ConsumerGroupState::Dead,
     ];
 
-    /// The name that Kafka's answers and tools use.
+    /// The name that Kafka's responses and tools use.
     pub const fn name(self) -> &'static str {
         match self {
             ConsumerGroupState::Empty => "Empty",

@@ -1,7 +1,7 @@
-//! What every member shall have: the group's epoch grows, and a new target is computed for it.
+//! Raises the group epoch, and computes the target assignment for it.
 //!
-//! A target may follow another only after the assignment interval: of many members that come at once each is let in at its
-//! own heartbeat, but what they shall have is computed once for all.
+//! Two targets are at least the assignment interval apart. If many members join at once, each is admitted at its own
+//! heartbeat, but one target is computed for all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,9 +22,9 @@ pub(super) const INITIAL_EPOCH: i32 = 1;
 /// Whether a target could be computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
-    /// It is that of the group's epoch.
+    /// The target has the group's epoch.
     Current,
-    /// The interval is not over: so many milliseconds are left.
+    /// The assignment interval ends in this many milliseconds.
     DueInMs(i64),
 }
 
@@ -45,8 +45,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Computes the target for the group's epoch, unless the interval forbids it. That of a group without members is
-    /// nothing for nobody: its time is when the group became empty, from which its offsets have their retention.
+    /// Computes the target for the group's epoch, unless the assignment interval delays it. An empty group gets an
+    /// empty target. Its timestamp records when the group became empty, which starts the retention of its offsets.
     pub(super) fn update_target(&mut self, topics: &Topics, options: &ConsumerOptions, wall_ms: i64) -> Target {
         let group = self.group();
         let since_ms = wall_ms.saturating_sub(group.target_timestamp);
@@ -75,7 +75,7 @@ type Subscribed = (BTreeSet<Str>, Option<Str>);
 /// The group as the assignor sees it.
 fn spec_of(group: &ConsumerGroup, topics: &Topics) -> AssignmentSpec {
     let mut spec = AssignmentSpec::default();
-    // Members mostly read the same: what a set of names stands for is looked up once.
+    // Most members have the same subscription, so each distinct one is resolved only once.
     let mut known: BTreeMap<Subscribed, BTreeSet<Uuid>> = BTreeMap::new();
     for (id, member) in group.members() {
         let key = (member.topics.clone(), member.pattern().cloned());
@@ -93,13 +93,13 @@ fn spec_of(group: &ConsumerGroup, topics: &Topics) -> AssignmentSpec {
     }
     let counts = spec.topics.clone();
     for member in spec.members.values_mut() {
-        still_there(&mut member.target, &counts);
+        retain_existing(&mut member.target, &counts);
     }
     spec
 }
 
-/// Leaves out what is gone from the cluster.
-fn still_there(target: &mut Partitions, counts: &BTreeMap<Uuid, i32>) {
+/// Removes the topics and partitions that no longer exist.
+fn retain_existing(target: &mut Partitions, counts: &BTreeMap<Uuid, i32>) {
     target.retain(|topic, numbers| {
         let count = counts.get(topic).copied().unwrap_or(0);
         numbers.retain(|number| *number < count);

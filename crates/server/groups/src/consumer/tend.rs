@@ -1,7 +1,7 @@
-//! What happens to a group between heartbeats: topics change, a target comes due, and members that wait for news hear it.
+//! Reconciles a group between heartbeats: topics change, a target becomes due, and held heartbeats get their responses.
 //!
-//! A member whose heartbeat is held is brought forward like one that has just sent it. So a change reaches all members that
-//! are held within one decision, or a few where one cannot write so much.
+//! A member with a held heartbeat is reconciled as if it had just sent it. So a change reaches all such members in one
+//! decision, or in a few if the records do not fit into one.
 
 use machine::Ticket;
 use types::{ErrorCode, Str};
@@ -15,10 +15,10 @@ use crate::Answer;
 use crate::coordinator::Turn;
 use crate::timers::Timer;
 
-/// A change of topics for which there was no memory, or no room in the log, is looked at again after so long.
+/// The delay before a topic change is retried that did not fit into memory or into a batch.
 const RETRY_MS: i64 = 5_000;
 
-/// A member that hears something.
+/// A member whose held heartbeat gets a changed assignment or epoch.
 struct News {
     member_id: Str,
     before: ConsumerMember,
@@ -26,7 +26,7 @@ struct News {
 }
 
 impl Turn<'_> {
-    /// These topics were made, have grown, or are gone: the groups that read them, or may, are looked at again.
+    /// These topics were created, extended or deleted. Schedules the reconciliation of the groups that may read them.
     pub(crate) fn topics_changed(&mut self, ticket: Ticket, names: &[Str]) {
         let durable = self.durable;
         for (group_id, group) in &durable.consumers {
@@ -39,8 +39,8 @@ impl Turn<'_> {
         self.answer(ticket, Answer::Done(ErrorCode::None));
     }
 
-    /// Brings the group's epoch and target up to date and tells those who are held.
-    pub(crate) fn tend_consumers(&mut self, group_id: &Str) {
+    /// Updates the group's epoch and target, and responds to the held heartbeats that this affects.
+    pub(crate) fn reconcile_consumers(&mut self, group_id: &Str) {
         let is_stale = self.soft.stale_groups.remove(group_id.as_str());
         if self.consumer_group(group_id).is_none() {
             return;
@@ -48,14 +48,14 @@ impl Turn<'_> {
         let topics = self.soft.topics.clone();
         let mut draft = self.draft(group_id);
         if is_stale && !draft.group().is_empty() {
-            self.look_at_patterns(&mut draft);
+            self.refresh_patterns(&mut draft);
             draft.follow_topics(&topics);
         }
         let target = self.retarget(&mut draft).unwrap_or(Target::Current);
-        let (news, is_complete) = self.find_news(&mut draft);
+        let (news, is_complete) = self.reconcile_held_members(&mut draft);
         let has_changed = draft.has_changed();
         if self.commit_draft(draft).is_err() {
-            // For what they shall have members ask by themselves, but nothing tells of the topics again.
+            // Heartbeats retry the target by themselves, but the topic change is not reported again.
             if is_stale {
                 self.soft.stale_groups.insert(group_id.clone());
                 self.soft.timers.schedule(Timer::Consumers(group_id.clone()), self.now.after_ms(RETRY_MS));
@@ -68,7 +68,7 @@ impl Turn<'_> {
         }
         let timer = Timer::Consumers(group_id.clone());
         match target {
-            // What some have given up may be what others wait for.
+            // Other members may be waiting for the partitions that were just released.
             _ if !is_complete || (has_changed && !news.is_empty()) => {
                 self.soft.timers.schedule(timer, self.now.monotonic);
             }
@@ -77,8 +77,9 @@ impl Turn<'_> {
         }
     }
 
-    /// Patterns of which a subscriber was heard since the coordinator started are matched again. The others wait for one.
-    fn look_at_patterns(&self, draft: &mut Draft<'_>) {
+    /// Resolves again each pattern that has had a heartbeat from a subscriber since the coordinator started. The other
+    /// patterns wait for one.
+    fn refresh_patterns(&self, draft: &mut Draft<'_>) {
         let Some(living) = self.soft.consumers.get(draft.id.as_str()) else { return };
         let patterns: Vec<Str> = draft.group().regexes().map(|(pattern, _)| pattern.clone()).collect();
         for pattern in patterns {
@@ -93,8 +94,9 @@ impl Turn<'_> {
         }
     }
 
-    /// Brings forward everybody who is held, as far as one decision may write; the second value says whether that was all.
-    fn find_news(&self, draft: &mut Draft<'_>) -> (Vec<News>, bool) {
+    /// Reconciles the members with held heartbeats, as far as one decision can write. The second value is true if it
+    /// covered all.
+    fn reconcile_held_members(&self, draft: &mut Draft<'_>) -> (Vec<News>, bool) {
         let mut news = Vec::new();
         let target_epoch = draft.group().target_epoch;
         let living = self.soft.consumers.get(draft.id.as_str()).into_iter().flatten();
@@ -102,11 +104,11 @@ impl Turn<'_> {
             if draft.estimated_bytes() > self.soft.options.max_record_bytes / 2 {
                 return (news, false);
             }
-            // Whenever one of many members says something, nearly all others have what they shall have.
+            // When one of many members sends a change, nearly all others already have their target.
             let waiting = draft.group().member(member_id).filter(|member| !member.is_reconciled_to(target_epoch));
             let Some(before) = waiting.cloned() else { continue };
             let change = Change { id: member_id.clone(), after: before.clone(), before, replaced: None };
-            // A member in a state that is not known here cannot be held; it hears of it at its next heartbeat.
+            // A member in an unknown state cannot be held. It gets the error at its next heartbeat.
             let Ok(after) = self.reconcile(draft, &change, false, None) else { continue };
             if after != change.before {
                 news.push(News { member_id: member_id.clone(), before: change.before, after });

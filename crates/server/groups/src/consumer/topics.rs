@@ -1,7 +1,7 @@
-//! `Topics`: what groups see of the cluster's topics, and the hash by which a group notices that those it reads have changed.
+//! `Topics`: the groups' view of the cluster's topics, and the hash with which a group detects changes of its topics.
 //!
-//! The hash is Kafka's (KIP-1101), bit by bit: a broker of either kind that takes a group over finds it unchanged. It covers
-//! id, name, number of partitions and the racks of the replicas of every topic, with XXH3.
+//! The hash is Kafka's (KIP-1101), bit by bit: a broker of either kind that takes a group over finds it unchanged. It
+//! covers id, name, number of partitions and the racks of the replicas of every topic, with XXH3.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,10 +10,10 @@ use std::sync::Arc;
 use twox_hash::XxHash3_64;
 use types::{Str, Uuid};
 
-/// The front of what is hashed of a topic; another layout would get another number.
+/// The first byte of a topic's hash input. Another layout would get another number.
 const TOPIC_HASH_VERSION: u8 = 0;
 
-/// A topic as it is now.
+/// The current metadata of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicFacts {
     /// Its id.
@@ -24,15 +24,15 @@ pub struct TopicFacts {
     pub partitions: i32,
 }
 
-/// The cluster's topics, as they are at the moment of the question.
+/// A view of the cluster's topics, which is current at each call.
 pub trait TopicView: fmt::Debug + Send + Sync {
     /// A topic by its name.
     fn topic(&self, name: &str) -> Option<TopicFacts>;
     /// The name of a topic.
     fn name(&self, id: Uuid) -> Option<Str>;
-    /// The racks of the replicas of a partition, in any order; nodes without a rack count for nothing.
+    /// The racks of a partition's replicas, in any order. Brokers without a rack are omitted.
     fn racks(&self, id: Uuid, partition: i32) -> Vec<Str>;
-    /// Shows every topic's name.
+    /// Visits the name of every topic.
     fn each_name(&self, show: &mut dyn FnMut(&Str));
 }
 
@@ -41,7 +41,7 @@ pub trait TopicView: fmt::Debug + Send + Sync {
 pub struct Topics(Arc<dyn TopicView>);
 
 impl Topics {
-    /// Looks at the topics through this view.
+    /// Wraps this view.
     pub fn new(view: Arc<dyn TopicView>) -> Topics {
         Topics(view)
     }
@@ -54,7 +54,7 @@ impl Topics {
         self.0.name(id)
     }
 
-    /// The names that this holds for.
+    /// The topic names that satisfy the predicate.
     pub(crate) fn names_that(&self, holds: impl Fn(&str) -> bool) -> BTreeSet<Str> {
         let mut names = BTreeSet::new();
         self.0.each_name(&mut |name| {
@@ -98,7 +98,7 @@ impl Topics {
     }
 }
 
-/// UTF-16 units, and behind them how many.
+/// Appends the UTF-16 units, followed by their count.
 fn put_text(bytes: &mut Vec<u8>, text: &str) {
     let before = bytes.len();
     bytes.extend(text.encode_utf16().flat_map(u16::to_le_bytes));
@@ -106,7 +106,7 @@ fn put_text(bytes: &mut Vec<u8>, text: &str) {
     bytes.extend(units.to_le_bytes());
 }
 
-/// No topics at all: what a coordinator sees before it is told.
+/// A view without topics, which a coordinator has until it is given the real one.
 #[derive(Debug)]
 pub(crate) struct NoTopics;
 
@@ -161,7 +161,7 @@ mod tests {
         fn each_name(&self, _: &mut dyn FnMut(&Str)) {}
     }
 
-    /// The numbers are those that Apache Kafka's coordinator comes to.
+    /// The expected values are those that Apache Kafka's coordinator computes.
     #[test]
     fn hash_is_kafkas() {
         let topics = Topics::new(Arc::new(TwoTopics));

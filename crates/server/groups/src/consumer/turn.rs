@@ -1,4 +1,4 @@
-//! The small steps that heartbeats, departures and timers of consumer groups are made of.
+//! The basic steps that the heartbeats, leaves and timers of consumer groups share.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use crate::timers::Timer;
 use crate::{Answer, EventKind};
 
 impl<'a> Turn<'a> {
-    /// A group of the consumer protocol, as the decision so far leaves it.
+    /// A group of the consumer protocol, with the changes of this decision.
     pub(crate) fn consumer_group(&self, group_id: &str) -> Option<&ConsumerGroup> {
         match self.drafts.get(group_id) {
             Some(changed) => changed.as_ref(),
@@ -38,8 +38,9 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// The group that a member wants to be in. A member that joins makes it, or upgrades the classic group of this id: then
-    /// the second value is true, and the classic one is to be buried when the draft is committed.
+    /// A draft of the group that a member names. A join creates the group, or upgrades the classic group of this id.
+    /// After an upgrade the second value is true, and the caller must remove the classic group when it commits the
+    /// draft.
     pub(super) fn open_consumers(&self, group_id: &Str, joins: bool) -> Result<(Draft<'a>, bool), Refusal> {
         if self.consumer_group(group_id).is_some() {
             return Ok((self.draft(group_id), false));
@@ -54,13 +55,13 @@ impl<'a> Turn<'a> {
         let is_classic = self.has_group(group_id);
         if is_classic {
             self.upgrade(&mut draft)?;
-        } else if !self.has_room_for_group() {
+        } else if !self.has_capacity_for_group() {
             return Err(ErrorCode::PolicyViolation.into());
         }
         Ok((draft, is_classic))
     }
 
-    /// Takes what a draft has written into the decision.
+    /// Adds a draft's records to the decision.
     pub(crate) fn commit_draft(&mut self, draft: Draft<'_>) -> Result<(), Refusal> {
         self.check_size(&draft.id, draft.records())?;
         let growth = self.check_memory(&draft)?;
@@ -85,31 +86,32 @@ impl<'a> Turn<'a> {
         Ok(())
     }
 
-    /// By how many bytes the draft lets the group grow, if there is memory for that. Members who say more than before leave room for the
-    /// topics of those who are there.
+    /// Returns the group's growth in bytes, if it fits into the memory limit. Joins and larger subscriptions have a
+    /// lower limit, which reserves memory for the topics of the existing members.
     pub(super) fn check_memory(&self, draft: &Draft<'_>) -> Result<usize, Refusal> {
         let before = self.consumer_group(&draft.id).map_or(0, ConsumerGroup::bytes);
         let growth = draft.group().bytes().saturating_sub(before);
-        let says_more = self.says_more(draft);
+        let subscriptions_grow = self.subscriptions_grow(draft);
         let limit = self.soft.options.max_member_bytes;
-        let limit = if says_more { for_newcomers(limit) } else { limit };
+        let limit = if subscriptions_grow { for_newcomers(limit) } else { limit };
         if growth == 0 || self.soft.usage.member_bytes().saturating_add(growth) <= limit {
             return Ok(growth);
         }
         self.soft.rejections.note(&machine::limits::MEMBER_MEMORY);
         let message = "The memory limit for group members is reached (vltava.group.memory.bytes).";
-        // Clients give up at the first code, and ask again at the second.
-        let code = if says_more { ErrorCode::GroupMaxSizeReached } else { ErrorCode::CoordinatorLoadInProgress };
+        // Clients stop at the first code and retry at the second.
+        let code =
+            if subscriptions_grow { ErrorCode::GroupMaxSizeReached } else { ErrorCode::CoordinatorLoadInProgress };
         Err(Refusal::new(code, message))
     }
 
     /// Do members join in this draft, or subscribe to more?
-    fn says_more(&self, draft: &Draft<'_>) -> bool {
-        draft.group().said_bytes() > self.consumer_group(&draft.id).map_or(0, ConsumerGroup::said_bytes)
+    fn subscriptions_grow(&self, draft: &Draft<'_>) -> bool {
+        draft.group().subscription_bytes() > self.consumer_group(&draft.id).map_or(0, ConsumerGroup::subscription_bytes)
     }
 
-    /// Computes the target for the group's epoch where that is due. Without memory for it, who asks for more is refused; the others go on with what they
-    /// have, and the next heartbeat tries again.
+    /// Computes the target for the group's epoch if it is due. If it does not fit into memory, a join or a larger
+    /// subscription is rejected. Otherwise the members keep their assignments, and the next heartbeat tries again.
     pub(super) fn retarget(&mut self, draft: &mut Draft<'_>) -> Result<Target, Refusal> {
         if draft.group().epoch <= draft.group().target_epoch {
             return Ok(Target::Current);
@@ -119,7 +121,7 @@ impl<'a> Turn<'a> {
         let target = tried.update_target(&self.soft.topics, self.soft.options.of_group(&draft.id), self.now.wall_ms);
         match self.check_memory(&tried) {
             Ok(_) => *draft = tried,
-            Err(refusal) if self.says_more(&tried) => return Err(refusal),
+            Err(refusal) if self.subscriptions_grow(&tried) => return Err(refusal),
             Err(_) => {
                 self.soft.note_assignment(&draft.id, false);
                 return Ok(Target::Current);
@@ -129,7 +131,7 @@ impl<'a> Turn<'a> {
         Ok(target)
     }
 
-    /// Brings a member as far as it can go now, and writes that.
+    /// Reconciles a member as far as is possible now, and writes the result.
     pub(super) fn reconcile(
         &self,
         draft: &mut Draft<'_>,
@@ -154,7 +156,7 @@ impl<'a> Turn<'a> {
         Ok(after)
     }
 
-    /// A member that must give something up has its rebalance timeout for it.
+    /// A member must revoke partitions within its rebalance timeout.
     pub(super) fn time_revocation(
         &mut self,
         group_id: &Str,
@@ -173,7 +175,8 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// Something has changed: those who wait for news hear of it in the next decision. A target that is not due yet follows.
+    /// After a change, schedules the next decision to respond to the held heartbeats. Also schedules a target that is
+    /// not due yet.
     pub(super) fn expect_target(&mut self, group_id: &Str, target: Target, has_changed: bool) {
         let timer = Timer::Consumers(group_id.clone());
         match target {
@@ -187,7 +190,7 @@ impl<'a> Turn<'a> {
         self.soft.consumers.get(group_id).is_some_and(|members| members.values().any(|member| member.held.is_some()))
     }
 
-    /// Forgets the soft state of a member; its held heartbeat is answered with this code.
+    /// Removes a member's soft state, and responds to its held heartbeat with this code.
     pub(super) fn forget_consumer(&mut self, group_id: &Str, member_id: &Str, code: ErrorCode) {
         let (group, member) = (group_id.clone(), member_id.clone());
         self.soft.timers.cancel(Timer::Session { group: group.clone(), member: member.clone() });
@@ -204,7 +207,7 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// The same, if it is this heartbeat that is held.
+    /// Responds to the member's held heartbeat, if it has this ticket.
     pub(crate) fn release_held_consumer(&mut self, group_id: &str, member_id: &str, held: machine::Ticket) {
         let members = self.soft.consumers.get(group_id);
         if members.and_then(|members| members.get(member_id)).is_some_and(|member| member.held == Some(held)) {
@@ -212,7 +215,7 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// When a member that is answered now shall be heard of again.
+    /// The heartbeat interval for a response that is sent now.
     pub(super) fn next_interval_ms(&mut self, group_id: &str, member_id: &str) -> i32 {
         let configured_ms = self.soft.options.of_group(group_id).heartbeat_interval_ms;
         let Some(members) = self.soft.consumers.get_mut(group_id) else { return configured_ms };
@@ -224,7 +227,7 @@ impl<'a> Turn<'a> {
         member.interval_ms
     }
 
-    /// Answers the held heartbeat of a member, if there is one: nothing new.
+    /// Responds to the member's held heartbeat, if it has one, without a change.
     pub(crate) fn release_consumer(&mut self, group_id: &str, member_id: &str) {
         let members = self.soft.consumers.get_mut(group_id);
         let Some(member) = members.and_then(|members| members.get_mut(member_id)) else { return };

@@ -1,7 +1,7 @@
-//! A classic group becomes one of the consumer protocol, because a member of that protocol joins it.
+//! Upgrades a classic group to the consumer protocol when a member with that protocol joins it.
 //!
-//! Its members stay, with what they have, and speak the classic protocol until each of them is restarted. The generation
-//! goes on as the epoch. Who waits in a join or a sync of the classic group is told to rejoin.
+//! The members keep their assignments, and use the classic protocol until each is restarted. The generation continues
+//! as the epoch. Members with a waiting join or sync must rejoin.
 
 use types::{ErrorCode, Str};
 
@@ -17,7 +17,7 @@ use crate::coordinator::Turn;
 use crate::{Answer, GroupRecord, JoinAnswer, SyncAnswer};
 
 impl Turn<'_> {
-    /// Writes the classic group anew as one of the consumer protocol.
+    /// Rewrites the classic group as a group of the consumer protocol.
     pub(super) fn upgrade(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
         let group_id = draft.id.clone();
         let refused = |reason: &str| {
@@ -45,7 +45,7 @@ impl Turn<'_> {
             draft.write(ConsumerEntry::member(id, member));
         }
         let hash = self.soft.topics.hash_of(&draft.group().subscribed_topics());
-        // A rebalance that was under way is still owed: a new target follows.
+        // An unfinished rebalance must still happen, so a new target follows.
         let epoch = living.generation.saturating_add(i32::from(living.state() != GroupState::Stable));
         draft.write(ConsumerEntry::epoch(epoch, hash));
         for (id, member) in &members {
@@ -58,8 +58,8 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// The classic group is gone: who waits in it rejoins, and its members' sessions go on in the new one.
-    pub(super) fn bury_upgraded(&mut self, group_id: &Str) {
+    /// Removes the classic group. Members with waiting requests rejoin, and the sessions continue in the new group.
+    pub(super) fn remove_upgraded_group(&mut self, group_id: &Str) {
         let Some(mut classic) = self.soft.groups.remove(group_id.as_str()) else { return };
         classic.cancel_timers(&mut self.soft.timers);
         let mut waiting = Vec::new();
@@ -81,15 +81,16 @@ impl Turn<'_> {
 }
 
 const MALFORMED: &str = "the embedded consumer protocol is malformed";
-/// What an assignor keeps beside its assignments would be lost.
+/// An upgrade would lose the user data in the assignments.
 const CUSTOM: &str = "an unsupported custom assignor is in use. Please refer to the documentation or switch to a default \
                       assignor before re-attempting the upgrade";
 
-/// The members as the new group has them, or why they cannot be taken over.
+/// Converts the members for the new group, or returns why that is impossible.
 fn members_of(classic: &ClassicGroup, topics: &Topics) -> Result<Vec<(Str, ConsumerMember)>, &'static str> {
     let mut members = Vec::with_capacity(classic.members.len());
     for member in classic.members.iter() {
-        // Not the selected protocol's: who joined since the last generation need not speak that.
+        // Use the member's first protocol. A member that joined after the last generation need not support the selected
+        // one.
         let metadata = member.protocols().first().map(|(_, metadata)| metadata.clone()).unwrap_or_default();
         let said = consumer_protocol::subscription(&metadata).map_err(|_| MALFORMED)?;
         let given = consumer_protocol::assignment(&member.assignment).map_err(|_| MALFORMED)?;

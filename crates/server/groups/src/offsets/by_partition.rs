@@ -1,32 +1,32 @@
-//! `ByPartition`: something for each partition of each topic of each group.
+//! `ByPartition`: a map by group, topic and partition.
 //!
-//! Names are kept in buffers of their own, and go when the last partition under them goes.
+//! Names are copied into their own buffers, and are removed with their last partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::Str;
 
-/// About what a group with anything in here takes beside its name, a topic of it, and a partition of that.
+/// The approximate memory of a group, a topic and a partition in the map, excluding names.
 const GROUP_BYTES: usize = 700;
 const TOPIC_BYTES: usize = 1_000;
 const PARTITION_BYTES: usize = 150;
-/// The most that one more value takes beside names and texts.
-pub(crate) const MOST_BYTES: usize = GROUP_BYTES + TOPIC_BYTES + PARTITION_BYTES;
+/// The maximum memory that one more value adds, excluding strings.
+pub(crate) const MAX_ENTRY_BYTES: usize = GROUP_BYTES + TOPIC_BYTES + PARTITION_BYTES;
 
-/// A value that may have a text, which takes memory of its own.
+/// A value that may own a string, whose memory is counted too.
 pub(crate) trait WithText {
     /// The length of the text.
     fn text_bytes(&self) -> usize;
 }
 
-/// What a group has, by topic and partition.
+/// A group's values, by topic and partition.
 pub(crate) type Topics<T> = BTreeMap<Str, BTreeMap<i32, T>>;
 
 /// Values by group, topic and partition.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ByPartition<T> {
     groups: BTreeMap<Str, Topics<T>>,
-    /// Each topic with each group that has it.
+    /// An index of the pairs of topic and group.
     readers: BTreeSet<(Str, Str)>,
     len: usize,
     bytes: usize,
@@ -47,17 +47,17 @@ impl<T> ByPartition<T> {
         self.groups.get_mut(group)?.get_mut(topic)?.get_mut(&partition)
     }
 
-    /// How many there are.
+    /// The number of values.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// About how many bytes all of it takes.
+    /// The approximate total memory.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// All that a group has.
+    /// All values of a group.
     pub(crate) fn group(&self, group: &str) -> Option<&Topics<T>> {
         self.groups.get(group)
     }
@@ -136,16 +136,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_is_counted_with_its_names_and_texts() {
+    fn memory_includes_names_and_strings() {
         let mut values = ByPartition::default();
         let (group, topic) = (Str::from("g"), Str::from("topic"));
         values.insert(&group, &topic, 0, 'a');
-        assert_eq!(values.bytes(), MOST_BYTES + 7);
+        assert_eq!(values.bytes(), MAX_ENTRY_BYTES + 7);
         values.insert(&group, &topic, 0, '😀');
         values.insert(&group, &topic, 1, 'a');
-        assert_eq!(values.bytes(), MOST_BYTES + 6 + 4 + PARTITION_BYTES + 1);
+        assert_eq!(values.bytes(), MAX_ENTRY_BYTES + 6 + 4 + PARTITION_BYTES + 1);
         values.remove("g", "topic", 0);
-        assert_eq!(values.bytes(), MOST_BYTES + 7);
+        assert_eq!(values.bytes(), MAX_ENTRY_BYTES + 7);
         values.remove("g", "topic", 1);
         assert_eq!(values.bytes(), 0);
     }
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn names_go_with_their_last_partition() {
+    fn names_are_removed_with_their_last_partition() {
         let mut values = ByPartition::default();
         let (group, topic) = (Str::from("g"), Str::from("t"));
         values.insert(&group, &topic, 0, 'a');

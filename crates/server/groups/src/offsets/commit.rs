@@ -1,13 +1,13 @@
-//! OffsetCommit (8), versions 2-10, and TxnOffsetCommit (28): a group notes how far it has read.
+//! OffsetCommit (8), versions 2-10, and TxnOffsetCommit (28): a group stores its positions.
 //!
-//! A member commits under its generation; who has no member id may commit only while the group is empty, and makes the group
-//! if there is none. The offsets a request asks for are kept by name: version 10, which names topics by id, is translated
-//! before it comes here.
+//! A member commits with its generation. A client without a member id may commit only while the group is empty, and
+//! creates the group if it does not exist. Offsets are stored by topic name, so the caller resolves the topic ids of
+//! version 10.
 
 use machine::{Ticket, for_newcomers};
 use types::{ErrorCode, LeaderEpoch, Offset, Str, Uuid};
 
-use super::by_partition::MOST_BYTES;
+use super::by_partition::MAX_ENTRY_BYTES;
 use super::{OffsetAndMetadata, PartitionResult};
 use crate::classic::GroupState;
 use crate::consumer::HeldSince;
@@ -15,7 +15,7 @@ use crate::coordinator::Turn;
 use crate::streams::TasksSince;
 use crate::{Answer, GroupRecord, Producer};
 
-/// Offsets are committed.
+/// A request to commit offsets.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CommitOffsets {
     /// The group.
@@ -26,9 +26,9 @@ pub struct CommitOffsets {
     pub member_id: Str,
     /// Its instance id, if it is static.
     pub instance_id: Option<Str>,
-    /// How long the offsets are to be kept, where the request says so (versions 2 to 4).
+    /// The retention of the offsets, if the request has one (versions 2 to 4).
     pub retention_ms: Option<i64>,
-    /// OffsetCommit 9 and TxnOffsetCommit 6 and later: a group that is not there is called so.
+    /// OffsetCommit 9 and TxnOffsetCommit 6 and later: a missing group is reported as such.
     pub reports_missing_group: bool,
     /// The transaction that the commit is part of.
     pub transaction: Option<Producer>,
@@ -67,7 +67,7 @@ pub struct CommitPartition {
     pub offset: Offset,
     /// The leader epoch of the last record read, or -1.
     pub leader_epoch: LeaderEpoch,
-    /// Whatever the client wants to keep beside it.
+    /// The client's metadata for the offset.
     pub metadata: Option<Str>,
 }
 
@@ -78,14 +78,14 @@ impl CommitPartition {
     pub const RESET: LeaderEpoch = LeaderEpoch::MIN + 1;
 }
 
-/// What became of the offsets of one topic.
+/// The results for one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CommittedTopic {
     /// Its name.
     pub name: Str,
     /// Its id, as in the request.
     pub topic_id: Uuid,
-    /// Partition by partition, in the order of the request.
+    /// Partition by partition, in request order.
     pub partitions: Vec<PartitionResult>,
 }
 
@@ -142,10 +142,10 @@ impl Turn<'_> {
         self.answer(ticket, Answer::CommitOffsets(topics));
     }
 
-    /// Is there memory for these offsets? Those that take the place of others and say no more need none, but while their transaction is
-    /// open: new ones leave room for that.
+    /// Whether these offsets fit into the memory limit. One that replaces an offset and has no longer metadata needs no
+    /// memory, except while its transaction is open. New offsets have a lower limit, which reserves memory for that.
     fn has_memory_for(&self, command: &CommitOffsets, records: &[GroupRecord], size: usize) -> bool {
-        let most = self.soft.usage.offset_bytes().saturating_add(size + records.len() * MOST_BYTES);
+        let most = self.soft.usage.offset_bytes().saturating_add(size + records.len() * MAX_ENTRY_BYTES);
         let limit = self.soft.options.max_offset_bytes;
         let takes_place = |record: &GroupRecord| match record {
             GroupRecord::OffsetCommit { key, value: Some(value) }
@@ -159,7 +159,8 @@ impl Turn<'_> {
             || (records.iter().all(takes_place) && (command.transaction.is_none() || most <= limit))
     }
 
-    /// May this be committed? A commit also tells that its member is alive, and must not wait behind its held heartbeat.
+    /// Checks a commit. A commit also shows that its member is alive, and must not wait behind the member's held
+    /// heartbeat.
     fn check_commit(&mut self, command: &CommitOffsets) -> Result<Option<Held>, ErrorCode> {
         if command.transaction.is_some() && command.group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId);
@@ -190,7 +191,7 @@ impl Turn<'_> {
         }
         let has_identity = command.generation >= 0 || !command.member_id.is_empty() || command.instance_id.is_some();
         if !has_identity {
-            // Old producers commit in transactions without saying for which member.
+            // Old producers commit in transactions without a member id.
             return if is_transactional { Ok(()) } else { Err(ErrorCode::UnknownMemberId) };
         }
         group.group.validate_member(&command.member_id, command.instance_id.as_deref())?;
@@ -214,7 +215,7 @@ impl Turn<'_> {
     fn check_empty_commit(&self, command: &CommitOffsets) -> Result<(), ErrorCode> {
         let exists = self.has_group(&command.group_id);
         if command.generation < 0 {
-            let has_room = exists || self.has_room_for_group();
+            let has_room = exists || self.has_capacity_for_group();
             return if has_room { Ok(()) } else { Err(ErrorCode::PolicyViolation) };
         }
         Err(match (exists, command.reports_missing_group) {
@@ -232,7 +233,7 @@ impl Turn<'_> {
         records: &mut Vec<GroupRecord>,
     ) -> CommittedTopic {
         let mut results = Vec::with_capacity(topic.partitions.len());
-        // Where the request names the topic only, it means the one that has the name now.
+        // A request without a topic id refers to the topic that has the name now.
         let known = held.filter(|_| topic.topic_id.is_zero()).and_then(|_| self.soft.topics.topic(&topic.name));
         let topic_id = known.map_or(topic.topic_id, |topic| topic.id);
         for partition in &topic.partitions {
@@ -280,7 +281,7 @@ impl Turn<'_> {
     }
 }
 
-/// Is the text longer than this, in UTF-16 units? That is how Kafka counts what it calls bytes.
+/// Whether the text has more than `limit` UTF-16 units. Kafka counts those, although its setting says bytes.
 fn is_longer_than(text: Option<&str>, limit: usize) -> bool {
     text.is_some_and(|text| text.len() > limit && text.encode_utf16().count() > limit)
 }

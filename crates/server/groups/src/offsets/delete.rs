@@ -10,7 +10,7 @@ use crate::classic::GroupState;
 use crate::coordinator::Turn;
 use crate::{Answer, GroupCoordinator, GroupRecord};
 
-/// Offsets are to be removed.
+/// A request to delete offsets.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeleteOffsets {
     /// The group.
@@ -19,21 +19,21 @@ pub struct DeleteOffsets {
     pub topics: Vec<(Str, Vec<i32>)>,
 }
 
-/// What became of it.
+/// The OffsetDelete response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeleteOffsetsAnswer {
-    /// Why nothing could be removed, or none.
+    /// The error code of the whole request.
     pub error: ErrorCode,
-    /// Topic by topic, in the order of the request.
+    /// Topic by topic, in request order.
     pub topics: Vec<DeletedOffsets>,
 }
 
-/// What became of the offsets of one topic.
+/// The results for one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeletedOffsets {
     /// Its name.
     pub name: Str,
-    /// Partition by partition, in the order of the request.
+    /// Partition by partition, in request order.
     pub partitions: Vec<PartitionResult>,
 }
 
@@ -46,12 +46,12 @@ impl Turn<'_> {
         self.answer(ticket, Answer::DeleteOffsets(answer));
     }
 
-    /// Of a group with members only consumers tell what they read; of others any offset may be in use.
+    /// Only consumers report which topics they read. In other groups with members, any offset may be in use.
     fn check_delete_offsets(&self, group_id: &Str) -> Result<(), ErrorCode> {
         if group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId);
         }
-        // Groups of the consumer protocol always tell what they read.
+        // Groups of the consumer protocol always report their subscriptions.
         match self.soft.groups.get(group_id.as_str()) {
             Some(group) if group.state() != GroupState::Empty && !group.uses_consumer_protocol() => {
                 Err(ErrorCode::NonEmptyGroup)
@@ -98,7 +98,7 @@ impl Turn<'_> {
 }
 
 impl GroupCoordinator {
-    /// Tombstones for all that a group has committed, pending or not.
+    /// The tombstones for all offsets of a group, including pending ones.
     pub(crate) fn offset_tombstones<'t>(&'t self, group_id: &'t Str) -> impl Iterator<Item = GroupRecord> + 't {
         let committed = self.offsets.group(group_id).into_iter().flatten().flat_map(move |(topic, offsets)| {
             offsets.keys().map(move |&partition| GroupRecord::offset_tombstone(group_id, topic, partition))

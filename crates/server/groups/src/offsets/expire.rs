@@ -1,13 +1,14 @@
-//! Offsets that nobody needs any more, and groups that have neither members nor offsets, are removed (KIP-211).
+//! Removes expired offsets, and groups that have neither members nor offsets (KIP-211).
 //!
 //! | group | an offset expires the retention after |
 //! |---|---|
 //! | only commits, never had members | it was committed |
 //! | empty, of any protocol | the group became empty, or it was committed, whichever came later (an administrator may have set it) |
-//! | stable, consumers; streams | it was committed, if nobody reads its topic now |
+//! | stable, consumers; streams | it was committed, if no member reads its topic now |
 //! | all others | never |
 //!
-//! An offset whose commit said when it expires keeps to that. One with a pending successor stays.
+//! An offset that was committed with an expiry time expires at that time. An offset with a pending transactional commit
+//! does not expire.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ use crate::room::Room;
 use crate::timers::Timer;
 use crate::{GroupRecord, StoredGroup};
 
-/// From when on the retention of a group's offsets runs.
+/// The time at which the retention of a group's offsets starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Since {
     Commit,
@@ -54,7 +55,7 @@ fn remaining<'a, T>(
 }
 
 impl Turn<'_> {
-    /// Looks through all groups. What one decision cannot write is left to the next, which follows at once.
+    /// Searches all groups. If the tombstones do not fit into one decision, the next one follows at once.
     pub(crate) fn remove_expired(&mut self) {
         let mut room = Room::new(&self.soft.options);
         let durable = self.durable;
@@ -71,7 +72,7 @@ impl Turn<'_> {
                 self.out.records.push(record);
             }
             if is_buried {
-                self.bury(group_id);
+                self.drop_soft_state(group_id);
             }
         }
         for (group_id, group) in remaining(&durable.consumers, Stage::Consumer, resumed.as_ref()) {
@@ -126,7 +127,7 @@ impl Turn<'_> {
         true
     }
 
-    /// Tombstones for what has expired of one group; last the group's own if nothing is left of it.
+    /// The tombstones for a group's expired offsets, followed by the group's own if nothing remains.
     fn expired_records(&self, group_id: &Str, stored: &StoredGroup) -> Vec<GroupRecord> {
         let living = self.soft.groups.get(group_id.as_str());
         let since = match living {
@@ -143,7 +144,7 @@ impl Turn<'_> {
         records
     }
 
-    /// Tombstones for the expired offsets of a group; the second value says whether those are all it has.
+    /// The tombstones for a group's expired offsets, and whether those are all its offsets.
     fn expired_offsets(
         &self,
         group_id: &Str,

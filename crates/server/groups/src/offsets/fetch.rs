@@ -1,7 +1,7 @@
-//! OffsetFetch (9), versions 1-10: how far has a group read?
+//! OffsetFetch (9), versions 1-10: returns a group's committed offsets.
 //!
-//! A group that is not there has read nothing: offset -1 and no error. With `require_stable` a partition with an offset of
-//! an open transaction is answered UNSTABLE_OFFSET_COMMIT, and the client comes again.
+//! A group that does not exist returns offset -1 and no error. With `require_stable`, a partition with an offset in an
+//! open transaction fails with UNSTABLE_OFFSET_COMMIT, and the client retries.
 
 use machine::Ticket;
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset, Str, Uuid};
@@ -11,12 +11,12 @@ use super::by_partition::Topics;
 use crate::Answer;
 use crate::coordinator::Turn;
 
-/// Committed offsets are asked for.
+/// A request for committed offsets.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchOffsets {
-    /// Those of the request's groups that live in this partition of the offsets topic.
+    /// The request's groups that belong to this partition of the offsets topic.
     pub groups: Vec<FetchGroup>,
-    /// Offsets whose transaction is open are not to be overlooked.
+    /// Fails the partitions that have an offset in an open transaction.
     pub require_stable: bool,
 }
 
@@ -25,7 +25,7 @@ pub struct FetchOffsets {
 pub struct FetchGroup {
     /// The group.
     pub group_id: Str,
-    /// The member that asks, where it says so.
+    /// The requesting member, if the request names one.
     pub member_id: Option<Str>,
     /// The epoch that it is in, or -1.
     pub member_epoch: i32,
@@ -38,24 +38,24 @@ pub struct FetchGroup {
 pub struct FetchTopic {
     /// Its name.
     pub name: Str,
-    /// Its id, or zero: an offset that was committed for another topic of this name is none.
+    /// Its id, or zero. An offset that was committed for another topic of this name is ignored.
     pub topic_id: Uuid,
     /// Which partitions.
     pub partitions: Vec<i32>,
 }
 
-/// What one group has committed.
+/// The committed offsets of one group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchedGroup {
     /// The group.
     pub group_id: Str,
-    /// Why it cannot be told, or none.
+    /// The error code.
     pub error: ErrorCode,
-    /// The offsets, in the order of the request, or all in the order of their names.
+    /// The offsets, in request order, or all in the order of their names.
     pub topics: Vec<FetchedTopic>,
 }
 
-/// What was committed for one topic.
+/// The committed offsets in one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchedTopic {
     /// Its name.
@@ -66,7 +66,7 @@ pub struct FetchedTopic {
     pub partitions: Vec<FetchedPartition>,
 }
 
-/// What was committed for one partition.
+/// The committed offset of one partition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchedPartition {
     /// The partition.
@@ -75,9 +75,9 @@ pub struct FetchedPartition {
     pub offset: Offset,
     /// The leader epoch of the last record read, or -1.
     pub leader_epoch: LeaderEpoch,
-    /// What the client kept beside it.
+    /// The client's metadata for the offset.
     pub metadata: Str,
-    /// Why it cannot be told, or none.
+    /// The error code.
     pub error: ErrorCode,
 }
 
@@ -166,7 +166,8 @@ impl Turn<'_> {
         topics.map(|topic| self.fetch_topic(group_id, committed, topic, require_stable)).collect()
     }
 
-    /// The id of the topic that has this name now, or zero. A node that was killed right after a deletion has offsets of an earlier one.
+    /// The id of the topic that has this name now, or zero. A node that was killed right after a deletion still has
+    /// offsets of the earlier topic.
     fn present_id(&self, name: &str) -> Uuid {
         self.soft.topics.topic(name).map_or(Uuid::ZERO, |topic| topic.id)
     }

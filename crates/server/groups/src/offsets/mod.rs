@@ -1,7 +1,7 @@
 //! Committed offsets: how far each group has read each partition.
 //!
-//! An offset committed in a transaction is pending until the transaction ends; meanwhile the one before it stands, and who
-//! asks for stable offsets only is told to come again.
+//! An offset that is committed in a transaction is pending until the transaction ends. Meanwhile the previous offset
+//! stays in effect, and a fetch that requires stable offsets must retry.
 
 mod by_partition;
 mod commit;
@@ -34,11 +34,11 @@ pub struct OffsetAndMetadata {
     pub offset: Offset,
     /// The leader epoch of the last record read, or -1.
     pub leader_epoch: LeaderEpoch,
-    /// Whatever the client wrote beside it.
+    /// The client's metadata for the offset.
     pub metadata: Str,
     /// When it was committed.
     pub commit_timestamp: TimestampMs,
-    /// When it expires, if its commit said so (OffsetCommit versions 2 to 4).
+    /// When it expires, if its commit set a retention (OffsetCommit versions 2 to 4).
     pub expire_timestamp: Option<TimestampMs>,
     /// The topic it was committed for, if that was known; zero if not.
     pub topic_id: Uuid,
@@ -46,7 +46,7 @@ pub struct OffsetAndMetadata {
     pub is_local: bool,
     /// That client was no member of the group, so the commit counts as an operator's reset.
     pub is_reset: bool,
-    /// The place of its record among those applied: the later of two wins.
+    /// The sequence number of its record. Of two offsets, the later one wins.
     pub(crate) order: u64,
 }
 
@@ -90,17 +90,17 @@ impl WithText for OffsetAndMetadata {
     }
 }
 
-/// What became of one partition of a request.
+/// The result for one partition of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionResult {
     /// The partition.
     pub partition: i32,
-    /// Why not, or none.
+    /// The error code.
     pub error: ErrorCode,
 }
 
 impl Offsets {
-    /// Takes over offsets whose transaction committed, except where a later commit stands already.
+    /// Merges the offsets of a committed transaction, except where a later commit exists.
     pub(crate) fn merge_later(&mut self, ended: Offsets) {
         for (group, topic, partition, offset) in ended.iter() {
             let is_later = self.get(group, topic, partition).is_none_or(|standing| standing.order < offset.order);

@@ -11,7 +11,7 @@ use super::{OffsetAndMetadata, Offsets};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct PendingOffsets {
     by_producer: BTreeMap<i64, Offsets>,
-    /// About what these take.
+    /// Their approximate memory.
     bytes: usize,
     /// The producers that have an open offset for a partition.
     open: ByPartition<BTreeSet<i64>>,
@@ -44,7 +44,7 @@ impl PendingOffsets {
         }
     }
 
-    /// About how many bytes all of it takes.
+    /// The approximate total memory.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes + self.open.bytes()
     }
@@ -72,7 +72,7 @@ impl PendingOffsets {
         self.open.of_topic(topic)
     }
 
-    /// Whatever is pending for this partition was overruled by a tombstone.
+    /// Drops the pending offsets of this partition, which a tombstone has overridden.
     pub(crate) fn forget(&mut self, group: &str, topic: &str, partition: i32) {
         for producer in self.open.remove(group, topic, partition).unwrap_or_default() {
             if let Some(offsets) = self.by_producer.get_mut(&producer) {
@@ -83,7 +83,7 @@ impl PendingOffsets {
         }
     }
 
-    /// Ends a producer's transaction and hands out what was pending.
+    /// Ends a producer's transaction, and returns its pending offsets.
     pub(crate) fn end(&mut self, producer: i64) -> Offsets {
         let ended = self.by_producer.remove(&producer).unwrap_or_default();
         self.bytes -= ended.bytes();

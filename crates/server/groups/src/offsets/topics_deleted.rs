@@ -1,4 +1,4 @@
-//! A topic is gone: so are the offsets that were committed for it, in every group.
+//! Removes the committed offsets of a deleted topic from every group.
 
 use machine::Ticket;
 use types::{ErrorCode, Str, Uuid};
@@ -18,7 +18,8 @@ pub struct DeletedTopic {
 }
 
 impl Turn<'_> {
-    /// Of more topics than may wait, the offsets are left to expire.
+    /// Queues the removal of the topics' offsets. If the queue is full, the offsets of further topics are left to
+    /// expire.
     pub(crate) fn topics_deleted(&mut self, ticket: Ticket, topics: Vec<DeletedTopic>) {
         self.soft.deleted_topics.extend(topics);
         self.remove_deleted_topics();
@@ -49,7 +50,7 @@ impl Turn<'_> {
 }
 
 impl GroupCoordinator {
-    /// Tombstones for all that was committed for a topic, pending or not.
+    /// The tombstones for all offsets of a topic, including pending ones.
     fn topic_tombstones<'t>(&'t self, topic: &'t DeletedTopic) -> impl Iterator<Item = GroupRecord> + 't {
         let committed = self.offsets.of_topic(&topic.name).flat_map(move |(group_id, offsets)| {
             offsets.iter().filter_map(move |(&partition, offset)| {

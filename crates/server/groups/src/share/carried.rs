@@ -1,8 +1,8 @@
 //! Start offsets that a restore or a mirror carries into this cluster.
 //!
 //! The group first records them with the partitions that it is initializing, so it retries until the share coordinators
-//! have them. A backup consists of such records. The offsets stay afterwards, so that a mirror can tell its own copy from
-//! a position that a consumer or an operator has changed.
+//! have them. A backup consists of such records. The offsets stay afterwards, so that a mirror can tell its own copy
+//! from a position that a consumer or an operator has changed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -26,7 +26,7 @@ const MAX_DELETED_TOPICS: usize = 100;
 /// The partitions for which an order failed.
 pub type StateFailures = BTreeMap<(Uuid, i32), ErrorCode>;
 
-/// Requests that the driver sends to the share coordinators, for as long as [`Soft::awaits`] the result.
+/// An order: requests that the driver sends to the share coordinators, for as long as [`Soft::awaits`] the result.
 #[derive(Debug, PartialEq)]
 pub struct StateOrder {
     /// The group.

@@ -87,7 +87,7 @@ impl Turn<'_> {
             Err(ErrorCode::CoordinatorLoadInProgress.into())
         } else if self.has_group(group_id) {
             self.share_draft(group_id)
-        } else if self.has_room_for_group() {
+        } else if self.has_capacity_for_group() {
             Ok(Draft::new(group_id.detached(), ShareGroup::default()))
         } else {
             Err(Refusal::new(ErrorCode::PolicyViolation, "The limit for groups is reached. Delete unused groups."))

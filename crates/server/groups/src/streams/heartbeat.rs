@@ -88,7 +88,7 @@ impl Turn<'_> {
         }
         self.commit_streams(draft, joins)?;
         // An empty classic group of this id is converted.
-        self.bury(&group_id);
+        self.drop_soft_state(&group_id);
         replaced.iter().chain(&predecessor).for_each(|id| self.cancel_streams_timers(&group_id, id));
         let member = group.members.get(&member_id).cloned().unwrap_or_default();
         self.restart_streams_timers(&group_id, &member_id, &before.assignment, &member);
@@ -130,7 +130,7 @@ impl Turn<'_> {
             return Err(Refusal::new(ErrorCode::GroupIdNotFound, message));
         } else if self.has_group(group_id) {
             draft.records.push(GroupRecord::group_tombstone(&draft.id));
-        } else if !self.has_room_for_group() {
+        } else if !self.has_capacity_for_group() {
             return Err(ErrorCode::PolicyViolation.into());
         }
         draft.write(Entry::target_epoch(INITIAL_EPOCH, 0));
@@ -184,7 +184,8 @@ fn accept_topology(draft: &mut Draft, request: &StreamsHeartbeat) -> Result<Vec<
     Ok(replaced)
 }
 
-/// Stores the member's metadata, and raises the group epoch if the assignment must change. Returns the member as it was.
+/// Stores the member's metadata, and raises the group epoch if the assignment must change. Returns the member as it
+/// was.
 fn update_member(
     draft: &mut Draft,
     member_id: &Str,

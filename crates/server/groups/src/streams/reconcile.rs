@@ -1,4 +1,5 @@
-//! Moves one member toward its target: it first revokes tasks, then gets the target's epoch and the tasks that are free.
+//! Moves one member toward its target: it first revokes tasks, then gets the target's epoch and the tasks that are
+//! free.
 //!
 //! A standby that is to become active on the same member is not revoked. It keeps following the changelog until the
 //! task is free, and is then promoted in one step, so a store in memory need not be restored.

@@ -1,4 +1,5 @@
-//! `Client`: a consumer of the consumer protocol. It gives partitions up before it says so, and takes new ones when it is told.
+//! `Client`: a consumer of the consumer protocol. It revokes partitions before it confirms that, and takes new ones
+//! when they are assigned.
 
 use std::collections::BTreeSet;
 
@@ -16,9 +17,9 @@ pub struct Client {
     pub topics: BTreeSet<Str>,
     pub regex: Option<Str>,
     pub owned: Partitions,
-    /// The heartbeat under way.
+    /// The heartbeat in flight.
     pub ticket: Option<Ticket>,
-    /// It says what it reads and holds with its next heartbeat.
+    /// Its next heartbeat reports its subscription and owned partitions.
     pub says_all: bool,
 }
 
@@ -65,7 +66,7 @@ impl Client {
         }
     }
 
-    /// Sends a heartbeat, if none is under way, and takes in what it is told.
+    /// Sends a heartbeat unless one is in flight, and applies the response.
     pub fn beat(&mut self, on: &mut Coordinated) {
         if self.ticket.is_none() {
             let command = Command::ConsumerHeartbeat(self.heartbeat());
@@ -75,13 +76,13 @@ impl Client {
         self.listen(on);
     }
 
-    /// Takes in what it was told meanwhile.
+    /// Applies a response that has arrived meanwhile.
     pub fn listen(&mut self, on: &mut Coordinated) {
         let Some(answer) = self.ticket.and_then(|ticket| on.take(ticket)) else { return };
         self.ticket = None;
         let Answer::ConsumerHeartbeat(answer) = answer else { panic!("another kind of answer: {answer:?}") };
         match answer.error {
-            ErrorCode::None => self.take_in(answer),
+            ErrorCode::None => self.apply_response(answer),
             ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch => {
                 self.epoch = 0;
                 self.owned = Partitions::new();
@@ -91,16 +92,16 @@ impl Client {
         }
     }
 
-    fn take_in(&mut self, answer: ConsumerHeartbeatAnswer) {
+    fn apply_response(&mut self, answer: ConsumerHeartbeatAnswer) {
         self.epoch = answer.member_epoch;
         if let Some(assignment) = answer.assignment {
-            // Whatever changes is told with the next heartbeat, as clients do once they have done what they were asked to.
+            // The next heartbeat reports any change, as real clients do once they have applied an assignment.
             self.says_all |= self.owned != assignment;
             self.owned = assignment;
         }
     }
 
-    /// Asks at once, and must be answered.
+    /// Sends a heartbeat that must get an immediate response.
     #[track_caller]
     pub fn ask(&mut self, on: &mut Coordinated, command: ConsumerHeartbeat) -> ConsumerHeartbeatAnswer {
         match on.told(Command::ConsumerHeartbeat(command)) {
@@ -109,11 +110,11 @@ impl Client {
         }
     }
 
-    /// Leaves for good.
+    /// Leaves permanently.
     #[track_caller]
     pub fn leave(&mut self, on: &mut Coordinated) {
         let told = self.ask(on, ConsumerHeartbeat { member_epoch: -1, ..self.heartbeat() });
-        // One that was not heard of for too long is out already.
+        // A member whose session has expired is already removed.
         assert!(matches!((told.error, told.member_epoch), (ErrorCode::None, -1) | (ErrorCode::UnknownMemberId, _)));
         self.ticket = None;
         self.epoch = 0;
@@ -126,7 +127,7 @@ impl Client {
     }
 }
 
-/// Heartbeats of all, until nobody is told anything new.
+/// Sends heartbeats from all clients until no response has a change.
 pub fn settle(on: &mut Coordinated, clients: &mut [&mut Client]) {
     for _ in 0..12 {
         for place in 0..clients.len() {
@@ -139,7 +140,7 @@ pub fn settle(on: &mut Coordinated, clients: &mut [&mut Client]) {
     }
 }
 
-/// Nobody reads what another reads.
+/// Checks that no two clients own the same partition.
 #[track_caller]
 fn check_disjoint(clients: &[&mut Client]) {
     let mut seen = BTreeSet::new();

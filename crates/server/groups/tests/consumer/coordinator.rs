@@ -1,5 +1,5 @@
-//! `Coordinated`: a coordinator with its log, the time and the cluster's topics. After every decision it checks what must always
-//! hold: the log says what the memory says, and no partition belongs to two members.
+//! `Coordinated`: a coordinator with its log, a clock and the cluster's topics. After every decision it checks that the
+//! log matches the state in memory, and that no partition belongs to two members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -11,13 +11,13 @@ use groups::{
 use machine::{Ledger, Now, Ticket, replay};
 use types::{ErrorCode, Str, Uuid};
 
-/// Topics that tests make, grow and delete.
+/// Topics that tests create, extend and delete.
 #[derive(Debug, Default)]
 pub struct TestTopics(Mutex<BTreeMap<Str, (Uuid, i32)>>);
 
 impl TestTopics {
     fn get(&self, name: &str) -> Option<TopicFacts> {
-        let topics = self.0.lock().expect("nobody panicked with the lock");
+        let topics = self.0.lock().expect("the lock is not poisoned");
         topics.get_key_value(name).map(|(name, (id, count))| TopicFacts {
             id: *id,
             name: name.clone(),
@@ -31,14 +31,14 @@ impl TopicView for TestTopics {
         self.get(name)
     }
     fn name(&self, id: Uuid) -> Option<Str> {
-        let topics = self.0.lock().expect("nobody panicked with the lock");
+        let topics = self.0.lock().expect("the lock is not poisoned");
         topics.iter().find(|(_, (known, _))| *known == id).map(|(name, _)| name.clone())
     }
     fn racks(&self, _: Uuid, _: i32) -> Vec<Str> {
         Vec::new()
     }
     fn each_name(&self, show: &mut dyn FnMut(&Str)) {
-        self.0.lock().expect("nobody panicked with the lock").keys().for_each(show);
+        self.0.lock().expect("the lock is not poisoned").keys().for_each(show);
     }
 }
 
@@ -91,10 +91,10 @@ impl Coordinated {
         this
     }
 
-    /// Makes a topic, lets it grow, or deletes it (0 partitions); the groups hear of it.
+    /// Creates, extends or deletes (0 partitions) a topic, and notifies the groups.
     pub fn set_topic(&mut self, name: &str, partitions: i32) {
         {
-            let mut topics = self.topics.0.lock().expect("nobody panicked with the lock");
+            let mut topics = self.topics.0.lock().expect("the lock is not poisoned");
             let fresh = Uuid::from_bytes([self.next_topic; 16]);
             match partitions {
                 0 => drop(topics.remove(name)),
@@ -118,25 +118,25 @@ impl Coordinated {
         ticket
     }
 
-    /// The answer to a question that must have one by now.
+    /// The response to a request that must have one by now.
     #[track_caller]
     pub fn answer(&mut self, ticket: Ticket) -> Answer {
-        self.take(ticket).expect("an answer")
+        self.take(ticket).expect("a response")
     }
 
-    /// The answer, if there is one.
+    /// The response, if there is one.
     pub fn take(&mut self, ticket: Ticket) -> Option<Answer> {
         self.answers.remove(&ticket)
     }
 
-    /// Asks something that is answered at once.
+    /// Sends a command that gets an immediate response.
     #[track_caller]
     pub fn told(&mut self, command: Command) -> Answer {
         let ticket = self.ask(command);
         self.answer(ticket)
     }
 
-    /// Lets time pass, firing every timer at its moment.
+    /// Advances the clock, and fires each timer at its deadline.
     pub fn pass(&mut self, ms: u64) {
         let until = self.now_ms + ms;
         while let Some(deadline) = self.coordinator.deadline(&self.soft) {
@@ -151,7 +151,7 @@ impl Coordinated {
         self.now_ms = until;
     }
 
-    /// The coordinator moves to a broker that has nothing but the log.
+    /// Moves the coordinator to another broker, which has only the log.
     pub fn fail_over(&mut self) {
         for (ticket, answer) in self.soft.abandon(ErrorCode::NotCoordinator) {
             self.note(ticket, answer);
@@ -195,7 +195,7 @@ impl Coordinated {
         if let Answer::Share(ShareAnswer::Order(order)) = answer {
             return self.orders.push(order);
         }
-        assert!(self.waiting.remove(&ticket), "a ticket is answered once, and only if it was handed out");
+        assert!(self.waiting.remove(&ticket), "each issued ticket gets exactly one response");
         self.answers.insert(ticket, answer);
     }
 

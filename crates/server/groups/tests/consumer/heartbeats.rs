@@ -1,4 +1,4 @@
-//! Members join, share, go silent and leave.
+//! Members join, divide the partitions, time out and leave.
 
 use groups::{Answer, Command, ConsumerGroupState, ConsumerHeartbeat, ConsumerOptions, GroupOptions};
 use types::{ErrorCode, Str};
@@ -7,7 +7,7 @@ use super::client::{Client, settle};
 use super::coordinator::{Coordinated, at_once};
 
 #[test]
-fn a_member_alone_gets_everything_with_its_first_answer() {
+fn sole_member_gets_all_partitions_in_its_first_response() {
     let mut on = Coordinated::with_topics(&[("t", 3)]);
     let mut a = Client::new("a", &["t"]);
     a.beat(&mut on);
@@ -16,7 +16,7 @@ fn a_member_alone_gets_everything_with_its_first_answer() {
 }
 
 #[test]
-fn a_held_member_hears_of_a_new_one_at_once_and_gives_up_before_the_other_gets() {
+fn held_member_learns_of_a_join_at_once_and_revokes_before_the_new_member_is_assigned() {
     let mut on = Coordinated::with_topics(&[("t", 4)]);
     let (mut a, mut b) = (Client::new("a", &["t"]), Client::new("b", &["t"]));
     a.beat(&mut on);
@@ -27,20 +27,20 @@ fn a_held_member_hears_of_a_new_one_at_once_and_gives_up_before_the_other_gets()
     assert_eq!(b.count(), 0, "a holds everything still");
     on.pass(0);
     a.listen(&mut on);
-    assert_eq!(a.count(), 2, "told without asking");
+    assert_eq!(a.count(), 2, "the held heartbeat delivers the change");
     b.beat(&mut on);
     assert!(b.ticket.is_some());
     a.beat(&mut on);
     on.pass(0);
     b.listen(&mut on);
-    assert_eq!(b.count(), 2, "told as soon as a said that it has given up");
+    assert_eq!(b.count(), 2, "assigned as soon as a confirms the revocation");
     assert_eq!(on.now_ms, 1_000, "no time has passed");
     settle(&mut on, &mut [&mut a, &mut b]);
     assert_eq!(on.group().state(), ConsumerGroupState::Stable);
 }
 
 #[test]
-fn a_held_heartbeat_is_answered_within_the_interval() {
+fn held_heartbeat_completes_within_the_interval() {
     let mut on = Coordinated::with_topics(&[("t", 1)]);
     let mut a = Client::new("a", &["t"]);
     (0..3).for_each(|_| a.beat(&mut on));
@@ -56,7 +56,7 @@ fn a_held_heartbeat_is_answered_within_the_interval() {
     };
     assert!(is_held_for(80), "it has just joined and comes back every 100 ms");
     assert!(!is_held_for(10_000));
-    assert!(is_held_for(80), "what it was told last");
+    assert!(is_held_for(80), "the interval of its last response applies");
     assert!(is_held_for(4_750), "nothing has changed for ten seconds: every 5 s");
 }
 
@@ -85,7 +85,7 @@ fn with_holding_another_client_gets_each_response_a_second_before_its_interval_e
 }
 
 #[test]
-fn a_client_that_cannot_be_held_is_answered_at_once() {
+fn client_without_holding_gets_an_immediate_response() {
     let mut on = Coordinated::with_topics(&[("t", 1)]);
     let mut a = Client::new("a", &["t"]);
     a.beat(&mut on);
@@ -109,14 +109,14 @@ fn a_silent_member_is_dropped_and_the_others_take_over() {
 }
 
 #[test]
-fn a_member_that_does_not_give_up_in_time_is_dropped() {
+fn member_that_does_not_revoke_in_time_is_dropped() {
     let mut on = Coordinated::with_topics(&[("t", 4)]);
     let (mut a, mut b) = (Client::new("a", &["t"]), Client::new("b", &["t"]));
     a.beat(&mut on);
     a.beat(&mut on);
     b.beat(&mut on);
     on.pass(0);
-    // It goes on with its heartbeats, and never says that it has given anything up.
+    // The member keeps sending heartbeats, but never confirms a revocation.
     for _ in 0..13 {
         let quiet = ConsumerHeartbeat { is_own_client: false, owned: None, topics: None, ..a.heartbeat() };
         on.told(Command::ConsumerHeartbeat(ConsumerHeartbeat { rebalance_timeout_ms: None, ..quiet }));
@@ -127,13 +127,13 @@ fn a_member_that_does_not_give_up_in_time_is_dropped() {
 }
 
 #[test]
-fn a_lost_answer_is_given_again() {
+fn lost_response_is_repeated() {
     let mut on = Coordinated::with_topics(&[("t", 2)]);
     let mut a = Client::new("a", &["t"]);
     a.beat(&mut on);
     on.set_topic("t", 4);
     on.pass(0);
-    // The answer with epoch 3 never arrives; what is sent again has the epoch before and no more than the member may hold.
+    // The response with epoch 3 is lost. The retry has the previous epoch, and owns only assigned partitions.
     a.says_all = true;
     let told = a.ask(&mut on, ConsumerHeartbeat { ..a.clone().heartbeat() });
     assert_eq!((told.error, told.member_epoch), (ErrorCode::None, 3));
@@ -142,7 +142,7 @@ fn a_lost_answer_is_given_again() {
 }
 
 #[test]
-fn epochs_that_are_not_the_members_are_fenced() {
+fn wrong_member_epochs_are_fenced() {
     let mut on = Coordinated::with_topics(&[("t", 2)]);
     let mut a = Client::new("a", &["t"]);
     a.beat(&mut on);
@@ -158,7 +158,7 @@ fn epochs_that_are_not_the_members_are_fenced() {
 }
 
 #[test]
-fn requests_that_make_no_sense_are_refused_in_words() {
+fn invalid_requests_are_rejected_with_a_message() {
     let mut on = Coordinated::with_topics(&[("t", 2)]);
     let a = Client::new("a", &["t"]);
     let joins = a.heartbeat();
@@ -181,11 +181,11 @@ fn requests_that_make_no_sense_are_refused_in_words() {
     }
     let told = a.clone().ask(&mut on, ConsumerHeartbeat { assignor: Some(Str::from("x")), ..joins });
     assert_eq!(told.error, ErrorCode::UnsupportedAssignor);
-    assert!(on.coordinator.consumer_group("g").is_none(), "nobody has joined");
+    assert!(on.coordinator.consumer_group("g").is_none(), "no member has joined");
 }
 
 #[test]
-fn a_full_group_takes_no_more() {
+fn full_group_rejects_new_members() {
     let consumer = ConsumerOptions { max_group_size: 1, ..at_once().consumer };
     let mut on = Coordinated::new(GroupOptions { consumer, ..at_once() });
     Client::new("a", &["t"]).beat(&mut on);
@@ -195,7 +195,7 @@ fn a_full_group_takes_no_more() {
 }
 
 #[test]
-fn what_members_are_given_takes_memory_too() {
+fn assignments_count_against_the_memory_limit() {
     let mut on = Coordinated::new(GroupOptions { max_member_bytes: 100_000, ..at_once() });
     on.set_topic("large", 10_000);
     on.set_topic("small", 10);
@@ -209,7 +209,7 @@ fn what_members_are_given_takes_memory_too() {
 }
 
 #[test]
-fn a_topic_that_is_made_later_gets_no_memory_that_is_not_there() {
+fn topic_created_later_cannot_exceed_the_memory_limit() {
     let mut on = Coordinated::new(GroupOptions { max_member_bytes: 100_000, ..at_once() });
     let (mut a, mut b) = (Client::new("a", &["large"]), Client::new("b", &["large"]));
     settle(&mut on, &mut [&mut a, &mut b]);
@@ -232,7 +232,7 @@ fn a_topic_that_is_made_later_gets_no_memory_that_is_not_there() {
 }
 
 #[test]
-fn topics_that_come_grow_and_go_are_followed_without_a_heartbeat() {
+fn topic_changes_are_followed_without_a_heartbeat() {
     let mut on = Coordinated::with_topics(&[("t", 1)]);
     let mut a = Client::new("a", &["t", "u"]);
     settle(&mut on, &mut [&mut a]);
@@ -255,7 +255,7 @@ fn topics_that_come_grow_and_go_are_followed_without_a_heartbeat() {
 }
 
 #[test]
-fn a_topic_that_nobody_reads_changes_nothing() {
+fn unsubscribed_topic_changes_nothing() {
     let mut on = Coordinated::with_topics(&[("t", 1)]);
     let mut a = Client::new("a", &["t"]);
     settle(&mut on, &mut [&mut a]);
@@ -266,7 +266,7 @@ fn a_topic_that_nobody_reads_changes_nothing() {
 }
 
 #[test]
-fn many_that_join_within_the_interval_are_assigned_once() {
+fn members_that_join_within_the_interval_are_assigned_together() {
     let consumer = ConsumerOptions { assignment_interval_ms: 1_000, ..ConsumerOptions::default() };
     let mut on = Coordinated::new(GroupOptions { consumer, ..at_once() });
     on.set_topic("t", 10);
@@ -299,7 +299,7 @@ fn a_new_coordinator_knows_the_members_and_drops_those_that_are_gone() {
 }
 
 #[test]
-fn a_release_answers_the_heartbeat_that_is_held_and_no_newer_one() {
+fn release_completes_the_named_heartbeat_and_no_newer_one() {
     let mut on = Coordinated::with_topics(&[("t", 1)]);
     let mut a = Client::new("a", &["t"]);
     (0..3).for_each(|_| a.beat(&mut on));

@@ -1,4 +1,4 @@
-//! Groups that change sides while they have members, one member at a time.
+//! Groups that change their protocol while they have members, one member at a time.
 
 use bytes::Bytes;
 use groups::{
@@ -23,7 +23,7 @@ impl Classic {
         Classic { id: Str::from(id), instance_id: None, generation: -1, owned: Vec::new() }
     }
 
-    /// What it says: version 1, topic "t" and what it owns.
+    /// Its subscription: version 1, topic "t" and its owned partitions.
     fn metadata(&self) -> Bytes {
         let mut bytes = b"\0\x01\0\0\0\x01\0\x01t\xff\xff\xff\xff\0\0\0\x01\0\x01t".to_vec();
         bytes.extend((self.owned.len() as i32).to_be_bytes());
@@ -86,7 +86,7 @@ impl Classic {
         code
     }
 
-    /// Rejoins as long as it is told to.
+    /// Rejoins for as long as the coordinator requests it.
     fn follow(&mut self, on: &mut Coordinated) {
         for _ in 0..5 {
             match self.beat(on) {
@@ -212,7 +212,7 @@ fn when_the_last_consumer_member_leaves_the_group_is_classic_again() {
 }
 
 #[test]
-fn what_an_assignor_of_its_own_has_written_must_not_be_lost() {
+fn upgrade_does_not_lose_the_user_data_of_a_custom_assignor() {
     let mut on = Coordinated::with_topics(&[("t", 4)]);
     let (mut a, _) = classic_pair(&mut on);
     let said = Classic { owned: vec![0], ..Classic::new("a") };
@@ -234,7 +234,7 @@ fn what_an_assignor_of_its_own_has_written_must_not_be_lost() {
 }
 
 #[test]
-fn the_policy_decides_which_way_a_group_may_go() {
+fn migration_policy_limits_upgrades_and_downgrades() {
     let with = |migration| {
         let consumer = ConsumerOptions { migration, ..at_once().consumer };
         let mut on = Coordinated::new(GroupOptions { consumer, ..at_once() });
@@ -257,7 +257,7 @@ fn the_policy_decides_which_way_a_group_may_go() {
 }
 
 #[test]
-fn an_empty_group_of_either_kind_gives_way_to_the_other() {
+fn empty_group_of_either_protocol_is_replaced_by_the_other() {
     let mut on = Coordinated::with_topics(&[("t", 4)]);
     let (a, b) = classic_pair(&mut on);
     a.leave(&mut on);
@@ -293,7 +293,7 @@ fn a_classic_member_that_does_not_rejoin_in_time_is_dropped() {
     let mut c = Client::new("c", &["t"]);
     c.beat(&mut on);
     for _ in 0..31 {
-        // It is alive, and does nothing of what it is told.
+        // The member keeps sending heartbeats, but ignores the responses.
         let known = on.group().members().any(|(id, _)| id.as_str() == "a");
         assert_eq!(a.beat(&mut on), if known { ErrorCode::RebalanceInProgress } else { ErrorCode::UnknownMemberId });
         b.follow(&mut on);
@@ -304,10 +304,10 @@ fn a_classic_member_that_does_not_rejoin_in_time_is_dropped() {
 }
 
 #[test]
-fn a_group_that_rebalances_is_upgraded_and_who_waits_rejoins() {
+fn rebalancing_group_is_upgraded_and_waiting_members_rejoin() {
     let mut on = Coordinated::with_topics(&[("t", 4)]);
     let (a, _) = classic_pair(&mut on);
-    // It says something new: the group rebalances, and the join waits for the other.
+    // The member's metadata changes, so the group rebalances, and the join waits for the other member.
     let said = Classic { owned: vec![0], ..Classic::new("a") };
     let protocols = vec![(Str::from("cooperative-sticky"), said.metadata())];
     let waiting = on.ask(Command::Join(JoinGroup { protocols, ..a.join() }));
@@ -320,7 +320,7 @@ fn a_group_that_rebalances_is_upgraded_and_who_waits_rejoins() {
 }
 
 #[test]
-fn a_group_is_upgraded_while_a_member_joins_that_does_not_speak_its_last_protocol() {
+fn group_is_upgraded_while_a_member_joins_without_its_last_protocol() {
     let mut on = Coordinated::with_topics(&[("t", 4)]);
     let mut a = Classic::new("a");
     let range = (Str::from("range"), a.metadata());
@@ -345,7 +345,7 @@ fn a_group_is_upgraded_while_a_member_joins_that_does_not_speak_its_last_protoco
 }
 
 #[test]
-fn the_place_of_a_static_consumer_is_taken_by_a_classic_one_and_the_group_is_classic() {
+fn classic_member_that_replaces_a_static_consumer_downgrades_the_group() {
     let mut on = Coordinated::with_topics(&[("t", 4)]);
     let mut a = Client::static_one("a", "one", &["t"]);
     settle(&mut on, &mut [&mut a]);
@@ -359,7 +359,7 @@ fn the_place_of_a_static_consumer_is_taken_by_a_classic_one_and_the_group_is_cla
 }
 
 #[test]
-fn a_group_that_is_downgraded_before_it_has_settled_rebalances() {
+fn group_that_is_downgraded_before_it_is_stable_rebalances() {
     let mut on = Coordinated::with_topics(&[("t", 4)]);
     classic_pair(&mut on);
     Client::static_one("c", "one", &["t"]).beat(&mut on);

@@ -1,4 +1,5 @@
-//! Groups of the consumer protocol, as members see them: a coordinator with its log, and clients that behave as Kafka's do.
+//! Groups of the consumer protocol, as members see them: a coordinator with its log, and clients that behave as Kafka's
+//! do.
 
 mod client;
 mod coordinator;

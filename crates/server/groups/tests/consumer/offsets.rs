@@ -69,7 +69,7 @@ fn a_member_commits_in_its_epoch_and_in_those_since_it_holds_the_partition() {
 }
 
 #[test]
-fn anybody_commits_for_an_empty_group() {
+fn client_without_a_member_id_commits_for_an_empty_group() {
     let mut on = Coordinated::with_topics(&[("t", 1)]);
     let mut a = Client::new("a", &["t"]);
     settle(&mut on, &mut [&mut a]);
@@ -125,7 +125,7 @@ fn a_fetch_in_the_wrong_epoch_is_stale() {
 }
 
 #[test]
-fn offsets_of_a_topic_whose_deletion_was_never_heard_of_are_not_those_of_the_next_of_its_name() {
+fn recreated_topic_inherits_no_offsets_after_a_missed_deletion() {
     let mut on = Coordinated::with_topics(&[("t", 1)]);
     let partitions = vec![CommitPartition { partition: 0, offset: 7, leader_epoch: -1, metadata: None }];
     on.told(Command::CommitOffsets(CommitOffsets {
@@ -154,7 +154,7 @@ fn offsets_of_a_topic_whose_deletion_was_never_heard_of_are_not_those_of_the_nex
 }
 
 #[test]
-fn an_offset_that_is_named_again_and_again_gets_one_tombstone() {
+fn offset_that_is_named_repeatedly_gets_one_tombstone() {
     let mut on = Coordinated::with_topics(&[("t", 1)]);
     commit(&mut on, "", -1, 0, 7);
     let before = on.log.len();

@@ -11,7 +11,7 @@ fn reader(id: &str, pattern: &str) -> Client {
 }
 
 #[test]
-fn a_pattern_stands_for_the_topics_that_it_matches_whole() {
+fn pattern_subscribes_to_the_topics_whose_whole_name_matches() {
     let mut on = Coordinated::with_topics(&[("logs-a", 2), ("logs-b", 1), ("old-logs-a", 5)]);
     let mut a = reader("a", "logs-.*");
     a.beat(&mut on);
@@ -46,7 +46,7 @@ fn topics_that_the_member_may_not_describe_are_left_out() {
 }
 
 #[test]
-fn what_is_no_pattern_is_refused_and_changes_nothing() {
+fn invalid_pattern_is_rejected_and_changes_nothing() {
     let mut on = Coordinated::with_topics(&[("t", 1)]);
     for pattern in ["(", "a{1,99999999}", "((((a{99}){99}){99}){99})"] {
         let a = reader("a", pattern);
@@ -57,7 +57,7 @@ fn what_is_no_pattern_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn a_pattern_that_nobody_subscribes_to_any_more_is_forgotten() {
+fn pattern_without_subscribers_is_removed() {
     let mut on = Coordinated::with_topics(&[("t", 1), ("u", 1)]);
     let (mut a, mut b) = (reader("a", "t"), reader("b", "t|u"));
     settle(&mut on, &mut [&mut a, &mut b]);
@@ -72,7 +72,7 @@ fn a_pattern_that_nobody_subscribes_to_any_more_is_forgotten() {
 }
 
 #[test]
-fn a_topic_is_assigned_that_was_made_before_the_first_heartbeat_after_a_restart() {
+fn topic_created_before_the_first_heartbeat_after_a_restart_is_assigned() {
     let mut on = Coordinated::with_topics(&[("logs-a", 2)]);
     let mut a = reader("a", "logs-.*");
     settle(&mut on, &mut [&mut a]);
@@ -96,7 +96,7 @@ fn each_reader_of_a_pattern_is_charged_with_its_topics() {
 }
 
 #[test]
-fn topics_for_which_there_was_no_memory_are_assigned_when_there_is() {
+fn topics_that_did_not_fit_are_assigned_when_memory_is_free() {
     let mut on = Coordinated::with_topics(&[("t", 1)]);
     let mut a = reader("a", "t.*");
     settle(&mut on, &mut [&mut a]);

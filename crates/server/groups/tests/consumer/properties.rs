@@ -1,4 +1,4 @@
-//! Whatever members do and however often the coordinator moves: nobody reads what another reads, and in the end all is shared.
+//! Under any member behavior and any failovers, no partition has two owners, and finally all partitions are assigned.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ enum Event {
     /// A member sends its next heartbeat; one that is not in the group joins.
     Beat(usize),
     Leave(usize),
-    /// A process dies and is started again, under the same name and without a memory.
+    /// A process dies and restarts under the same name, without its state.
     Restart(usize),
     Subscribe(usize, BTreeSet<usize>),
     Topic(usize, i32),
@@ -83,7 +83,7 @@ proptest! {
         for event in events {
             carry_out(&mut on, &mut clients, &mut serial, event);
             clients.iter_mut().for_each(|client| client.listen(&mut on));
-            // A member that was not heard of for its session may read on until it hears that it is out.
+            // A member whose session has expired may keep reading until it learns of its removal.
             let known: BTreeSet<Str> = match on.coordinator.consumer_group("g") {
                 Some(group) => group.members().map(|(id, _)| id.clone()).collect(),
                 None => BTreeSet::new(),
@@ -96,7 +96,7 @@ proptest! {
         for client in &mut clients {
             client.says_all = true;
         }
-        // Long enough for those who were restarted to be forgotten under their old names.
+        // Long enough for the old ids of restarted members to expire.
         for _ in 0..3 {
             settle(&mut on, &mut clients.iter_mut().collect::<Vec<_>>());
         }

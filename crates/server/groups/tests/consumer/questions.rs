@@ -1,4 +1,4 @@
-//! What people ask about groups of the consumer protocol, and what they may do to them.
+//! Listing, describing and deleting groups of the consumer protocol.
 
 use groups::{
     Answer, Command, ConsumerGroupState, DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups,
@@ -34,7 +34,7 @@ fn groups_are_listed_with_their_type_and_state() {
 }
 
 #[test]
-fn a_description_shows_what_members_have_and_shall_have() {
+fn description_shows_current_and_target_assignments() {
     let mut on = Coordinated::with_topics(&[("t", 4)]);
     let (mut a, mut b) = (Client::new("a", &["t"]), Client::new("b", &["t"]));
     a.beat(&mut on);
@@ -72,7 +72,7 @@ fn description_includes_partitions_until_their_revocation_is_confirmed() {
 }
 
 #[test]
-fn the_classic_question_does_not_see_it() {
+fn describe_groups_does_not_show_a_consumer_protocol_group() {
     let mut on = Coordinated::with_topics(&[("t", 1)]);
     Client::new("a", &["t"]).beat(&mut on);
     let ask = |reports_missing_group| {

@@ -1,4 +1,4 @@
-//! Static members: they go away for a while and come back to what they had, under another id.
+//! Static members leave temporarily, and return to their assignment with a new member id.
 
 use groups::{ConsumerHeartbeat, ConsumerOptions, GroupOptions};
 use types::{ErrorCode, Str};
@@ -13,7 +13,7 @@ fn pair(on: &mut Coordinated) -> (Client, Client) {
 }
 
 #[test]
-fn one_that_comes_back_in_time_has_what_it_had_and_nobody_else_notices() {
+fn static_member_that_returns_in_time_keeps_its_assignment_without_a_rebalance() {
     let mut on = Coordinated::with_topics(&[("t", 4)]);
     let (mut a, _) = pair(&mut on);
     let before = a.owned.clone();
@@ -28,7 +28,7 @@ fn one_that_comes_back_in_time_has_what_it_had_and_nobody_else_notices() {
 }
 
 #[test]
-fn one_that_stays_away_is_dropped_after_its_session() {
+fn absent_static_member_is_dropped_after_its_session() {
     let mut on = Coordinated::with_topics(&[("t", 4)]);
     let (mut a, mut b) = pair(&mut on);
     a.ask(&mut on, ConsumerHeartbeat { member_epoch: -2, ..a.clone().heartbeat() });
@@ -37,7 +37,7 @@ fn one_that_stays_away_is_dropped_after_its_session() {
 }
 
 #[test]
-fn one_that_goes_while_it_gives_something_up_may_stay_away_as_long_as_others() {
+fn static_member_that_leaves_during_a_revocation_gets_its_full_session() {
     for moves in [false, true] {
         let consumer = ConsumerOptions { session_timeout_ms: 200_000, ..at_once().consumer };
         let mut on = Coordinated::new(GroupOptions { consumer, ..at_once() });
@@ -51,7 +51,7 @@ fn one_that_goes_while_it_gives_something_up_may_stay_away_as_long_as_others() {
         if moves {
             on.fail_over();
         }
-        // Longer than it had for that, and shorter than its session.
+        // Longer than its rebalance timeout, and shorter than its session.
         on.pass(100_000);
         assert_eq!(on.group().members().count(), 2);
     }
@@ -74,7 +74,7 @@ fn an_instance_that_is_in_use_is_not_released_and_the_wrong_member_is_fenced() {
 }
 
 #[test]
-fn one_that_leaves_for_good_is_gone_at_once() {
+fn static_member_that_leaves_permanently_is_removed_at_once() {
     let mut on = Coordinated::with_topics(&[("t", 4)]);
     let (mut a, mut b) = pair(&mut on);
     a.leave(&mut on);

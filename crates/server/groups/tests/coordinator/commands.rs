@@ -42,7 +42,7 @@ pub fn join(name: &str) -> JoinGroup {
     }
 }
 
-/// A join of somebody who has an id.
+/// A join of a member that has an id.
 pub fn rejoin(name: &str) -> JoinGroup {
     JoinGroup { member_id: Str::from(name), ..join("unused") }
 }
@@ -65,7 +65,7 @@ pub fn sync(name: &str, generation: i32) -> SyncGroup {
     }
 }
 
-/// A sync of the leader, which gives everybody his own name.
+/// A sync of the leader, which gives each member its own name as the assignment.
 pub fn assign(name: &str, generation: i32, members: &[&str]) -> SyncGroup {
     let assignments = members.iter().map(|member| (Str::from(*member), Bytes::copy_from_slice(member.as_bytes())));
     SyncGroup { assignments: assignments.collect(), ..sync(name, generation) }
@@ -88,7 +88,7 @@ pub fn leave(names: &[&str]) -> LeaveGroup {
     LeaveGroup { group_id: Str::from("g"), members: members.collect() }
 }
 
-/// An offset for partition 0 of a topic, from somebody without a member id.
+/// A commit for partition 0 of a topic, from a client without a member id.
 pub fn commit(topic: &str, offset: i64) -> CommitOffsets {
     CommitOffsets {
         group_id: Str::from("g"),

@@ -1,4 +1,4 @@
-//! What a coordinator holds and what it has decided can be counted.
+//! The counts of a coordinator's groups, offsets and decisions.
 
 use groups::{Command, CommitOffsets, DeleteOffsets, GroupOptions, GroupState, Tally};
 use types::Str;
@@ -19,7 +19,7 @@ fn groups_are_counted_by_state_and_rebalances_when_they_are_over() {
 }
 
 #[test]
-fn offsets_are_counted_when_they_come_and_when_they_go() {
+fn offset_commits_and_removals_are_counted() {
     let options =
         GroupOptions { offsets_retention_ms: 5_000, retention_check_interval_ms: 10_000, ..GroupOptions::default() };
     let mut play = Play::new(options);

@@ -49,7 +49,7 @@ fn groups_are_listed_by_state_and_type() {
 }
 
 #[test]
-fn a_group_that_is_not_there_is_dead_and_later_an_error() {
+fn missing_group_is_dead_and_in_later_versions_an_error() {
     let mut play = two_groups();
     play.ask("old", describe(&["g", "s", "x"], false));
     play.ask("new", describe(&["x"], true));
@@ -63,7 +63,7 @@ fn a_group_that_is_not_there_is_dead_and_later_an_error() {
 }
 
 #[test]
-fn every_state_shows() {
+fn every_state_is_reported() {
     let mut play = Play::new(GroupOptions::default());
     play.ask("asks", Command::Join(JoinGroup { requires_known_member_id: true, ..join("a") }));
     play.ask("described", describe(&["g"], true));
@@ -103,7 +103,7 @@ fn only_empty_groups_are_deleted() {
 }
 
 #[test]
-fn a_deleted_group_begins_anew() {
+fn deleted_group_restarts_as_a_new_one() {
     let mut play = Play::new(GroupOptions::default());
     play.ask("asks", Command::Join(JoinGroup { requires_known_member_id: true, ..join("a") }));
     play.ask("deletes", delete(&["g"]));
@@ -121,7 +121,7 @@ fn a_deleted_group_begins_anew() {
     );
 }
 
-/// A log that takes two tombstones at a time.
+/// Options with which a batch holds two tombstones.
 fn narrow() -> GroupOptions {
     GroupOptions { max_record_bytes: 300, ..GroupOptions::default() }
 }
@@ -162,7 +162,7 @@ fn a_group_with_more_offsets_than_a_decision_can_write_is_deleted_in_steps() {
 }
 
 #[test]
-fn a_group_that_is_half_deleted_is_neither_joined_nor_committed_for() {
+fn partly_deleted_group_rejects_joins_and_commits() {
     let mut play = committed(narrow(), &[("g", 4)]);
     play.ask("deletes", delete(&["g"]));
     play.said();
@@ -186,7 +186,7 @@ fn a_group_that_is_half_deleted_is_neither_joined_nor_committed_for() {
 }
 
 #[test]
-fn deletions_are_worked_off_one_after_the_other_and_too_many_come_again() {
+fn deletions_run_one_at_a_time_and_excess_requests_must_retry() {
     let options = GroupOptions { max_pending_deletions: 2, ..narrow() };
     let mut play = committed(options, &[("g", 3), ("s", 1)]);
     play.ask("first", delete(&["g"]));
@@ -222,13 +222,13 @@ fn a_half_deleted_group_is_still_known_to_the_next_coordinator() {
 }
 
 #[test]
-fn what_befalls_many_groups_at_once_is_written_in_turns_that_the_log_takes() {
+fn changes_of_many_groups_are_split_into_batches_that_fit() {
     let mut play = Play::new(GroupOptions { max_record_bytes: 400, ..GroupOptions::default() });
     for number in 0..20 {
         let joins = JoinGroup { group_id: Str::from(format!("group-{number}")), ..join("a") };
         play.ask("joins", Command::Join(joins));
     }
-    // Nobody fetches an assignment in the ten seconds after the first generation began: all groups are empty.
+    // No member syncs in the ten seconds after the first generation began, so all groups become empty.
     play.until(12_999);
     let decision = play.coordinator.expire(&mut play.soft, Now::at_ms(13_000));
     assert!((1..=3).contains(&decision.records.len()), "{}", decision.records.len());

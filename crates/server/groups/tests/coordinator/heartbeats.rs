@@ -1,4 +1,4 @@
-//! Heartbeats are held while there is nothing to say, and harm nobody by it.
+//! Heartbeats are held while nothing changes, without side effects on sessions or other requests.
 
 use groups::{Command, GroupOptions, Heartbeat, JoinGroup};
 use types::Str;
@@ -15,7 +15,7 @@ fn release(name: &str, held: u64) -> Command {
 }
 
 #[test]
-fn held_heartbeat_is_answered_at_the_moment_a_rebalance_starts() {
+fn held_heartbeat_completes_when_a_rebalance_starts() {
     let mut play = stable_group(GroupOptions::default(), &["a", "b"]);
     play.ask("a beats", Command::Heartbeat(heartbeat("a", 1)));
     play.ask("b beats", Command::Heartbeat(heartbeat("b", 1)));
@@ -28,7 +28,7 @@ fn held_heartbeat_is_answered_at_the_moment_a_rebalance_starts() {
 }
 
 #[test]
-fn held_heartbeat_is_answered_when_its_time_is_over() {
+fn held_heartbeat_completes_when_its_hold_ends() {
     let mut play = stable_group(GroupOptions::default(), &["a"]);
     play.ask("a beats", Command::Heartbeat(heartbeat("a", 1)));
     play.until(14_999);
@@ -125,7 +125,7 @@ fn a_commit_does_not_wait_behind_a_held_heartbeat() {
 }
 
 #[test]
-fn the_driver_releases_the_heartbeat_that_it_means() {
+fn driver_releases_only_the_named_heartbeat() {
     let mut play = stable_group(GroupOptions::default(), &["a"]);
     let held = play.ask("a beats", Command::Heartbeat(heartbeat("a", 1)));
     play.ask("another", release("a", held + 100));
@@ -135,7 +135,7 @@ fn the_driver_releases_the_heartbeat_that_it_means() {
 }
 
 #[test]
-fn a_member_that_is_removed_hears_of_it_of_other_client() {
+fn removal_of_a_member_fails_its_held_heartbeat() {
     let mut play = stable_group(GroupOptions::default(), &["a", "b"]);
     play.ask("b beats", Command::Heartbeat(heartbeat("b", 1)));
     play.ask("b is removed", Command::Leave(leave(&["b"])));

@@ -1,4 +1,4 @@
-//! What clients make a coordinator remember has limits in bytes, and what is forgotten is room again.
+//! The memory that clients can make a coordinator use is limited, and removals free it.
 
 use bytes::Bytes;
 use groups::{
@@ -11,14 +11,14 @@ use types::{Str, Uuid};
 use super::commands::{assign, commit, join, rejoin, sync};
 use super::play::Play;
 
-/// A coordinator that counts here.
+/// A coordinator, and the `Usage` in which it counts its memory.
 fn counted(options: GroupOptions) -> (Play, Usage) {
     let (mut play, usage) = (Play::new(options.clone()), Usage::default());
     play.soft = play.coordinator.resume(options, Now::at_ms(0)).with_usage(usage.clone());
     (play, usage)
 }
 
-/// What is answered, without the records.
+/// The response, without the records.
 fn told(play: &mut Play, command: Command) -> String {
     play.said();
     play.ask("asked", command);
@@ -57,7 +57,7 @@ fn offsets_and_the_names_of_groups_have_a_limit() {
 }
 
 #[test]
-fn new_offsets_leave_room_for_the_transactions_of_those_that_are_there() {
+fn new_offsets_leave_memory_for_transactions_on_existing_ones() {
     let (mut play, _) = counted(GroupOptions { max_offset_bytes: 100_000, ..GroupOptions::default() });
     let mut is_taken = |commit| told(&mut play, Command::CommitOffsets(commit)) == "t-0 NONE";
     assert!(!(0..1_000).all(|group| is_taken(commit_of(&group.to_string(), None))));
@@ -67,7 +67,7 @@ fn new_offsets_leave_room_for_the_transactions_of_those_that_are_there() {
 }
 
 #[test]
-fn ids_that_nobody_uses_take_the_memory_of_members() {
+fn pending_member_ids_count_as_member_memory() {
     let (mut play, usage) = counted(GroupOptions { max_member_bytes: 6_500, ..GroupOptions::default() });
     let asks = |name: &str| {
         let new_member_id = Str::from(format!("{name}-{}", "n".repeat(2_000)));
@@ -78,12 +78,12 @@ fn ids_that_nobody_uses_take_the_memory_of_members() {
     assert!(told(&mut play, asks("b")).starts_with("MEMBER_ID_REQUIRED"));
     assert!(told(&mut play, asks("c")).starts_with("GROUP_MAX_SIZE_REACHED"));
     play.until(60_000);
-    assert_eq!(usage.member_bytes(), 0, "nobody came");
+    assert_eq!(usage.member_bytes(), 0, "no member has joined");
     assert!(told(&mut play, asks("c")).starts_with("MEMBER_ID_REQUIRED"));
 }
 
 #[test]
-fn what_the_leader_assigns_takes_the_memory_of_members() {
+fn classic_assignments_count_as_member_memory() {
     let (mut play, usage) = counted(GroupOptions { max_member_bytes: 5_000, ..GroupOptions::default() });
     play.ask("a joins", Command::Join(join("a")));
     play.until(10_000);
@@ -101,7 +101,7 @@ fn what_the_leader_assigns_takes_the_memory_of_members() {
 }
 
 #[test]
-fn what_a_member_has_said_counts_as_long_as_the_record_of_its_group_has_it() {
+fn member_metadata_is_charged_while_the_group_record_has_it() {
     let (mut play, usage) = counted(GroupOptions::default());
     let says = |length| vec![(Str::from("range"), Bytes::from(vec![0; length]))];
     play.ask("a joins", Command::Join(JoinGroup { protocols: says(100_000), ..join("a") }));
@@ -114,14 +114,14 @@ fn what_a_member_has_said_counts_as_long_as_the_record_of_its_group_has_it() {
 }
 
 #[test]
-fn a_protocol_type_is_short() {
+fn protocol_type_length_is_limited() {
     let (mut play, _) = counted(GroupOptions::default());
     let long = JoinGroup { protocol_type: Str::from("x".repeat(1_000)), ..join("a") };
     assert!(told(&mut play, Command::Join(long)).starts_with("INCONSISTENT_GROUP_PROTOCOL"));
 }
 
 #[test]
-fn no_more_offsets_are_deleted_at_once_than_the_log_takes() {
+fn offset_deletion_is_limited_to_one_batch() {
     let (mut play, _) = counted(GroupOptions { max_record_bytes: 10_000, ..GroupOptions::default() });
     let group_id = Str::from("g".repeat(3_000));
     let topics: Vec<_> = (0..5).map(|number| (Str::from(format!("t{number}")), vec![0])).collect();

@@ -1,4 +1,4 @@
-//! The coordinator on a stage: commands in, a transcript of answers and records out.
+//! Tests that send commands to a coordinator and compare a transcript of its responses and records.
 
 mod commands;
 mod counts;

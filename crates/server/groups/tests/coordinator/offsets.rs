@@ -59,7 +59,7 @@ fn metadata_comes_back_as_it_was_committed() {
 }
 
 #[test]
-fn only_metadata_that_is_too_long_is_refused() {
+fn only_metadata_that_is_too_long_is_rejected() {
     let mut play = Play::new(GroupOptions { offset_metadata_max_bytes: 3, ..GroupOptions::default() });
     let topics = vec![CommitTopic {
         name: Str::from("t"),
@@ -71,7 +71,7 @@ fn only_metadata_that_is_too_long_is_refused() {
 }
 
 #[test]
-fn a_commit_that_the_log_cannot_take_is_refused() {
+fn commit_that_exceeds_the_batch_limit_is_rejected() {
     let mut play = Play::new(GroupOptions { max_record_bytes: 100, ..GroupOptions::default() });
     let topics = vec![CommitTopic {
         name: Str::from("t"),
@@ -117,7 +117,7 @@ fn commits_wait_for_the_end_of_a_rebalance_only_between_join_and_sync() {
 }
 
 #[test]
-fn a_member_of_a_group_that_is_not_there_is_told_so() {
+fn commit_of_a_member_to_a_missing_group_fails() {
     let mut play = Play::new(GroupOptions::default());
     play.ask("new", commits(member_commit("a", 1, "t", 5)));
     play.ask("old", commits(CommitOffsets { reports_missing_group: false, ..member_commit("a", 1, "t", 5) }));
@@ -173,7 +173,7 @@ fn offsets_of_an_unknown_group_or_partition_are_minus_one() {
 }
 
 #[test]
-fn an_offset_of_another_topic_of_the_same_name_is_none() {
+fn offset_of_another_topic_with_the_same_name_is_ignored() {
     let mut play = Play::new(GroupOptions::default());
     let mut command = commit("t", 5);
     command.topics[0].topic_id = Uuid::from_bytes([1; 16]);
@@ -188,7 +188,7 @@ fn an_offset_of_another_topic_of_the_same_name_is_none() {
 }
 
 #[test]
-fn offsets_that_nobody_renews_expire_and_their_group_with_them() {
+fn unrenewed_offsets_expire_with_their_group() {
     let mut play = Play::new(retention(100_000));
     play.ask("commits", commits(commit("t", 5)));
     play.said();
@@ -200,7 +200,7 @@ fn offsets_that_nobody_renews_expire_and_their_group_with_them() {
 }
 
 #[test]
-fn a_commit_may_say_itself_when_it_expires() {
+fn commit_may_set_its_own_retention() {
     let mut play = Play::new(retention(100_000));
     play.ask("commits", commits(CommitOffsets { retention_ms: Some(30_000), ..commit("t", 5) }));
     play.said();
@@ -224,7 +224,7 @@ fn the_offsets_of_a_group_expire_after_it_became_empty() {
 }
 
 #[test]
-fn an_offset_that_is_set_while_the_group_is_empty_is_kept_for_as_long_as_any() {
+fn offset_committed_to_an_empty_group_gets_the_full_retention() {
     let mut play = stable_group(retention(100_000), &["a"]);
     play.ask("a commits", commits(member_commit("a", 1, "t", 5)));
     play.ask("a leaves", Command::Leave(leave(&["a"])));
@@ -253,7 +253,7 @@ fn consumers_lose_offsets_only_of_topics_that_they_do_not_read() {
 }
 
 #[test]
-fn what_other_groups_with_members_have_committed_never_expires() {
+fn offsets_of_non_consumer_groups_with_members_never_expire() {
     let mut play = Play::new(retention(10_000));
     let command = JoinGroup { protocol_type: Str::from("connect"), session_timeout_ms: 100_000, ..join("a") };
     play.ask("a joins", Command::Join(command));
@@ -275,7 +275,7 @@ fn an_abandoned_group_without_offsets_is_removed() {
 }
 
 #[test]
-fn offsets_are_removed_of_topics_that_are_not_read() {
+fn offsets_of_unsubscribed_topics_are_deleted() {
     let mut play = stable_group(GroupOptions::default(), &["a"]);
     play.ask("a commits", commits(member_commit("a", 1, "t", 5)));
     play.ask("a commits", commits(member_commit("a", 1, "old", 5)));
@@ -297,7 +297,7 @@ fn offsets_are_removed_of_topics_that_are_not_read() {
 }
 
 #[test]
-fn offsets_in_use_by_other_than_consumers_are_not_removed() {
+fn offsets_of_active_non_consumer_groups_are_not_deleted() {
     let mut play = Play::new(GroupOptions::default());
     play.ask("a joins", Command::Join(JoinGroup { protocol_type: Str::from("connect"), ..join("a") }));
     play.said();
@@ -306,7 +306,7 @@ fn offsets_in_use_by_other_than_consumers_are_not_removed() {
 }
 
 #[test]
-fn offsets_go_with_their_topic_in_as_many_steps_as_the_log_needs() {
+fn offsets_of_a_deleted_topic_are_removed_in_several_batches() {
     let mut play = Play::new(GroupOptions { max_record_bytes: 300, ..GroupOptions::default() });
     for number in 0..5 {
         let mut command = commit("t", 5);
@@ -324,7 +324,7 @@ fn offsets_go_with_their_topic_in_as_many_steps_as_the_log_needs() {
 }
 
 #[test]
-fn no_more_deleted_topics_wait_than_may() {
+fn queue_of_deleted_topics_is_limited() {
     let options = GroupOptions { max_record_bytes: 0, max_deleted_topics: 1, ..GroupOptions::default() };
     let mut play = Play::new(GroupOptions::default());
     for topic in ["a", "b", "c", "d"] {
@@ -343,7 +343,7 @@ fn no_more_deleted_topics_wait_than_may() {
 }
 
 #[test]
-fn offsets_expire_even_where_the_log_seems_to_have_no_room_for_one() {
+fn offsets_expire_even_if_one_tombstone_exceeds_the_estimated_budget() {
     let mut play = Play::new(retention(10_000));
     play.ask("commits", commits(commit("t", 5)));
     play.ask("commits", commits(commit("u", 5)));
@@ -354,7 +354,7 @@ fn offsets_expire_even_where_the_log_seems_to_have_no_room_for_one() {
 }
 
 #[test]
-fn offsets_of_a_topic_that_was_made_again_stay() {
+fn offsets_of_a_recreated_topic_stay() {
     let mut play = Play::new(GroupOptions::default());
     let mut command = commit("t", 5);
     command.topics[0].topic_id = Uuid::from_bytes([2; 16]);

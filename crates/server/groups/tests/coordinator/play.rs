@@ -1,4 +1,4 @@
-//! `Play`: drives a coordinator as a broker would, and writes down what it says.
+//! `Play`: drives a coordinator as a broker would, and records a transcript.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use types::{ErrorCode, Str};
 
 use super::commands::{assign, join, sync};
 
-/// A coordinator, its log, the time, and who said what.
+/// A coordinator with its log, a clock and a transcript.
 pub struct Play {
     pub coordinator: GroupCoordinator,
     pub soft: Soft,
@@ -39,7 +39,7 @@ impl Play {
         }
     }
 
-    /// Asks something under a name; the ticket it got is returned.
+    /// Sends a command under a name for the transcript, and returns its ticket.
     pub fn ask(&mut self, name: &str, command: Command) -> Ticket {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
@@ -49,7 +49,7 @@ impl Play {
         ticket
     }
 
-    /// Lets time pass, firing every timer at its moment.
+    /// Advances the clock, and fires each timer at its deadline.
     pub fn until(&mut self, at_ms: u64) {
         while let Some(deadline) = self.coordinator.deadline(&self.soft) {
             let due_ms = deadline.as_millis() as u64;
@@ -72,12 +72,12 @@ impl Play {
         self.soft = self.coordinator.resume(options, Now::at_ms(self.now_ms));
     }
 
-    /// What was said since the last time.
+    /// The transcript since the last call.
     pub fn said(&mut self) -> Vec<String> {
         std::mem::take(&mut self.lines)
     }
 
-    /// How many requests have no answer yet.
+    /// How many requests have no response yet.
     pub fn unanswered(&self) -> usize {
         self.waiting.len()
     }
@@ -99,18 +99,18 @@ impl Play {
         {
             self.generation = joined.generation;
         }
-        let name = self.waiting.remove(&ticket).expect("a ticket is answered once, and only if it was handed out");
+        let name = self.waiting.remove(&ticket).expect("each issued ticket gets exactly one response");
         self.lines.push(format!("{} {name}: {}", self.now_ms, answer_words(answer)));
     }
 }
 
-/// Compares a transcript with what it must be.
+/// Compares the transcript with the expected lines.
 #[track_caller]
 pub fn expect(play: &mut Play, lines: &[&str]) {
     assert_eq!(play.said(), lines);
 }
 
-/// A group of consumers in its first generation, led by the first of them; what was said until then is dropped.
+/// A group of consumers in its first generation, led by the first of them. The transcript so far is dropped.
 pub fn stable_group(options: GroupOptions, names: &[&str]) -> Play {
     let mut play = Play::new(options);
     for name in names {

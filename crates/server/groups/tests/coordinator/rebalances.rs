@@ -1,4 +1,4 @@
-//! Members come, go and fall silent.
+//! Members join, leave and time out.
 
 use bytes::Bytes;
 use groups::{Command, GroupOptions, JoinGroup, SyncGroup};
@@ -98,7 +98,7 @@ fn a_newcomer_makes_the_group_rebalance() {
 }
 
 #[test]
-fn who_does_not_rejoin_in_time_is_dropped_and_another_leads() {
+fn member_that_does_not_rejoin_in_time_is_dropped_and_another_leads() {
     let mut play = stable_group(GroupOptions::default(), &["a", "b"]);
     play.ask("c joins", Command::Join(join("c")));
     play.ask("b rejoins", Command::Join(rejoin("b")));
@@ -199,7 +199,7 @@ fn a_member_that_leaves_makes_the_others_rebalance() {
 }
 
 #[test]
-fn a_lost_join_answer_is_given_again() {
+fn lost_join_response_is_repeated() {
     let mut play = Play::new(GroupOptions::default());
     play.ask("a joins", Command::Join(join("a")));
     play.until(3_000);
@@ -209,7 +209,7 @@ fn a_lost_join_answer_is_given_again() {
 }
 
 #[test]
-fn a_join_that_is_sent_twice_is_answered_twice() {
+fn repeated_join_gets_two_responses() {
     let mut play = stable_group(GroupOptions::default(), &["a", "b"]);
     play.ask("a rejoins", Command::Join(rejoin("a")));
     play.ask("a rejoins again", Command::Join(rejoin("a")));
@@ -225,7 +225,7 @@ fn a_join_that_is_sent_twice_is_answered_twice() {
 }
 
 #[test]
-fn only_news_makes_a_stable_group_rebalance() {
+fn rejoin_rebalances_a_stable_group_only_with_changed_metadata() {
     let mut play = stable_group(GroupOptions::default(), &["a", "b"]);
     play.ask("b rejoins", Command::Join(rejoin("b")));
     expect(&mut play, &["10000 b rejoins: b in generation 1 led by a"]);
@@ -265,7 +265,7 @@ fn a_group_that_is_too_large_after_a_failover_rebalances() {
 }
 
 #[test]
-fn an_assignment_that_the_log_cannot_take_is_refused_before_it_is_written() {
+fn oversized_assignment_is_rejected_before_it_is_written() {
     let options = GroupOptions { max_record_bytes: 200, ..GroupOptions::default() };
     let mut play = Play::new(options);
     play.ask("a joins", Command::Join(join("a")));

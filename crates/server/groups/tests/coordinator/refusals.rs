@@ -1,4 +1,4 @@
-//! What is refused, and with which code.
+//! Rejected requests and their error codes.
 
 use bytes::Bytes;
 use groups::{Command, DeleteOffsets, GroupOptions, Heartbeat, JoinGroup, LeaveGroup, SyncGroup, Usage, new_member_id};
@@ -9,7 +9,7 @@ use super::commands::{assign, heartbeat, join, leave, rejoin, static_join, subsc
 use super::play::{Play, expect, stable_group};
 
 #[test]
-fn the_empty_group_id_is_refused_where_members_are() {
+fn membership_requests_reject_the_empty_group_id() {
     let mut play = Play::new(GroupOptions::default());
     let group_id = Str::EMPTY;
     play.ask("join", Command::Join(JoinGroup { group_id: group_id.clone(), ..join("a") }));
@@ -30,7 +30,7 @@ fn the_empty_group_id_is_refused_where_members_are() {
 }
 
 #[test]
-fn joins_that_are_refused_make_no_group() {
+fn rejected_joins_create_no_group() {
     let mut play = Play::new(GroupOptions::default());
     for (name, command) in [
         ("too short", JoinGroup { session_timeout_ms: 5_999, ..join("a") }),
@@ -57,7 +57,7 @@ fn joins_that_are_refused_make_no_group() {
 }
 
 #[test]
-fn joins_that_do_not_fit_the_group_are_refused() {
+fn joins_that_do_not_fit_the_group_are_rejected() {
     let mut play = stable_group(GroupOptions { max_group_size: 1, ..GroupOptions::default() }, &["a"]);
     for (name, command) in [
         ("one too many", join("b")),
@@ -97,7 +97,7 @@ fn groups_and_pending_members_have_a_limit() {
 }
 
 #[test]
-fn what_members_say_is_limited_when_they_join() {
+fn member_metadata_is_limited_at_the_join() {
     let options = GroupOptions { max_record_bytes: 1_000, max_member_bytes: 4_000, ..GroupOptions::default() };
     let mut play = Play::new(options);
     for (name, length) in [("too long", 1_001), ("a", 900), ("b", 900), ("c", 900)] {
@@ -134,7 +134,7 @@ fn groups_of_all_coordinators_have_a_limit() {
 }
 
 #[test]
-fn a_sync_during_the_join_phase_is_told_to_rejoin() {
+fn sync_during_the_join_phase_must_rejoin() {
     let mut play = stable_group(GroupOptions::default(), &["a"]);
     play.ask("b joins", Command::Join(join("b")));
     play.ask("a syncs", Command::Sync(assign("a", 1, &["a"])));
@@ -169,14 +169,14 @@ fn the_codes_of_syncs_and_heartbeats_are_kafkas() {
 }
 
 #[test]
-fn of_a_group_that_is_not_there_nobody_leaves() {
+fn leaving_a_missing_group_fails() {
     let mut play = Play::new(GroupOptions::default());
     play.ask("leave", Command::Leave(leave(&["a", "b"])));
     expect(&mut play, &[r#"0 leave: NONE ["UNKNOWN_MEMBER_ID", "UNKNOWN_MEMBER_ID"]"#]);
 }
 
 #[test]
-fn a_pending_member_that_claims_to_be_static_is_refused() {
+fn a_pending_member_that_claims_to_be_static_is_rejected() {
     let mut play = Play::new(GroupOptions::default());
     let id = new_member_id("client", None, [7; 16]);
     play.ask("asks", Command::Join(JoinGroup { requires_known_member_id: true, ..join(&id) }));
@@ -186,7 +186,7 @@ fn a_pending_member_that_claims_to_be_static_is_refused() {
 }
 
 #[test]
-fn a_sync_that_waits_is_refused_with_the_partition() {
+fn waiting_sync_fails_when_the_partition_moves() {
     let mut play = Play::new(GroupOptions::default());
     play.ask("a joins", Command::Join(join("a")));
     play.ask("b joins", Command::Join(join("b")));

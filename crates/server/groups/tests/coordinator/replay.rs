@@ -1,4 +1,4 @@
-//! Whatever happens: the log alone says what is durable, and nobody who asked is forgotten.
+//! Under any sequence of steps, the log alone reproduces the durable state, and every request gets a response.
 
 use groups::{Command, CommitOffsets, DeleteGroups, GroupCoordinator, GroupOptions, Heartbeat, JoinGroup, Producer};
 use machine::replay;
@@ -64,12 +64,12 @@ fn options(max_record_bytes: usize) -> GroupOptions {
     }
 }
 
-/// A log that takes all there is to say, or hardly two tombstones and no large group.
+/// A batch limit that fits everything, or one that barely fits two tombstones and no large group.
 fn room() -> impl Strategy<Value = usize> {
     prop_oneof![Just(260), Just(1_048_588)]
 }
 
-/// Members whose ids were taken in turn: the same few names are used again and again, so that steps meet.
+/// Performs one step. The same few member names are reused, so that steps interact.
 fn perform(play: &mut Play, number: usize, step: &Step, options: &GroupOptions) {
     let fresh = NAMES[number % NAMES.len()];
     let generation = play.generation;
@@ -113,7 +113,7 @@ fn perform(play: &mut Play, number: usize, step: &Step, options: &GroupOptions) 
 
 proptest! {
     #[test]
-    fn replayed_equals_live_and_nobody_is_forgotten(
+    fn replayed_equals_live_and_every_request_gets_a_response(
         steps in proptest::collection::vec(step(), 1..80),
         max_record_bytes in room(),
     ) {
@@ -128,7 +128,7 @@ proptest! {
     }
 
     #[test]
-    fn a_group_that_everybody_left_comes_to_rest(
+    fn group_becomes_idle_after_all_members_leave(
         steps in proptest::collection::vec(step(), 1..60),
         max_record_bytes in room(),
     ) {

@@ -6,7 +6,7 @@ use types::Str;
 use super::commands::{assign, heartbeat, join, leave, rejoin, static_join, sync};
 use super::play::{Play, expect};
 
-/// A stable group of the static member "one", first known as s1, who leads, and of the dynamic member b.
+/// A stable group of the static member "one", first known as s1, which leads, and of the dynamic member b.
 fn group_with_static_leader() -> Play {
     let mut play = Play::new(GroupOptions::default());
     play.ask("s joins", Command::Join(static_join("one", "s1")));
@@ -44,7 +44,7 @@ fn a_static_member_that_restarts_keeps_its_assignment_without_a_rebalance() {
 }
 
 #[test]
-fn an_old_client_is_told_that_its_predecessor_leads() {
+fn old_client_gets_its_predecessor_as_the_leader() {
     let mut play = group_with_static_leader();
     play.ask("s returns", Command::Join(static_join("one", "s2")));
     expect(
@@ -54,7 +54,7 @@ fn an_old_client_is_told_that_its_predecessor_leads() {
 }
 
 #[test]
-fn whoever_waits_under_the_old_id_is_fenced() {
+fn request_that_waits_under_the_old_id_is_fenced() {
     let mut play = group_with_static_leader();
     play.ask("old s beats", Command::Heartbeat(heartbeat("s1", 1)));
     play.ask("s returns", Command::Join(static_join("one", "s2")));

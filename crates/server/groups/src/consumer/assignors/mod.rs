@@ -1,11 +1,11 @@
-//! Server-side assignors: who shall read what. Each is a pure function of the members, what they had, and the topics.
+//! Server-side assignors. Each is a pure function of the members, their previous targets and the topics.
 //!
 //! | name | partitions of a topic | keeps what members have |
 //! |---|---|---|
 //! | `uniform` | spread one by one, all topics together | yes: it moves no more than balance asks for |
 //! | `range` | in ranges, topics aligned (co-partitioned topics go to the same member) | as far as members stay |
 //!
-//! Neither looks at racks, as in Kafka 4.3.
+//! As in Kafka 4.3, neither considers racks.
 
 mod range;
 mod uneven;
@@ -17,12 +17,12 @@ use types::{Str, Uuid};
 
 use super::partitions::Partitions;
 
-/// What an assignor is told.
+/// The input of an assignor.
 #[derive(Clone, Debug, Default)]
 pub struct AssignmentSpec {
     /// The members in the order of their ids.
     pub members: BTreeMap<Str, MemberSpec>,
-    /// How many partitions each topic has that somebody reads.
+    /// The partition count of each subscribed topic.
     pub topics: BTreeMap<Uuid, i32>,
 }
 
@@ -33,7 +33,7 @@ pub struct MemberSpec {
     pub instance_id: Option<Str>,
     /// The topics that it reads, all of them in `AssignmentSpec::topics`.
     pub topics: BTreeSet<Uuid>,
-    /// Its target so far; topics and partitions that are gone are left out.
+    /// Its previous target, without the topics and partitions that no longer exist.
     pub target: Partitions,
 }
 
@@ -56,7 +56,7 @@ impl Assignor {
         }
     }
 
-    /// The name that members and answers use.
+    /// The name that members and responses use.
     pub const fn name(self) -> &'static str {
         match self {
             Assignor::Uniform => "uniform",
@@ -64,7 +64,7 @@ impl Assignor {
         }
     }
 
-    /// The targets of all members, those without anything included.
+    /// Computes the targets of all members, including empty ones.
     pub fn assign(self, spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
         match self {
             _ if spec.members.is_empty() => BTreeMap::new(),
@@ -94,7 +94,7 @@ mod tests {
         Uuid::from_bytes([number + 1; 16])
     }
 
-    /// Members that each read some of a few topics; those of the second list had been there before.
+    /// A spec whose members each subscribe to some of a few topics. `counts` has the topics' partition counts.
     fn spec(members: &[(u8, BTreeSet<u8>)], counts: &[i32]) -> AssignmentSpec {
         let topics = counts.iter().enumerate().map(|(number, &count)| (topic(number as u8), count));
         let members = members.iter().map(|(id, read)| {
@@ -123,11 +123,11 @@ mod tests {
         }
         let read: BTreeSet<Uuid> = spec.members.values().flat_map(|member| member.topics.clone()).collect();
         let expected: i32 = read.iter().map(|topic| spec.topics[topic]).sum();
-        assert_eq!(given.len(), expected as usize, "every partition that somebody reads is given to someone");
+        assert_eq!(given.len(), expected as usize, "every partition of a subscribed topic is assigned");
         assert_eq!(targets.len(), spec.members.len());
     }
 
-    /// No partition can move to a subscriber of its topic so that the two are closer to each other afterwards.
+    /// Checks that no partition could move to another subscriber of its topic to make the two members more even.
     fn check_balanced(spec: &AssignmentSpec, targets: &BTreeMap<Str, Partitions>) {
         let size = |id: &Str| super::super::partitions::count(&targets[id]);
         for (id, target) in targets {
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_more_takes_only_its_share() {
+    fn new_member_takes_only_its_quota() {
         let before = Assignor::Uniform.assign(&spec(&members(0..3, &[0, 1]), &[6, 6]));
         assert_eq!(sizes(&before), [4, 4, 4]);
         let grown = with_targets(spec(&members(0..4, &[0, 1]), &[6, 6]), &before);
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_member_leaves_is_all_that_moves() {
+    fn only_the_partitions_of_a_leaving_member_move() {
         let before = Assignor::Uniform.assign(&spec(&members(0..4, &[0]), &[8]));
         let shrunk = with_targets(spec(&members(0..3, &[0]), &[8]), &before);
         let after = Assignor::Uniform.assign(&shrunk);
@@ -220,7 +220,7 @@ mod tests {
                 if assignor == Assignor::Uniform {
                     check_balanced(&second, &targets);
                 }
-                // The same question again moves nothing.
+                // Assigning again with the same input moves nothing.
                 let third = with_targets(second.clone(), &targets);
                 prop_assert_eq!(moved(&targets, &assignor.assign(&third)), 0);
             }

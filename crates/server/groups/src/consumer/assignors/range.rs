@@ -1,6 +1,7 @@
-//! `range`: the partitions of each topic are cut into ranges, one for each of its readers in their order.
+//! `range`: splits the partitions of each topic into ranges, one for each subscriber in order.
 //!
-//! Static members come first, by their instance ids, so that they keep their ranges when they come back with other ids.
+//! Static members come first, sorted by instance id, so that they keep their ranges when they return with new member
+//! ids.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ struct Cut {
     next: i32,
     end: i32,
     quota: i32,
-    /// So many readers get one more.
+    /// The number of subscribers that get one extra partition.
     extra: i32,
 }
 

@@ -1,8 +1,9 @@
-//! `uniform` where members read different topics: as even as what they read allows.
+//! `uniform` for members with different subscriptions: as even as the subscriptions allow.
 //!
-//! Members keep what they have and still read. What is free goes to the reader with the least; the topics with the fewest
-//! readers first, because they leave the least choice. Then partitions move from those with more to those with less until no
-//! such move evens anything out: each makes the sum of the squares of the sizes smaller, so there is an end.
+//! Members keep their partitions of the topics that they still subscribe to. Each unassigned partition goes to the
+//! subscriber with the fewest. Topics with the fewest subscribers come first, because they leave the least choice.
+//! Partitions then move from larger to smaller assignments until no move improves the balance. Each move reduces the
+//! sum of the squared sizes, so this terminates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,12 +12,12 @@ use types::{Str, Uuid};
 use super::AssignmentSpec;
 use crate::consumer::partitions::Partitions;
 
-/// The members by number, in the order of their ids, and what they are given.
+/// The members, indexed in the order of their ids, and their assignments.
 struct Table<'a> {
     ids: Vec<&'a Str>,
     targets: Vec<Partitions>,
     sizes: Vec<usize>,
-    /// Of each topic, those who read it.
+    /// The subscribers of each topic.
     readers: BTreeMap<Uuid, Vec<usize>>,
 }
 
@@ -25,7 +26,7 @@ pub(super) fn assign(spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
     let mut free = table.free(spec);
     free.sort_by_key(|(topic, number)| (table.readers[topic].len(), *topic, *number));
     for (topic, number) in free {
-        if let Some(least) = table.least_of(topic) {
+        if let Some(least) = table.least_loaded_reader(topic) {
             table.give(least, topic, number);
         }
     }
@@ -60,8 +61,8 @@ impl<'a> Table<'a> {
         all.filter(|place| !taken.contains(place)).collect()
     }
 
-    /// The reader of a topic that has the least.
-    fn least_of(&self, topic: Uuid) -> Option<usize> {
+    /// The topic's subscriber with the fewest partitions.
+    fn least_loaded_reader(&self, topic: Uuid) -> Option<usize> {
         self.readers.get(&topic)?.iter().copied().min_by_key(|reader| self.sizes[*reader])
     }
 
@@ -70,7 +71,7 @@ impl<'a> Table<'a> {
         self.sizes[to] += 1;
     }
 
-    /// Goes through all topics once; was anything moved?
+    /// Makes one balancing pass over all topics. Returns whether a partition moved.
     fn even_out(&mut self) -> bool {
         let mut has_moved = false;
         let topics: Vec<Uuid> = self.readers.keys().copied().collect();
@@ -83,7 +84,7 @@ impl<'a> Table<'a> {
     }
 
     fn even_out_topic(&mut self, topic: Uuid) -> bool {
-        let Some(least) = self.least_of(topic) else { return false };
+        let Some(least) = self.least_loaded_reader(topic) else { return false };
         let readers = self.readers[&topic].iter().copied();
         let most = readers.filter(|reader| self.targets[*reader].contains_key(&topic)).max_by_key(|it| self.sizes[*it]);
         let Some(most) = most.filter(|most| self.sizes[*most] > self.sizes[least] + 1) else { return false };

@@ -1,6 +1,7 @@
-//! `uniform` where all members read the same topics: everybody gets the same number of partitions, give or take one.
+//! `uniform` for members with equal subscriptions: the members' partition counts differ by at most one.
 //!
-//! A member keeps what it has up to its share. The shares that are one larger go to those who have so many already.
+//! A member keeps its partitions up to its quota. The quotas that are larger by one go first to the members that
+//! already have that many.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +35,7 @@ pub(super) fn assign(spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
     let mut free = free.into_iter();
     for target in targets.values_mut() {
         let mut size = count(target);
-        // Whoever has the larger share has it from above.
+        // A member that has the larger quota got it in the loop above.
         let mut wanted = share.max(size);
         if size == share && extra > 0 {
             wanted += 1;
@@ -52,7 +53,7 @@ pub(super) fn assign(spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
     targets
 }
 
-/// Leaves so many partitions of a target, the first ones.
+/// Truncates a target to its first `most` partitions.
 fn cut(target: &mut Partitions, most: usize) {
     let mut left = most;
     target.retain(|_, numbers| {
