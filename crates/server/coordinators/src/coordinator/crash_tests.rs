@@ -1,7 +1,7 @@
-//! Coordinators on a disk that loses its power at any operation, also while they are loaded and finish what was decided before.
+//! Coordinators on a disk that loses power at any operation, including while they load and finish earlier decisions.
 //!
-//! An offset whose commit was answered is there. Of a transaction the offsets take effect when it is committed, and only then; one whose end was
-//! answered is committed.
+//! An acknowledged offset commit survives. The offsets of a transaction take effect exactly if it commits, and a
+//! transaction whose commit was acknowledged is committed.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -29,10 +29,10 @@ const PATH: &str = "/data";
 const CLUSTER: &str = "c";
 /// The topic that transactions write, and whose offsets are committed.
 const TOPIC: &str = "t";
-/// Rounds of work at a time.
+/// The rounds of work in one run.
 const ROUNDS: i64 = 2;
-/// Everything is over long before.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// A timeout that every run stays far below.
+const RUN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A process.
 #[derive(Clone)]
@@ -44,7 +44,7 @@ struct Node {
     transactions: Arc<TransactionCoordinators>,
 }
 
-/// What was answered.
+/// The acknowledged results.
 #[derive(Debug, Default)]
 struct Told {
     offset: Offset,
@@ -64,7 +64,8 @@ struct World {
     told: Arc<Mutex<Told>>,
 }
 
-/// The last offset that was committed by itself; of each round the state of its transaction, and the offset that was committed in it.
+/// The last offset that was committed outside a transaction, and for each round the state of its transaction and the
+/// offset committed in it.
 type Found = (Option<Offset>, Vec<(Option<TransactionState>, Option<Offset>)>);
 
 pub(super) fn commit(
@@ -101,7 +102,7 @@ impl Node {
         Some(self.transactions.ask_at(0, command, &Terms::default()).ok()?.answer().await)
     }
 
-    /// Commits an offset by itself, and one in a transaction; `None` where something is refused.
+    /// Commits one offset directly and one in a transaction. Returns `None` if a request fails.
     async fn round(&self, round: i64, told: &Mutex<Told>) -> Option<()> {
         self.commit(commit("alone", 0, round, None)).await?;
         told.lock().offset = round;
@@ -129,8 +130,8 @@ impl Node {
         Some(())
     }
 
-    /// Are the logs read, and is nothing left to do for any transaction?
-    fn is_at_rest(&self) -> bool {
+    /// Whether the logs are loaded and no transaction has work left.
+    fn is_quiescent(&self) -> bool {
         let prepared = [TransactionState::PrepareCommit, TransactionState::PrepareAbort];
         let counts = self.transactions.count_by_state();
         let loading = self.groups.phases()[0].1 + self.transactions.phases()[0].1;
@@ -176,9 +177,9 @@ impl World {
         Ok(Node { _directory: directory, groups, markers, transactions })
     }
 
-    /// Lets everything happen until something is so, or a fault of the disk keeps it from that.
+    /// Runs the simulation until the condition holds, or a disk fault prevents that.
     fn run_until(&self, is_so: impl Fn() -> bool) {
-        let end = self.clock.monotonic() + PATIENCE;
+        let end = self.clock.monotonic() + RUN_TIMEOUT;
         let had_fault = self.simulated.faulted();
         while self.simulated.is_powered() && !is_so() {
             if self.executor.step() {
@@ -202,7 +203,7 @@ impl World {
 }
 
 impl Drop for World {
-    /// Tasks know the executor, and the executor knows them.
+    /// Breaks the reference cycle between the tasks and the executor.
     fn drop(&mut self) {
         self.kill();
     }
@@ -252,7 +253,7 @@ impl Crashing for World {
         drop(inside);
         match started {
             Ok(node) => {
-                self.run_until(|| node.is_at_rest());
+                self.run_until(|| node.is_quiescent());
                 self.node = Some(node);
             }
             Err(error) => assert!(!self.simulated.is_powered(), "{error}"),
@@ -299,6 +300,6 @@ fn offsets_and_transactions_survive_the_failure_of_any_operation() {
 }
 
 #[test]
-fn same_seed_does_the_same_to_coordinators() {
+fn same_seed_gives_the_same_coordinator_run() {
     power_cuts::same_seed_does_the_same::<World>(3);
 }

@@ -1,6 +1,6 @@
-//! Groups in a host: their ledger, and its records in the batches of the offsets topic.
+//! The group coordinator in a host: its ledger, and its records in the batches of the offsets topic.
 //!
-//! Offsets that are committed in a transaction stand in transactional batches, and its end is a control batch, as in any partition.
+//! As in any partition, a transaction's offsets are in transactional batches, and a control batch ends it.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -79,7 +79,7 @@ impl Hosted for GroupCoordinator {
         soft.abandon(code)
     }
 
-    /// Nobody says again that a topic is deleted, and one of the same name must not begin with its offsets.
+    /// A topic deletion is reported only once, and a new topic of the same name must not inherit the offsets.
     fn unfinished(soft: &mut Soft) -> Option<Command> {
         Some(soft.take_deleted_topics()).filter(|topics| !topics.is_empty()).map(Command::TopicsDeleted)
     }
@@ -106,7 +106,7 @@ impl Hosted for GroupCoordinator {
         decode(batch)
     }
 
-    /// A commit tells at most that its member is alive, which is true whatever becomes of the offsets.
+    /// A commit changes the soft state only by showing that its member is alive, which stays true if the write fails.
     fn leaves_soft_alone(records: &[GroupRecord]) -> bool {
         records.iter().all(|record| {
             matches!(
@@ -138,7 +138,7 @@ impl Hosted for GroupCoordinator {
     }
 }
 
-/// What group coordinators have decided since the node started.
+/// The counts of the group coordinators' decisions since the node started.
 #[derive(Debug, Default)]
 pub struct GroupCounts {
     committed: Counter,
@@ -162,7 +162,7 @@ impl GroupCounts {
         self.share_rebalances.add(tally.share_rebalances);
     }
 
-    /// Every count, under Kafka's name for what is counted.
+    /// Every count with Kafka's name for it.
     pub fn named(&self) -> [(&'static str, u64); 7] {
         [
             ("offset_commit", self.committed.value()),
@@ -205,8 +205,8 @@ fn producer_of(record: Option<&GroupRecord>) -> Option<Producer> {
     }
 }
 
-/// The records of one batch. A record that cannot be read is left out, with a line in the log: one damaged record must not make
-/// all groups of the partition unusable.
+/// Decodes the records of one batch. An unreadable record is logged and skipped, because one corrupt record must not
+/// make all groups of the partition unusable.
 fn decode(batch: &Bytes) -> Result<Vec<GroupRecord>, BatchError> {
     let header = *BatchView::parse_stored(batch)?.header();
     let producer = Producer { id: header.producer_id(), epoch: header.producer_epoch() };

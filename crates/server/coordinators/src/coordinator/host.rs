@@ -1,4 +1,4 @@
-//! One coordinator: the ledger of one partition of an internal topic, its log, and those who wait for answers.
+//! The runtime of one coordinator: the ledger of one partition of an internal topic, its log, and the waiting requests.
 //!
 //! Decide, append and apply run under one mutex, before the handler's first wait. A response without records waits for
 //! the same offset as the one before it, so no member learns of an uncommitted assignment. Heartbeats and offset
@@ -28,12 +28,13 @@ use super::failing::Failing;
 use super::hosted::{Counted, Hosted, Terms};
 use super::uncommitted::{Part, Uncommitted};
 
-/// What a ledger is told while it is being loaded, at most; of more it hears nothing, and finds out when it looks.
-const MOST_TOLD: usize = 10_000;
-/// The pause after which a ledger goes on whose log has refused; it doubles with each refusal in a row.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// That pause at the most.
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// The maximum number of commands that are buffered while the ledger loads. Further ones are dropped, and the ledger
+/// finds those changes through its own checks.
+const MAX_PENDING_COMMANDS: usize = 10_000;
+/// The backoff after the log has rejected an append. It doubles with each consecutive failure.
+const FIRST_RETRY_BACKOFF: Duration = Duration::from_millis(50);
+/// The maximum of that backoff.
+const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(10);
 
 /// How often the pause doubles while the ISR is below `min.insync.replicas`.
 const MAX_DOUBLINGS_BELOW_MIN_ISR: u32 = 2;
@@ -45,10 +46,11 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(3_600);
 const LOAD_CHUNK: u32 = 128 * 1024;
 /// A load that takes longer raises a condition.
 const SLOW_LOAD: Duration = Duration::from_secs(60);
-/// A failed write is reported for this long, unless a later one is committed. It exceeds `LONGEST_PAUSE`.
+/// A failed write is reported for this long, unless a later one is committed. It exceeds `MAX_RETRY_BACKOFF`.
 const FAILURE_LASTS: Duration = Duration::from_secs(12);
 
-/// One coordinator.
+/// A host: the runtime of one coordinator (Kafka's `CoordinatorRuntime` for one shard). It loads the ledger, which is
+/// the replicated state machine, appends its records, and sends its responses when those are committed.
 #[derive(Debug)]
 pub struct Host<L: Hosted> {
     partition: Arc<Partition>,
@@ -62,7 +64,7 @@ pub struct Host<L: Hosted> {
     /// The length of `held_back`.
     backlog: AtomicUsize,
     state: Mutex<State<L>>,
-    /// Apart from `state`, whose holder can wait for the disk.
+    /// Separate from `state`, because the holder of that lock can wait for the disk.
     health: Mutex<Health>,
 }
 
@@ -80,20 +82,20 @@ struct State<L: Hosted> {
     phase: Phase<L>,
     options: L::Options,
     next_ticket: Ticket,
-    /// Who waits, by ticket.
-    /// The hasher is fixed, so that a simulation wakes the waiters of a cleared map in the same order each time.
+    /// The waiting requests by ticket. The hasher is fixed, so that a simulation wakes the waiters of a cleared map in
+    /// the same order each time.
     waiting: HashMap<Ticket, Waiter<L>, BuildHasherDefault<DefaultHasher>>,
     uncommitted: Uncommitted,
-    /// Answers that are known but wait for the log to be committed up to an offset.
+    /// Responses that are decided, and wait until the log is committed up to an offset.
     held_back: VecDeque<(Offset, Ticket, L::Answer)>,
     /// A task waits for the log to be committed.
     releasing: bool,
-    /// The moment at which the time keeper will come by.
+    /// The time at which the timer task will call `expire` next.
     armed: Option<Duration>,
-    /// What the ledger was told while it was being loaded, at most `MOST_TOLD`.
-    told_meanwhile: Vec<L::Command>,
-    /// How often in a row the log has not taken what was decided, or could not be read.
-    refusals: u32,
+    /// The commands that arrived while the ledger was loading, at most `MAX_PENDING_COMMANDS`.
+    pending_commands: Vec<L::Command>,
+    /// The number of consecutive failures to append to the log or to read it.
+    failed_attempts: u32,
 }
 
 #[derive(Debug)]
@@ -106,29 +108,29 @@ struct Waiter<L: Hosted> {
 #[derive(Debug)]
 enum Phase<L: Hosted> {
     Loading,
-    /// The log has refused: nothing is decided for a while. The ledger still is what the log says.
+    /// An append has failed, and no decision is made during the backoff. The ledger still matches the log.
     Pausing(Box<L>),
     Ready(Box<(L, L::Soft)>),
     Gone,
 }
 
-/// A question that was asked.
+/// A submitted request, whose response can be awaited.
 #[derive(Debug)]
 pub struct Asked<L: Hosted> {
-    /// Names the question.
+    /// Identifies the request.
     pub ticket: Ticket,
-    /// The ledger has put its response off, as for a held heartbeat. A wait for the log does not count.
+    /// The ledger has deferred its response, as for a held heartbeat. A wait for the log does not count.
     pub is_deferred: bool,
     answer: oneshot::Receiver<L::Answer>,
 }
 
 impl<L: Hosted> Asked<L> {
-    /// The answer. A coordinator that goes away answers with an error first.
+    /// Waits for the response. A coordinator that is unloaded first responds with an error.
     pub async fn answer(self) -> L::Answer {
         self.answer.await.unwrap_or_else(|_| L::gone())
     }
 
-    /// The answer, without giving the question away.
+    /// Waits for the response without consuming the request.
     pub async fn answered(&mut self) -> L::Answer {
         (&mut self.answer).await.unwrap_or_else(|_| L::gone())
     }
@@ -154,8 +156,8 @@ impl<L: Hosted> Host<L> {
             held_back: VecDeque::new(),
             releasing: false,
             armed: None,
-            told_meanwhile: Vec::new(),
-            refusals: 0,
+            pending_commands: Vec::new(),
+            failed_attempts: 0,
         };
         Host {
             health: Mutex::new(Health::Loading(clock.monotonic(), None)),
@@ -171,7 +173,7 @@ impl<L: Hosted> Host<L> {
         }
     }
 
-    /// What orders are carried out with.
+    /// The parts of the node with which orders are carried out.
     pub(super) fn world(&self) -> &L::World {
         &self.world
     }
@@ -207,7 +209,8 @@ impl<L: Hosted> Host<L> {
         self.partition.log_start() == self.partition.log_end()
     }
 
-    /// Rebuilds the ledger from its log. Where that cannot be read it is tried again: somebody may set it right, and nobody else leads.
+    /// Rebuilds the ledger from its log. A failed read is retried, because an operator may repair the log and no other
+    /// broker leads the partition.
     pub(super) fn load(self: &Arc<Host<L>>) {
         let began = self.clock.monotonic();
         let (ledger, uncommitted) = match self.replay() {
@@ -216,7 +219,7 @@ impl<L: Hosted> Host<L> {
                 let mut state = self.lock_state();
                 if matches!(state.phase, Phase::Loading) && self.epoch().is_some() {
                     *self.health.lock() = Health::Loading(began, Some(error));
-                    self.go_on_later(&mut state);
+                    self.resume_later(&mut state);
                 }
                 return;
             }
@@ -232,12 +235,12 @@ impl<L: Hosted> Host<L> {
         }
     }
 
-    /// The ledger decides from now on, first of all on what it was told meanwhile.
+    /// Activates the ledger, and first runs the commands that were buffered meanwhile.
     fn begin(self: &Arc<Host<L>>, mut state: MutexGuard<'_, State<L>>, ledger: L) {
         let soft = ledger.resume(state.options.clone(), &self.world, &self.counted.rejections, self.now());
         state.phase = Phase::Ready(Box::new((ledger, soft)));
         self.arm(&mut state);
-        let told = std::mem::take(&mut state.told_meanwhile);
+        let told = std::mem::take(&mut state.pending_commands);
         drop(state);
         told.into_iter().for_each(|command| self.tell(command));
     }
@@ -284,7 +287,8 @@ impl<L: Hosted> Host<L> {
         Ok((ledger, uncommitted))
     }
 
-    /// Asks the ledger. Decision, append and application happen before this returns; only the answer may take longer.
+    /// Submits a command. The ledger decides, appends and applies before this returns; only the response may take
+    /// longer.
     pub(super) fn ask(self: &Arc<Host<L>>, command: L::Command) -> Result<Asked<L>, ErrorCode> {
         self.ask_with(command, &Terms::default())
     }
@@ -307,7 +311,7 @@ impl<L: Hosted> Host<L> {
             Phase::Gone => return Err(ErrorCode::NotCoordinator),
             Phase::Ready(_) => {}
         }
-        // What cannot be written anyway is refused before anything is decided.
+        // A command whose records could not be written anyway is rejected before it is decided.
         self.partition.term_to_append(Some(self.term), !L::takes_below_min_isr(&command)).map_err(
             |error| match error.code() {
                 ErrorCode::NotLeaderOrFollower => ErrorCode::NotCoordinator,
@@ -335,9 +339,9 @@ impl<L: Hosted> Host<L> {
         Ok(Asked { ticket, is_deferred, answer })
     }
 
-    /// Tells the ledger something that nobody waits for; one that is being loaded, or pauses, hears it afterwards.
+    /// Submits a command whose response is not needed. A ledger that is loading or backing off runs it afterwards.
     pub(super) fn tell(self: &Arc<Host<L>>, command: L::Command) {
-        // A coordinator that is gone has nothing to hear.
+        // An unloaded coordinator does not need the command.
         let _ = self.try_tell(command);
     }
 
@@ -346,8 +350,8 @@ impl<L: Hosted> Host<L> {
         {
             let mut state = self.lock_state();
             if matches!(state.phase, Phase::Loading | Phase::Pausing(_)) {
-                if state.told_meanwhile.len() < MOST_TOLD {
-                    state.told_meanwhile.push(command);
+                if state.pending_commands.len() < MAX_PENDING_COMMANDS {
+                    state.pending_commands.push(command);
                 } else {
                     self.counted.rejections.note(&limits::COORDINATOR_BACKLOG);
                 }
@@ -357,7 +361,7 @@ impl<L: Hosted> Host<L> {
         self.ask(command).map(|_| ())
     }
 
-    /// Lets time pass; says when it wants to be called again.
+    /// Runs the timers that are due, and returns the next deadline.
     pub(super) fn expire(self: &Arc<Host<L>>, now: Duration) -> Option<Duration> {
         let mut state = self.lock_state();
         let Phase::Ready(ready) = &state.phase else {
@@ -395,7 +399,7 @@ impl<L: Hosted> Host<L> {
         match self.append(&decision.records, terms, compression) {
             Ok(()) => {
                 if !decision.records.is_empty() {
-                    state.refusals = 0;
+                    state.failed_attempts = 0;
                     ledger.start_batch(base_offset);
                 }
                 decision.records.iter().for_each(|record| ledger.apply(record));
@@ -406,7 +410,7 @@ impl<L: Hosted> Host<L> {
                 self.arm(state);
             }
             Err(code) if L::leaves_soft_alone(&decision.records) => {
-                // What did not happen does not count.
+                // Discard the counts of the failed decision.
                 ledger.count(soft, &L::Counts::default());
                 for (ticket, answer) in decision.answers {
                     if let Some(Waiter { sender, .. }) = state.waiting.remove(&ticket) {
@@ -492,7 +496,7 @@ impl<L: Hosted> Host<L> {
         Some(COORDINATOR_FAILING.because(cause).partition(self.partition.topic_name(), self.number()))
     }
 
-    /// Everything before it is as safe as `acks=all` promises.
+    /// The offset before which all records are as durable as `acks=all` promises.
     fn safe_end(&self) -> Offset {
         if types::canary::planted("commit-answered-before-its-record") {
             return Offset::MAX;
@@ -500,7 +504,7 @@ impl<L: Hosted> Host<L> {
         self.partition.acknowledged_end(self.term).unwrap_or(types::NO_OFFSET)
     }
 
-    /// Lets the answers go whose records are safe.
+    /// Sends the responses whose records are durable.
     fn release(self: &Arc<Host<L>>, state: &mut State<L>) {
         let committed = self.safe_end();
         while state.held_back.front().is_some_and(|(end, ..)| *end <= committed) {
@@ -508,7 +512,7 @@ impl<L: Hosted> Host<L> {
             if ticket == DRIVER {
                 L::carry_out(self, answer);
             } else if let Some(Waiter { sender, .. }) = state.waiting.remove(&ticket) {
-                // The client may have hung up.
+                // The client may have disconnected.
                 let _ = sender.send(answer);
             }
         }
@@ -520,7 +524,7 @@ impl<L: Hosted> Host<L> {
         }
     }
 
-    /// Waits until the records before `end` are safe, and then lets the responses go.
+    /// Waits until the records before `end` are durable, and then sends the responses.
     async fn release_at(self: Arc<Host<L>>, end: Offset) {
         let committed = self.partition.wait_for_commit(self.term, end, tasks::now() + self.commit_timeout).await;
         let records = Unacknowledged { term: self.term, end, needs_isr: false, needs_disk: true };
@@ -551,9 +555,9 @@ impl<L: Hosted> Host<L> {
         self.release(&mut state);
     }
 
-    /// The log did not take the records: what was decided is refused. The ledger never heard of them and stays; what need not survive was
-    /// changed by the decision and begins anew. The same may be decided again at once (a time is over), so a log that goes on refusing is
-    /// given more and more time.
+    /// Fails a decision whose records the log has rejected. The ledger has not applied them and stays. The decision has
+    /// changed the soft state, so that is rebuilt. An expired timer can cause the same decision again at once, so the
+    /// backoff grows while the log keeps failing.
     fn start_over(
         self: &Arc<Host<L>>,
         state: &mut State<L>,
@@ -564,7 +568,7 @@ impl<L: Hosted> Host<L> {
         let (ledger, mut soft) = *ready;
         state.phase = Phase::Pausing(Box::new(ledger));
         state.armed = None;
-        state.told_meanwhile.extend(L::unfinished(&mut soft));
+        state.pending_commands.extend(L::unfinished(&mut soft));
         let abandoned = L::abandon(&mut soft, code);
         let refused = decision.answers.into_iter().map(|(ticket, answer)| (ticket, L::refuse(answer, code)));
         for (ticket, answer) in abandoned.into_iter().chain(refused) {
@@ -574,16 +578,16 @@ impl<L: Hosted> Host<L> {
         }
         if code == ErrorCode::NotEnoughReplicas {
             // The ISR can grow at any moment, so the pause stays short.
-            state.refusals = state.refusals.min(MAX_DOUBLINGS_BELOW_MIN_ISR);
+            state.failed_attempts = state.failed_attempts.min(MAX_DOUBLINGS_BELOW_MIN_ISR);
         }
-        self.go_on_later(state);
+        self.resume_later(state);
     }
 
-    /// Each time in a row it takes longer.
-    fn go_on_later(self: &Arc<Host<L>>, state: &mut State<L>) {
-        state.refusals = state.refusals.saturating_add(1);
+    /// Schedules the resumption. The backoff grows with each consecutive failure.
+    fn resume_later(self: &Arc<Host<L>>, state: &mut State<L>) {
+        state.failed_attempts = state.failed_attempts.saturating_add(1);
         // Only this coordinator writes to its log, so jitter would spread nothing.
-        let pause = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE).exact_delay(state.refusals);
+        let pause = Backoff::new(FIRST_RETRY_BACKOFF, MAX_RETRY_BACKOFF).exact_delay(state.failed_attempts);
         let host = self.clone();
         tasks::spawn(async move {
             tasks::sleep(pause).await;
@@ -604,7 +608,7 @@ impl<L: Hosted> Host<L> {
         }
     }
 
-    /// The partition moves away: whoever waits is told.
+    /// The partition moves away: fails all waiting requests.
     pub(super) fn resign(&self) {
         let mut state = self.lock_state();
         if let Phase::Ready(mut ready) = std::mem::replace(&mut state.phase, Phase::Gone) {
@@ -626,7 +630,7 @@ impl<L: Hosted> Host<L> {
         }
     }
 
-    /// Looks something up in the ledger; nothing while it is not there.
+    /// Reads from the ledger. Returns the default while the ledger is not active.
     pub(super) fn look<T: Default>(&self, look: impl FnOnce(&L, &L::Soft) -> T) -> T {
         match &self.lock_state().phase {
             Phase::Ready(ready) => look(&ready.0, &ready.1),
@@ -634,7 +638,7 @@ impl<L: Hosted> Host<L> {
         }
     }
 
-    /// How far it is, in Kafka's words.
+    /// The coordinator's state, with Kafka's name.
     pub(super) fn phase(&self) -> &'static str {
         match &self.lock_state().phase {
             Phase::Loading | Phase::Pausing(_) => "loading",
@@ -643,7 +647,7 @@ impl<L: Hosted> Host<L> {
         }
     }
 
-    /// Wakes the time keeper if a deadline came nearer.
+    /// Wakes the timer task if the next deadline is earlier now.
     fn arm(&self, state: &mut State<L>) {
         let Phase::Ready(ready) = &state.phase else { return };
         let deadline = ready.0.deadline(&ready.1);
@@ -661,7 +665,7 @@ impl<L: Hosted> Host<L> {
 
 #[cfg(any(test, feature = "simulation"))]
 impl<L: Hosted + PartialEq> Host<L> {
-    /// Does the ledger know what its log says, and nothing else?
+    /// Whether the ledger equals a replay of its log.
     pub(super) fn is_as_logged(&self) -> bool {
         let replayed = self.replay();
         matches!((&self.lock_state().phase, replayed), (Phase::Ready(ready), Ok((replayed, _))) if ready.0 == replayed)

@@ -1,4 +1,4 @@
-//! `Hosted`: what a host must know of the ledger that it runs.
+//! `Hosted`: the interface between a host and the ledger that it runs.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -26,12 +26,12 @@ pub trait Hosted:
 {
     /// Its settings.
     type Options: Clone + Debug + Send + Sync;
-    /// What it sees of the node, and what its orders are carried out with.
+    /// Its view of the node, which is also used to carry out its orders.
     type World: Clone + Debug + Send + Sync;
-    /// What is counted of its decisions.
+    /// The counts of its decisions.
     type Counts: Debug + Default + Send + Sync;
 
-    /// What it holds, for the log.
+    /// The name of its content, for log lines.
     const HOLDS: &'static str;
     /// The limit on the size of its batches.
     const BATCH_LIMIT: &'static Limit;
@@ -46,7 +46,7 @@ pub trait Hosted:
         false
     }
 
-    /// Does it take this command while its ISR is below `min.insync.replicas`? A write fails then.
+    /// Whether it accepts this command while its ISR is below `min.insync.replicas`. A write fails then.
     fn takes_below_min_isr(command: &Self::Command) -> bool;
 
     /// The part of the state that a record changes; `None` for any.
@@ -59,16 +59,17 @@ pub trait Hosted:
         None
     }
 
-    /// The answer of a coordinator that is gone.
+    /// The response of an unloaded coordinator.
     fn gone() -> Self::Answer;
 
     /// The soft state of a ledger that starts now.
     fn resume(&self, options: Self::Options, world: &Self::World, rejections: &Rejections, now: Now) -> Self::Soft;
 
-    /// Answers all who wait, because the partition moves away or its log failed.
+    /// Fails all waiting requests, because the partition moves away or its log failed.
     fn abandon(soft: &mut Self::Soft, code: ErrorCode) -> Vec<(Ticket, Self::Answer)>;
 
-    /// What the last decision was to do without being asked again, now that the log has refused it.
+    /// After a failed append, returns a command that repeats the work of the last decision which no caller would
+    /// request again.
     fn unfinished(soft: &mut Self::Soft) -> Option<Self::Command>;
 
     /// Changes the settings.
@@ -88,20 +89,21 @@ pub trait Hosted:
     /// The records of one batch of the log, in their order.
     fn decode(batch: &Bytes) -> Result<Vec<Self::Record>, BatchError>;
 
-    /// Did the decision on these records leave the soft state alone? Then nothing has to be rebuilt if the log refuses them.
+    /// Whether the decision with these records left the soft state unchanged. Then a failed append needs no rebuild.
     fn leaves_soft_alone(records: &[Self::Record]) -> bool;
 
-    /// Counts what was decided since this was called last, and the memory that it takes.
+    /// Counts the decisions since the last call, and the ledger's memory.
     fn count(&self, soft: &mut Self::Soft, counts: &Self::Counts);
 
     /// Logs the events of the decisions since the last call.
     fn log_events(_soft: &mut Self::Soft, _counts: &Self::Counts, _now: Duration) {}
 
-    /// Carries out what the ledger has ordered; see `machine::DRIVER`.
+    /// Carries out an order: a side effect that the ledger requests once its records are committed. See
+    /// `machine::DRIVER`.
     fn carry_out(host: &Arc<Host<Self>>, order: Self::Answer);
 }
 
-/// What is counted of all coordinators of one kind.
+/// The metrics of all coordinators of one kind.
 #[derive(Debug, Default)]
 pub struct Counted<C> {
     /// Microseconds that it took to read a log.
@@ -110,7 +112,7 @@ pub struct Counted<C> {
     pub rejections: Rejections,
 }
 
-/// What comes with a command and is for the log, not for the ledger.
+/// The parameters of a command that apply to the log's append, not to the ledger.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Terms {
     /// For the first batch of a transaction: proof that it is open.

@@ -1,4 +1,4 @@
-//! Writes the markers of transactions that have ended, and tells the coordinator when they are safe.
+//! Writes the markers of ended transactions, and notifies the coordinator when they are durable.
 //!
 //! ```text
 //!  coordinator: Prepare committed ──order──▶ run ──▶ finish: append to every partition, then one sync each, all at once
@@ -6,9 +6,9 @@
 //!       └───────────────── MarkersWritten ───────────────┘
 //! ```
 //!
-//! Partitions of the offsets topic are marked by their group coordinators, so that pending offsets take effect together with the
-//! marker. A transactional id has at most one order in work, and only its end completes the transaction: a marker that came later
-//! would end the transaction after the one that it is for.
+//! The group coordinators write the markers in the offsets topic, so that pending offsets take effect together with the
+//! marker. A transactional id has at most one order in progress, and the transaction completes only when that order
+//! ends. Otherwise a late marker could end the next transaction.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -39,15 +39,15 @@ use super::host::{Asked, Host};
 use super::hosted::Terms;
 use super::{GroupCoordinators, remote_markers};
 
-/// The pause before what failed is tried again, doubled up to the longest.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// One try waits so long for replicas and disks.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The backoff before failed markers are retried. It doubles up to the maximum.
+const FIRST_RETRY_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// How long one attempt waits for replicas and disks.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Markers that are not written within this time raise a condition.
 const SLOW_MARKERS: Duration = Duration::from_secs(6);
 
-/// What is written to a partition when a transaction ends.
+/// The marker that is written to a partition when a transaction ends.
 #[derive(Clone, Copy, Debug)]
 pub struct Marker {
     pub producer: Producer,
@@ -56,13 +56,13 @@ pub struct Marker {
     pub transaction_version: i16,
 }
 
-/// A partition by name.
+/// A topic name and a partition number.
 pub type Place = (Str, i32);
 
 /// The partition of a transactional id, the epoch of its coordinator, and the id.
 type Name = (i32, LeaderEpoch, Str);
 
-/// An order, who gave it, and in which epoch.
+/// An order, with the coordinator that gave it and that coordinator's epoch.
 type Order = (Arc<Host<TransactionCoordinator>>, LeaderEpoch, MarkerOrder);
 
 /// Writes markers for the coordinators of this node.
@@ -78,22 +78,23 @@ pub struct MarkerWriter {
     diskless_brokers: BrokerClient,
     /// Notified whenever an order ends.
     pub finished: Notify,
-    /// What the transactions of all coordinators take in memory, in bytes.
+    /// The memory of the transactions of all coordinators, in bytes.
     remembered: Total,
-    /// As many as there are transactions that have ended and are not complete.
+    /// The queue is bounded by the number of transactions that have ended and are not complete.
     orders: mpsc::UnboundedSender<Order>,
     waiting: Mutex<Option<mpsc::UnboundedReceiver<Order>>>,
-    /// Orders in work, and whether others for the same transactional id were left aside meanwhile.
+    /// The orders in progress, and whether another order for the same transactional id was skipped meanwhile.
     in_work: Mutex<HashMap<Name, bool>>,
     /// Orders of which some markers could not be written yet.
     unplaced: AtomicUsize,
     /// Orders whose transaction could not be completed yet, though all markers are written.
     unreported: AtomicUsize,
-    /// For each order whose markers are being retried: when it began, and the first partition that failed, with its error.
+    /// For each order whose markers are being retried: when it began, and the first partition that failed, with its
+    /// error.
     failing: Mutex<BTreeMap<Name, (Duration, Place, ErrorCode)>>,
 }
 
-/// Counts something as long as it lives.
+/// Increments a counter until it is dropped.
 struct Counted<'a>(&'a AtomicUsize);
 
 impl<'a> Counted<'a> {
@@ -109,7 +110,7 @@ impl Drop for Counted<'_> {
     }
 }
 
-/// A marker that is in a log, or on its way there.
+/// The state of a marker's write to one partition.
 #[must_use]
 pub enum Written {
     Refused(ErrorCode),
@@ -146,7 +147,7 @@ impl MarkerWriter {
         }
     }
 
-    /// What the transactions of all coordinators take in memory, in bytes.
+    /// The memory of the transactions of all coordinators, in bytes.
     pub fn remembered(&self) -> &Total {
         &self.remembered
     }
@@ -178,7 +179,7 @@ impl MarkerWriter {
         codes.into_iter().map(condition).collect()
     }
 
-    /// Takes an order, unless one for the same transactional id is in work.
+    /// Accepts an order, unless one for the same transactional id is in progress.
     pub(super) fn accept(&self, host: &Arc<Host<TransactionCoordinator>>, order: MarkerOrder) {
         let Some(epoch) = host.epoch() else { return };
         let name = (host.number(), epoch, order.transactional_id.clone());
@@ -192,7 +193,7 @@ impl MarkerWriter {
         }
     }
 
-    /// Carries out orders until the node stops. What is not done then is ordered again at the next start.
+    /// Carries out orders until the node stops. The coordinators repeat the unfinished ones at the next start.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let Some(mut orders) = self.waiting.lock().take() else { return };
         let work = TaskTracker::new();
@@ -222,25 +223,25 @@ impl MarkerWriter {
             tracing::info!(target: "transactions", transactional_id = %id, producer, "aborting a transaction that exceeded its timeout");
         }
         let name = (host.number(), epoch, order.transactional_id.clone());
-        // A coordinator that pauses shows nothing, and orders again when it goes on.
+        // A coordinator that is backing off returns the default here, and repeats its orders when it resumes.
         let is_marked = host.look(|ledger, _| order.is_due(ledger)) && self.mark(host, epoch, &order).await;
         self.failing.lock().remove(&name);
         if is_marked {
             self.report(host, &order).await;
         }
         self.finished.notify_waiters();
-        let left_aside = self.in_work.lock().remove(&name).unwrap_or(false);
-        // A coordinator that leads on in a newer epoch has not been loaded again, and so has not ordered them again.
-        if left_aside || (!is_marked && host.epoch() != Some(epoch)) {
+        let was_skipped = self.in_work.lock().remove(&name).unwrap_or(false);
+        // A coordinator that still leads in a newer epoch was not reloaded, and so has not repeated its orders.
+        if was_skipped || (!is_marked && host.epoch() != Some(epoch)) {
             // The coordinator rejects commands while its ISR is too small, and nothing else would order them again.
             let again = || host.try_tell(Command::OrderMarkers(order.transactional_id.clone()));
             while again() == Err(ErrorCode::CoordinatorNotAvailable) {
-                tasks::sleep(LONGEST_PAUSE).await;
+                tasks::sleep(MAX_RETRY_BACKOFF).await;
             }
         }
     }
 
-    /// Marks every partition of the order; false where another coordinator is responsible by now.
+    /// Writes the marker to every partition of the order. Returns false if another coordinator has taken over.
     async fn mark(&self, host: &Host<TransactionCoordinator>, epoch: LeaderEpoch, order: &MarkerOrder) -> bool {
         let marker = Marker {
             producer: order.producer,
@@ -254,7 +255,7 @@ impl MarkerWriter {
         if types::canary::planted("marker-lost") {
             left.pop();
         }
-        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        let mut backoff = Backoff::new(FIRST_RETRY_BACKOFF, MAX_RETRY_BACKOFF);
         let mut unplaced = None;
         let began = self.clock.monotonic();
         loop {
@@ -264,7 +265,7 @@ impl MarkerWriter {
                 match code {
                     ErrorCode::None => {}
                     ErrorCode::UnknownTopicOrPartition if self.is_gone(&place) => {}
-                    // A newer incarnation has written there: nothing of this one can be open.
+                    // A newer producer epoch has written there, so this epoch has no open transaction in the partition.
                     ErrorCode::InvalidProducerEpoch => {
                         let id = &order.transactional_id;
                         tracing::warn!(target: "transactions", transactional_id = %id, topic = %place.0, partition = place.1, "skipping a transaction marker: the partition has a newer producer epoch");
@@ -310,7 +311,7 @@ impl MarkerWriter {
         drop(image);
         let writes = by_leader.into_iter().map(|(leader, places)| async move {
             let codes = match leader == self.node {
-                true => self.finish(self.begin(marker, &places), tasks::now() + PATIENCE).await,
+                true => self.finish(self.begin(marker, &places), tasks::now() + ATTEMPT_TIMEOUT).await,
                 false => remote_markers::write(brokers, leader, marker, &places).await,
             };
             places.into_iter().zip(codes)
@@ -318,10 +319,10 @@ impl MarkerWriter {
         tasks::join_all(writes.collect()).await.into_iter().flatten().collect()
     }
 
-    /// Tells the coordinator that the markers are written. What it writes then need not be waited for: should it be lost, or the
-    /// ledger be loaded again, the markers are ordered again.
+    /// Notifies the coordinator that the markers are written. This does not wait for the resulting record: if that is
+    /// lost or the ledger is reloaded, the coordinator orders the markers again.
     async fn report(&self, host: &Arc<Host<TransactionCoordinator>>, order: &MarkerOrder) {
-        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        let mut backoff = Backoff::new(FIRST_RETRY_BACKOFF, MAX_RETRY_BACKOFF);
         let mut unreported = None;
         loop {
             let transactional_id = order.transactional_id.clone();
@@ -335,15 +336,16 @@ impl MarkerWriter {
         }
     }
 
-    /// Is the partition deleted? One that the cluster has is only not here at the moment.
+    /// Whether the partition is deleted. A partition that is still in the metadata is only absent from this broker for
+    /// now.
     fn is_gone(&self, (topic, number): &Place) -> bool {
         let image = self.cluster.image();
         image.topic(topic).is_none_or(|topic| !topic.partitions.contains_key(number))
     }
 
-    /// Waits until markers are safe; a code for each place.
+    /// Waits until the markers are durable, and returns an error code for each partition.
     pub async fn finish(&self, written: Vec<Written>, deadline: Instant) -> Vec<ErrorCode> {
-        // All syncs run beside each other; only then each is waited for.
+        // Start all fsyncs first, so that they run concurrently, and then wait for each.
         for written in &written {
             if let Written::Appended(partition, records) = written
                 && records.needs_disk
@@ -395,7 +397,7 @@ impl MarkerWriter {
         places.iter().map(append).collect()
     }
 
-    /// Offsets that are pending in this partition of the offsets topic take effect or vanish.
+    /// Commits or discards the pending offsets in this partition of the offsets topic.
     fn end_offsets(&self, number: i32, marker: &Marker) -> Written {
         let command = GroupCommand::EndTransaction {
             producer: groups::Producer { id: marker.producer.id, epoch: marker.producer.epoch },

@@ -1,9 +1,9 @@
-//! Coordinators: one ledger for each partition of an internal topic that this node leads. Groups live in `__consumer_offsets`,
-//! transactions in `__transaction_state`, the state of share partitions in `__share_group_state`.
+//! Coordinators: one ledger for each partition of an internal topic that this node leads. Groups live in
+//! `__consumer_offsets`, transactions in `__transaction_state`, the state of share partitions in `__share_group_state`.
 //!
 //! ```text
 //!  handler ── ask(key, command) ──▶ host of the key's partition: decide ─▶ append ─▶ apply
-//!     ◀──────────── answer ─────────────  when everything appended so far is committed
+//!     ◀─────────── response ────────────  when everything appended so far is committed
 //!                                         ... and so are orders to the node: `markers` writes those of transactions
 //! ```
 
@@ -69,7 +69,7 @@ pub struct Coordinators<L: Hosted> {
     clock: Clock,
     /// How long a response waits for its records to be replicated.
     commit_timeout: Duration,
-    /// A deadline may have come nearer.
+    /// Notified when a deadline may have become earlier.
     sooner: Arc<Notify>,
     counted: Arc<Counted<L::Counts>>,
 }
@@ -80,8 +80,8 @@ impl<L: Hosted> Coordinators<L> {
         Coordinators { hosts, options, world, clock, commit_timeout, sooner: Arc::default(), counted: Arc::default() }
     }
 
-    /// This node leads a partition of the topic: its ledger is read from the log. Until that is done it is "loading"; an empty
-    /// log is done at once.
+    /// Loads the ledger of a partition that this node now leads. The coordinator is "loading" until that is done, which
+    /// is immediate for an empty log.
     pub fn lead(&self, partition: Arc<Partition>, term: Term) {
         let number = partition.number();
         let options = self.options.read().clone();
@@ -96,33 +96,34 @@ impl<L: Hosted> Coordinators<L> {
         }
     }
 
-    /// This node leads the partition no more: whoever waits is sent elsewhere.
+    /// Unloads the coordinator of a partition that this node no longer leads. Its waiting requests fail, so that their
+    /// clients find the new coordinator.
     pub fn resign(&self, number: i32) {
         if let Some(host) = self.hosts.write().remove(&number) {
             host.resign();
         }
     }
 
-    /// Settings have changed.
+    /// Applies changed settings.
     pub fn set_options(&self, options: L::Options) {
         *self.options.write() = options.clone();
         self.hosts.read().values().for_each(|host| host.set_options(&options));
     }
 
-    /// Asks the coordinator of a key. `partitions` is how many the topic has.
+    /// Submits a command to the coordinator of a key. `partitions` is the topic's partition count.
     pub fn ask(&self, key: &str, partitions: Option<usize>, command: L::Command) -> Result<Asked<L>, ErrorCode> {
         let partitions = partitions.ok_or(ErrorCode::CoordinatorNotAvailable)?;
         self.ask_at(partition_of(key, partitions), command, &Terms::default())
     }
 
-    /// Asks the coordinator of a partition, with terms for its log.
+    /// Submits a command to the coordinator of a partition, with terms for its log.
     pub fn ask_at(&self, number: i32, command: L::Command, terms: &Terms) -> Result<Asked<L>, ErrorCode> {
         let host = self.hosts.read().get(&number).cloned().ok_or(ErrorCode::NotCoordinator)?;
         host.check_backlog()?;
         host.ask_with(command, terms)
     }
 
-    /// Asks every coordinator of the node; says also whether some are still loading.
+    /// Submits a command to every coordinator of the node. Also returns whether any is still loading.
     pub async fn ask_all(&self, command: L::Command) -> (Vec<L::Answer>, bool) {
         let hosts = self.all();
         let mut answers = Vec::new();
@@ -131,7 +132,7 @@ impl<L: Hosted> Coordinators<L> {
             match asked {
                 Ok(pending) => answers.push(pending.answer().await),
                 Err(ErrorCode::CoordinatorLoadInProgress) => loading = true,
-                // One that is gone has nothing to say, and does not keep the others from speaking.
+                // An unloaded coordinator is skipped, and does not affect the responses of the others.
                 Err(_) => {}
             }
         }
@@ -153,20 +154,20 @@ impl<L: Hosted> Coordinators<L> {
         self.all().iter().filter_map(|host| host.condition()).collect()
     }
 
-    /// What is counted of them since the node started.
+    /// Their metrics since the node started.
     pub fn counted(&self) -> &Counted<L::Counts> {
         &self.counted
     }
 
-    /// How many of them are in each phase, in Kafka's words.
+    /// The number of coordinators in each state, with Kafka's names.
     pub fn phases(&self) -> [(&'static str, usize); 3] {
         let phases: Vec<&str> = self.all().iter().map(|host| host.phase()).collect();
         ["loading", "active", "failed"].map(|phase| (phase, phases.iter().filter(|other| **other == phase).count()))
     }
 
-    /// Lets time pass for all ledgers, as long as the node runs.
+    /// Runs the timers of all ledgers, as long as the node runs.
     pub async fn keep_time(&self) {
-        /// Without any deadline: nothing changes before somebody asks something.
+        /// The wait without any deadline. Nothing changes then until a request arrives.
         const FAR: Duration = Duration::from_secs(3_600);
         loop {
             let sooner = self.sooner.notified();
@@ -184,7 +185,7 @@ impl<L: Hosted> Coordinators<L> {
 }
 
 impl GroupCoordinators {
-    /// Topics are gone: so are the offsets committed for them, as soon as the groups are loaded.
+    /// Removes the committed offsets of deleted topics, as soon as the groups are loaded.
     pub fn topics_deleted(&self, topics: &[DeletedTopic]) {
         self.hosts.read().values().for_each(|host| host.tell(Command::TopicsDeleted(topics.to_vec())));
     }
@@ -209,7 +210,7 @@ impl GroupCoordinators {
         self.world.show(image);
     }
 
-    /// Topics were made, have grown, or are gone: groups that read them are assigned anew.
+    /// These topics were created, extended or deleted. The groups that read them get new assignments.
     pub fn topics_changed(&self, topics: &[Str]) {
         self.hosts.read().values().for_each(|host| host.tell(Command::TopicsChanged(topics.to_vec())));
     }
@@ -263,7 +264,7 @@ impl GroupCoordinators {
         }
     }
 
-    /// What the groups of all of them take.
+    /// The memory use of all groups.
     pub fn usage(&self) -> &Usage {
         self.world.usage()
     }
@@ -283,7 +284,7 @@ impl TransactionCoordinators {
 
 #[cfg(any(test, feature = "simulation"))]
 impl<L: Hosted + PartialEq> Coordinators<L> {
-    /// Does every coordinator know what its log says, and nothing else?
+    /// Whether every coordinator's ledger equals a replay of its log.
     pub fn are_as_logged(&self) -> bool {
         self.hosts.read().values().all(|host| host.is_as_logged())
     }

@@ -12,11 +12,11 @@ use shares::coordinator::CoordinatorOptions;
 use transactions::TransactionOptions;
 use types::Str;
 
-/// Members that start together belong in the first generation: who has its partitions already hears of the others only seconds later, at
-/// its first heartbeat.
-const LEAST_INITIAL_DELAY_MS: i32 = 3;
+/// Members that start together should share the first generation. A member that already has its partitions learns of
+/// the others only seconds later, at its first heartbeat.
+const MIN_INITIAL_DELAY_MS: i32 = 3;
 
-/// The settings of group coordinators, with what was set for single groups.
+/// The settings of group coordinators, with the overrides of individual groups.
 pub fn group_options(settings: &Settings, live: &LiveConfig, image: &ClusterImage) -> GroupOptions {
     let of_node = live.group_options(settings, None);
     let of_group =
@@ -25,7 +25,7 @@ pub fn group_options(settings: &Settings, live: &LiveConfig, image: &ClusterImag
     GroupOptions {
         min_session_timeout_ms: settings.get_int("group.min.session.timeout.ms"),
         max_session_timeout_ms: settings.get_int("group.max.session.timeout.ms"),
-        initial_rebalance_delay_ms: settings.get_int("group.initial.rebalance.delay.ms").max(LEAST_INITIAL_DELAY_MS),
+        initial_rebalance_delay_ms: settings.get_int("group.initial.rebalance.delay.ms").max(MIN_INITIAL_DELAY_MS),
         max_group_size: settings.get_int("group.max.size").min(settings.get_int("vltava.max.group.members")) as usize,
         consumer: consumer_options(settings, &of_node),
         consumer_of_group: Arc::new(
@@ -83,7 +83,7 @@ pub(super) fn update_group(
     holds.insert(name.clone(), own.vltava_heartbeat_hold_ms);
 }
 
-/// The settings of groups of the consumer protocol, on top of which a group's own stand.
+/// The settings of a group of the consumer protocol: the broker's, with the group's overrides.
 fn consumer_options(settings: &Settings, own: &config::GroupOptions) -> ConsumerOptions {
     let within = |value: i32, key: &str| {
         let bound = |end: &str| settings.get_int(&format!("group.consumer.{end}.{key}"));

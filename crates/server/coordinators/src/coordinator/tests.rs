@@ -24,7 +24,7 @@ use super::crash_tests::commit;
 use super::host::MAX_HELD_BACK;
 use super::{ClusterTopics, GroupCoordinators, MarkerWriter, Terms, TransactionCoordinators};
 
-/// Longer than anybody pauses between two attempts.
+/// Longer than any backoff between two attempts.
 const PAUSES: Duration = Duration::from_secs(5);
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -52,7 +52,7 @@ impl World {
         World { directory, partitions, groups, transactions, markers }
     }
 
-    /// The first partition of a topic, which nobody leads yet.
+    /// The first partition of a topic, without a leader yet.
     fn partition(&self, topic: &str) -> Arc<Partition> {
         let id = Uuid::from_random(runtime::random_bytes());
         let log = self.directory.create_log(TopicPartition::new(topic, 0), id, Arc::default());
@@ -65,7 +65,7 @@ impl World {
         self.transactions.ask_at(0, command, &Terms::default()).expect("there is a coordinator").answer().await
     }
 
-    /// A producer takes a transactional id that nobody has had.
+    /// Initializes a producer with a new transactional id.
     async fn begin(&self, id: &Str, producer_id: i64) -> Answer {
         let asked = InitProducerId {
             transactional_id: id.clone(),
@@ -164,7 +164,7 @@ async fn markers_that_wait_for_a_leader_raise_a_condition_until_it_is_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn markers_are_not_forgotten_where_the_new_epoch_starts_below_the_minimum_isr() {
+async fn markers_are_written_if_the_new_epoch_starts_below_the_minimum_isr() {
     let world = World::on(&Disk::memory());
     let (state, written, id) = commit_without_markers(&world).await;
     state.set_rules(Arc::new(TopicRules { produce: ProduceRules::default(), min_in_sync: 2, deletes: true }));
@@ -200,7 +200,7 @@ async fn deposed_coordinator_writes_no_marker_in_the_epoch_of_its_successor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn markers_are_not_forgotten_where_the_coordinator_leads_on_in_a_new_epoch() {
+async fn markers_are_written_if_the_coordinator_keeps_leading_in_a_new_epoch() {
     let world = World::on(&Disk::memory());
     let (state, written, id) = commit_without_markers(&world).await;
     state.become_leader(view(2));
@@ -211,7 +211,7 @@ async fn markers_are_not_forgotten_where_the_coordinator_leads_on_in_a_new_epoch
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_coordinator_goes_on_after_a_full_disk_without_reading_its_log_again() {
+async fn coordinator_resumes_after_a_full_disk_without_reading_its_log_again() {
     let simulated = SimulatedDisk::new(1);
     let world = World::on(&simulated.disk());
     let partition = world.partition(TRANSACTION_STATE);
@@ -229,9 +229,9 @@ async fn a_coordinator_goes_on_after_a_full_disk_without_reading_its_log_again()
     assert_eq!(world.transactions.counted().loads.count(), 1);
 }
 
-/// `log.flush.interval.messages` counts for the cluster's own topics, too, in every mode.
+/// `log.flush.interval.messages` also applies to internal topics, in every mode.
 #[tokio::test(start_paused = true)]
-async fn a_commit_waits_for_the_sync_that_the_offsets_topic_asks_for() {
+async fn commit_waits_for_the_fsync_that_the_offsets_topic_requires() {
     for flush_messages in [i64::MAX, 1] {
         let world = World::on(&Disk::memory());
         let partition = world.partition(CONSUMER_OFFSETS);
@@ -247,7 +247,7 @@ async fn a_commit_waits_for_the_sync_that_the_offsets_topic_asks_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn offsets_go_with_their_topic_though_the_disk_was_full() {
+async fn offsets_of_a_deleted_topic_are_removed_after_a_full_disk() {
     let simulated = SimulatedDisk::new(1);
     let world = World::on(&simulated.disk());
     let partition = world.partition(CONSUMER_OFFSETS);

@@ -1,4 +1,4 @@
-//! What groups see of the node: the cluster's topics, always those of the last image that was published, and what all groups take.
+//! The groups' view of the node: the topics of the last published image, and the memory use of all groups.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -10,7 +10,7 @@ use types::{LeaderEpoch, Str, Uuid};
 
 use super::Persister;
 
-/// A window on the cluster.
+/// A view of the cluster's topics.
 #[derive(Debug)]
 pub struct ClusterTopics {
     image: ArcSwap<ClusterImage>,
@@ -26,7 +26,7 @@ impl Default for ClusterTopics {
 }
 
 impl ClusterTopics {
-    /// A window that shows nothing yet.
+    /// A view without an image.
     pub fn new() -> ClusterTopics {
         ClusterTopics {
             image: ArcSwap::from_pointee(ClusterImage::new()),
@@ -35,12 +35,12 @@ impl ClusterTopics {
         }
     }
 
-    /// What the groups of the node take together.
+    /// The total memory use of the node's groups.
     pub(super) fn usage(&self) -> &Usage {
         &self.usage
     }
 
-    /// Shows another image.
+    /// Replaces the image.
     pub fn show(&self, image: Arc<ClusterImage>) {
         self.image.store(image);
     }

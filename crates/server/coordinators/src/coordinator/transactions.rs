@@ -1,4 +1,4 @@
-//! Transactions in a host: their ledger, and its records in the batches of the transaction topic.
+//! The transaction coordinator in a host: its ledger, and its records in the batches of the transaction topic.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ impl Hosted for TransactionCoordinator {
         soft.abandon(code)
     }
 
-    /// Markers are ordered again when the ledger goes on.
+    /// The ledger orders the markers again when it resumes.
     fn unfinished(_: &mut Soft) -> Option<Command> {
         None
     }
@@ -76,8 +76,8 @@ impl Hosted for TransactionCoordinator {
         Ok((batch, Origin::Coordinator { transaction_version: 0 }))
     }
 
-    /// A record that cannot be read is left out, with a line in the log: one damaged record must not make all transactions of
-    /// the partition unusable.
+    /// An unreadable record is logged and skipped, because one corrupt record must not make all transactions of the
+    /// partition unusable.
     fn decode(batch: &Bytes) -> Result<Vec<TransactionRecord>, BatchError> {
         let header = *BatchView::parse_stored(batch)?.header();
         if header.is_control() {

@@ -64,7 +64,8 @@ pub struct ShareParts {
     pub background: Group,
 }
 
-/// The share sessions and share partitions of a broker. The lock order is a session's state, `led`, a partition's state.
+/// The share sessions and share partitions of a broker. The lock order is a session's state, `led`, a partition's
+/// state.
 pub struct SharePartitions {
     pub(crate) parts: ShareParts,
     /// By group id and member id.

@@ -13,7 +13,8 @@ use types::SHARE_GROUP_STATE;
 use super::group_config::{GroupConfig, dismissed_ms};
 use super::{LedPartition, SharePartitions};
 
-/// The window of a worker that has crashed moves when its locks time out. That is routine, so the condition waits longer.
+/// The window of a worker that has crashed moves when its locks time out. That is routine, so the condition waits
+/// longer.
 const AFTER_LOCK: Duration = Duration::from_secs(3);
 const MAX_SESSIONS_KEY: &str = "group.share.max.share.sessions";
 

@@ -1,8 +1,8 @@
 //! Recognizes a group that keeps rebalancing, and the likely cause.
 //!
-//! Rebalances count in *rounds*: those within two seconds are one round, and a member that joins starts none. So neither
-//! the start of an application nor its stop is a repetition. Three rounds mark the group until it has been calm for a
-//! while. Each entry carries the count, because one round of a large group can displace all earlier entries.
+//! Rebalances count in *rounds*: those within two seconds are one round, and a member that joins starts none. So
+//! neither the start of an application nor its stop is a repetition. Three rounds mark the group until it has been calm
+//! for a while. Each entry carries the count, because one round of a large group can displace all earlier entries.
 
 use std::time::Duration;
 
