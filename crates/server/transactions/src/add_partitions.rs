@@ -1,7 +1,7 @@
-//! AddPartitionsToTxn (24) and AddOffsetsToTxn (25): partitions become part of a transaction, or are asked about.
+//! AddPartitionsToTxn (24) and AddOffsetsToTxn (25): adds partitions to a transaction, or verifies that it has them.
 //!
-//! The first partition begins the transaction. Partitions that are part of it already cost nothing. While the transaction before is
-//! not finished the request waits; see `hold`.
+//! The first partition begins the transaction. Adding partitions that it already has writes nothing. The request waits
+//! while the previous transaction is not complete; see `hold`.
 
 use machine::Ticket;
 use types::{ErrorCode, Str};
@@ -9,31 +9,31 @@ use types::{ErrorCode, Str};
 use crate::coordinator::Turn;
 use crate::{Answer, Command, Partitions, Producer, Transaction, TransactionState};
 
-/// Partitions are to become part of a transaction.
+/// A request to add partitions to a transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AddPartitions {
     /// The transactional id.
     pub transactional_id: Str,
-    /// Who writes.
+    /// The producer's id and epoch.
     pub producer: Producer,
-    /// The version of transactions that the client speaks.
+    /// The client's transaction version.
     pub client_version: i16,
-    /// The partitions; those of the offsets topic stand for groups.
+    /// The partitions. A group is represented by its partition of the offsets topic.
     pub partitions: Partitions,
 }
 
-/// Are these partitions part of the transaction?
+/// A request to verify that partitions are part of the transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VerifyPartitions {
     /// The transactional id.
     pub transactional_id: Str,
-    /// Who writes.
+    /// The producer's id and epoch.
     pub producer: Producer,
     /// The partitions.
     pub partitions: Partitions,
 }
 
-/// What was found of one partition.
+/// The result for one partition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VerifiedPartition {
     /// The topic.
@@ -45,7 +45,7 @@ pub struct VerifiedPartition {
 }
 
 impl VerifyPartitions {
-    /// The same answer for every partition.
+    /// The same response for every partition.
     pub(crate) fn answered(self, error: ErrorCode) -> Answer {
         let partitions = self.partitions.into_iter();
         let verified = partitions.flat_map(|(topic, numbers)| {
@@ -71,7 +71,7 @@ impl Turn<'_> {
         }
     }
 
-    /// The transaction with the partitions; `None` where it has them.
+    /// The transaction with the partitions added; `None` if it already has them.
     fn check_added(&self, command: &AddPartitions) -> Result<Option<Transaction>, ErrorCode> {
         let transaction = self.check_writer(&command.transactional_id, command.producer)?;
         if transaction.state.is_prepared() {
@@ -122,8 +122,8 @@ impl Turn<'_> {
         self.answer(ticket, answer);
     }
 
-    /// Is this the present incarnation of the producer? While a transaction is being finished its successor is as well: the
-    /// client may know of it already.
+    /// Checks that this is the producer's current id and epoch. While a transaction is completing, its successor is
+    /// accepted too, because the client may already know it.
     fn check_writer(&self, transactional_id: &Str, producer: Producer) -> Result<&Transaction, ErrorCode> {
         if transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);

@@ -1,7 +1,6 @@
-//! `Command` and `Answer`: what a coordinator can be asked, and what it says.
+//! `Command` and `Answer`: the coordinator's requests and responses.
 //!
-//! Every command has its file; here they only stand in a row, together with what a request is told when its answer cannot
-//! be given.
+//! Each command has its own file. This one lists them, and defines the error response of each.
 
 use types::{ErrorCode, Str};
 
@@ -10,12 +9,12 @@ use crate::{
     Producer, Transaction, VerifiedPartition, VerifyPartitions,
 };
 
-/// What can be asked of the transactions of one partition of the transaction topic.
+/// A request to the coordinator of one partition of the transaction topic.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
     /// InitProducerId (22) with a transactional id.
     InitProducerId(InitProducerId),
-    /// AddPartitionsToTxn (24), AddOffsetsToTxn (25), and what Produce and TxnOffsetCommit add by themselves.
+    /// AddPartitionsToTxn (24), AddOffsetsToTxn (25), and the implicit additions of Produce and TxnOffsetCommit.
     AddPartitions(AddPartitions),
     /// AddPartitionsToTxn (24) with `VerifyOnly`: are these partitions part of the transaction?
     VerifyPartitions(VerifyPartitions),
@@ -23,37 +22,37 @@ pub enum Command {
     End(EndTransaction),
     /// The markers that were ordered are in the logs of all partitions.
     MarkersWritten(MarkersWritten),
-    /// An order for markers of this id was not taken, because another was in work: order them again if they are still wanted.
+    /// The driver skipped a marker order for this id because another was in progress. Repeats it if it is still needed.
     OrderMarkers(Str),
-    /// DescribeTransactions (65), one of them.
+    /// DescribeTransactions (65), for one transactional id.
     Describe(Str),
     /// ListTransactions (66).
     List(ListTransactions),
 }
 
-/// What a command is answered.
+/// The response to a command.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
-    /// To `Command::InitProducerId` and `Command::End`: who may write from here on.
+    /// To `Command::InitProducerId` and `Command::End`: the producer id and epoch to use from now on.
     Producer(Result<Producer, ErrorCode>),
-    /// To the same, where the answer takes a new producer id: ask again with one.
+    /// To the same commands, if they need a new producer id. The driver must repeat the command with one.
     NeedsProducerId,
-    /// To `Command::VerifyPartitions`, in the order of the question.
+    /// To `Command::VerifyPartitions`, in request order.
     Verified(Vec<VerifiedPartition>),
     /// To `Command::Describe`.
     Described(Result<Box<Transaction>, ErrorCode>),
     /// To `Command::List`, in the order of the ids.
     Listed(Result<Vec<ListedTransaction>, ErrorCode>),
-    /// To the driver itself: write these markers, and say so with `Command::MarkersWritten`.
+    /// An order to the driver: write these markers, and report that with `Command::MarkersWritten`.
     WriteMarkers(MarkerOrder),
-    /// To the commands that have nothing to tell.
+    /// To the commands that return only an error code.
     Done(ErrorCode),
 }
 
 impl Answer {
-    /// The same answer, saying that it could not be given because of `code`, a reason of the log or of the driver.
+    /// The error response of the same type, for a failure of the log or the driver with this `code`.
     pub(crate) fn refused(self, code: ErrorCode) -> Answer {
-        let told = told_code(code);
+        let told = client_error(code);
         match self {
             Answer::Producer(_) | Answer::NeedsProducerId => Answer::Producer(Err(told)),
             Answer::Verified(partitions) => Answer::Verified(
@@ -61,7 +60,7 @@ impl Answer {
             ),
             Answer::Described(_) => Answer::Described(Err(told)),
             Answer::Listed(_) => Answer::Listed(Err(told)),
-            // The transaction is not prepared after all, or the ledger that comes next orders them again.
+            // Either the transaction was not prepared after all, or the next ledger orders the markers again.
             order @ Answer::WriteMarkers(_) => order,
             Answer::Done(_) => Answer::Done(told),
         }
@@ -69,7 +68,7 @@ impl Answer {
 }
 
 impl Command {
-    /// The answer to a command that is not decided, because of `code`.
+    /// The error response to a command that is rejected with `code` before it is decided.
     pub(crate) fn refused(self, code: ErrorCode) -> Answer {
         let kind = match self {
             Command::InitProducerId(_) | Command::End(_) => Answer::NeedsProducerId,
@@ -84,8 +83,8 @@ impl Command {
     }
 }
 
-/// What clients are told when the log of the transaction topic fails with `code`: they know the coordinator, not the log.
-fn told_code(code: ErrorCode) -> ErrorCode {
+/// Maps an error of the transaction topic's log to a coordinator error, because clients do not know about the log.
+fn client_error(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::NotEnoughReplicas
@@ -102,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_hear_of_the_coordinator_and_never_of_its_log() {
+    fn log_errors_become_coordinator_errors() {
         let told = Answer::Done(ErrorCode::None).refused(ErrorCode::NotEnoughReplicas);
         assert_eq!(told, Answer::Done(ErrorCode::CoordinatorNotAvailable));
         let told = Answer::NeedsProducerId.refused(ErrorCode::KafkaStorageError);

@@ -1,4 +1,5 @@
-//! `TransactionCoordinator`: the ledger over one partition of `__transaction_state`, and `Turn`, one decision being made.
+//! `TransactionCoordinator`, the ledger of one partition of `__transaction_state`, and `Turn`, the context of one
+//! decision.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,17 +17,17 @@ use crate::{Answer, Command, Decision, Soft, Transaction, TransactionOptions, Tr
 /// looking for the coordinator, which must not use up a short timeout. Kafka's first check can take 10 s.
 const GRACE_AFTER_LOAD_MS: i64 = 3_000;
 
-/// The transactions of one partition of the transaction topic, as its log has them.
+/// The ledger of one partition of the transaction topic: a replicated state machine with the transactions in its log.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TransactionCoordinator {
     pub(crate) transactions: BTreeMap<Str, Transaction>,
-    /// About what they take.
+    /// Their approximate memory.
     bytes: usize,
 }
 
 impl TransactionCoordinator {
-    /// The soft state of a coordinator that starts now: open transactions keep their deadlines, and the markers of prepared ones
-    /// are ordered at the first call of `expire`.
+    /// The soft state of a coordinator that starts now: open transactions keep their deadlines, and the markers of
+    /// prepared ones are ordered at the first call of `expire`.
     pub fn resume(&self, options: TransactionOptions, now: Now) -> Soft {
         let mut soft = Soft::new(options, now);
         soft.bytes.set(self.bytes);
@@ -45,7 +46,7 @@ impl TransactionCoordinator {
         soft
     }
 
-    /// What is known of a transactional id.
+    /// The state of a transactional id.
     pub fn transaction(&self, transactional_id: &str) -> Option<&Transaction> {
         self.transactions.get(transactional_id)
     }
@@ -55,7 +56,7 @@ impl TransactionCoordinator {
         self.transactions.len()
     }
 
-    /// Tells the other coordinators what this one takes now. Its next decision, which does so too, may be far away.
+    /// Publishes this coordinator's memory use to the others. Its next decision does so too, but may be far away.
     pub fn share_usage(&self, soft: &mut Soft) {
         soft.bytes.set(self.bytes);
     }
@@ -83,10 +84,10 @@ impl Soft {
         self.timers.schedule(Timer::TimeOut(id.clone()), now.after_ms(left_ms.saturating_add(until_check_ms)));
     }
 
-    /// The epoch that the client of a transaction that ended had before.
+    /// Remembers the epoch that the client had before its transaction ended.
     fn remember_last_epoch(&mut self, id: &Str, transaction: &Transaction) {
         match transaction.successor().epoch {
-            // Kept back for fencing: no client had the one before it in good order.
+            // This epoch is reserved for fencing, so it is not the result of a client's own end of a transaction.
             i16::MAX => {}
             0 => {
                 self.last_epochs.insert(id.clone(), LAST_EPOCH);
@@ -94,7 +95,7 @@ impl Soft {
             1.. => {
                 self.last_epochs.insert(id.clone(), transaction.producer.epoch - 1);
             }
-            // No epoch at all: such a record was never written here.
+            // A negative epoch. Vltava never writes such a record.
             _ => {}
         }
     }
@@ -134,8 +135,9 @@ impl Ledger for TransactionCoordinator {
     fn expire(&self, soft: &mut Soft, now: Now) -> Decision {
         let mut turn = Turn::begin(self, soft, now);
         let mut written = 0;
-        // A timer that is set again for this very moment waits for the next call, so that this one ends. After a long stop many are
-        // due at once: those whose records would make the batch too large follow in the next call as well.
+        // A timer that is rescheduled for this same moment waits for the next call, so that this call terminates. After
+        // a long stop many timers are due at once; those whose records would make the batch too large also wait for the
+        // next call.
         for _ in 0..turn.soft.timers.count_due(now.monotonic) {
             if written > turn.soft.options.max_record_bytes / 2 {
                 break;
@@ -158,13 +160,14 @@ impl Ledger for TransactionCoordinator {
     }
 }
 
-/// One decision being made: what it may read, what it may change, what it has decided so far.
+/// A turn: the context of one decision, with the durable state to read, the soft state to change, and the output so
+/// far.
 pub(crate) struct Turn<'a> {
     pub(crate) durable: &'a TransactionCoordinator,
     pub(crate) soft: &'a mut Soft,
     pub(crate) now: Now,
     pub(crate) out: Decision,
-    /// What the records of this turn will have changed: one turn may write a transactional id more than once.
+    /// The transactions that this turn has changed. One turn may write a transactional id more than once.
     changed: BTreeMap<Str, Transaction>,
 }
 
@@ -194,17 +197,17 @@ impl<'a> Turn<'a> {
         self.out.answers.push((ticket, answer));
     }
 
-    /// Asks the driver for something, once the records of this turn are committed.
+    /// Adds an order: a side effect that the driver carries out once the records of this turn are committed.
     pub(crate) fn order(&mut self, answer: Answer) {
         self.out.answers.push((DRIVER, answer));
     }
 
-    /// What is known of a transactional id, this turn's records included.
+    /// The state of a transactional id, including this turn's records.
     pub(crate) fn transaction(&self, transactional_id: &str) -> Option<&Transaction> {
         self.changed.get(transactional_id).or_else(|| self.durable.transactions.get(transactional_id))
     }
 
-    /// Writes the new state of a transactional id, and sets or lifts its deadline.
+    /// Writes the new state of a transactional id, and sets or cancels its deadline.
     pub(crate) fn write(&mut self, transactional_id: &Str, transaction: Transaction) {
         let id = match self.durable.transactions.get_key_value(transactional_id.as_str()) {
             Some((id, _)) => id.clone(),
@@ -229,7 +232,7 @@ impl<'a> Turn<'a> {
         self.out.records.push(record);
     }
 
-    /// What all coordinators would take with so many bytes more.
+    /// The memory of all coordinators with `bytes` added.
     pub(crate) fn memory_with(&self, bytes: usize) -> usize {
         self.soft.bytes.total().get().saturating_add(bytes)
     }
@@ -254,6 +257,6 @@ impl<'a> Turn<'a> {
 /// The time until an open transaction times out.
 fn left_ms(transaction: &Transaction, now: Now) -> i64 {
     let timeout_ms = i64::from(transaction.timeout_ms);
-    // Who sets the clock back does not make transactions last longer.
+    // Setting the clock back must not extend a transaction beyond its timeout.
     transaction.start_ms.saturating_add(timeout_ms).saturating_sub(now.wall_ms).min(timeout_ms)
 }

@@ -1,4 +1,4 @@
-//! DescribeTransactions (65): what is known of one transactional id (KIP-664).
+//! DescribeTransactions (65): the state of one transactional id (KIP-664).
 
 use machine::Ticket;
 use types::{ErrorCode, Str};

@@ -1,8 +1,8 @@
 //! EndTxn (26): a transaction commits or aborts.
 //!
-//! With version 2 of transactions (request version 5 and later) the epoch goes up with every end, so that nothing that is still
-//! on its way can land in the next transaction; the answer says who may write from here on. A request that comes again carries
-//! the epoch from before, and gets the same answer:
+//! In transaction version 2 (request version 5 and later), every end bumps the epoch, so that no delayed request can
+//! land in the next transaction. The response has the producer id and epoch to use from then on. A retry carries the
+//! previous epoch, and gets the same response:
 //!
 //! ```text
 //!                   abort                    commit
@@ -12,9 +12,9 @@
 //!   CompleteCommit  ✗          new epoch     same       ✗              ✗ = INVALID_TXN_STATE
 //! ```
 //!
-//! An abort without a transaction is allowed: a client cannot know whether what it sent has arrived. While the transaction before
-//! is not finished, an end of the next one waits for that. Before version 2 the epoch stays, Empty takes neither, and a complete
-//! transaction takes the end that it had.
+//! An abort without a transaction is allowed, because a client cannot know whether its requests have arrived. The end
+//! of a transaction waits until the previous one is complete. Before version 2, the epoch does not change, Empty
+//! accepts neither commit nor abort, and a complete transaction accepts only a repetition of its own end.
 
 use machine::Ticket;
 use types::{ErrorCode, Str};
@@ -24,28 +24,28 @@ use crate::markers::Ending;
 use crate::transaction::{LAST_EPOCH, NO_PRODUCER_ID};
 use crate::{Answer, Command, Producer, Transaction, TransactionState};
 
-/// A transaction is to end.
+/// An EndTxn request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EndTransaction {
     /// The transactional id.
     pub transactional_id: Str,
-    /// Who writes.
+    /// The producer's id and epoch.
     pub producer: Producer,
     /// Commit or abort?
     pub committed: bool,
-    /// The version of transactions that the client speaks.
+    /// The client's transaction version.
     pub client_version: i16,
-    /// A producer id that was never given to anybody, if the driver has one at hand.
+    /// An unused producer id, if the driver has one available.
     pub fresh_producer_id: Option<i64>,
 }
 
-/// What follows from the state of the transaction.
+/// The next step, which depends on the transaction's state.
 enum Next {
-    /// It is prepared; it begins now if it has not (an abort of nothing).
+    /// Prepare the transaction. `begins` is set for an abort without an open transaction.
     Prepare { begins: bool },
-    /// It has ended so before.
+    /// The transaction has already ended with this result.
     Ended,
-    /// It is ending so: wait.
+    /// The transaction is ending with this result, so the request waits.
     Ending,
 }
 
@@ -109,7 +109,7 @@ impl Turn<'_> {
         if !has_valid_epoch {
             return Err(ErrorCode::ProducerFenced);
         }
-        // Fencing has used up the epoch that is kept back for it: nobody may write under that. A new producer gets a new id.
+        // Fencing has used the reserved epoch, with which no producer may write. A new producer gets a new id.
         if known.state.is_complete() && present.epoch > LAST_EPOCH {
             return Err(ErrorCode::ProducerFenced);
         }
@@ -159,7 +159,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Writes that a prepared transaction is finished.
+    /// Writes the Complete record of a prepared transaction.
     pub(crate) fn complete(&mut self, id: &Str) {
         let Some(prepared) = self.transaction(id) else { return };
         let complete = Transaction {

@@ -1,6 +1,6 @@
-//! Transactional ids that nobody uses any more are removed (`transactional.id.expiration.ms`).
+//! Removes unused transactional ids (`transactional.id.expiration.ms`).
 //!
-//! Only ids without an open transaction expire. Long work is cut into turns that the log can take.
+//! Only ids without an open transaction expire. Long work is split into decisions that each fit into a batch.
 
 use crate::TransactionRecord;
 use crate::coordinator::Turn;
@@ -10,7 +10,7 @@ impl Turn<'_> {
     pub(crate) fn remove_expired(&mut self) {
         let options = &self.soft.options;
         let expired_before = self.now.wall_ms.saturating_sub(options.id_expiration_ms);
-        // Half of what the log takes: the sizes are estimates.
+        // Half of the batch limit, because the sizes are estimates.
         let mut room = options.max_record_bytes / 2;
         let mut next = self.now.after_ms(options.expiration_check_interval_ms);
         let transactions = self.durable.transactions.range(std::mem::take(&mut self.soft.expiry_cursor)..);

@@ -1,8 +1,8 @@
-//! Aborting a transaction whose producer did not end it: it took too long, or another producer took over.
+//! Aborts a transaction that its producer did not end, because it timed out or another producer took over.
 //!
-//! The epoch goes up by one, so that what the producer still writes is refused. Where the cluster's transactions have an epoch each
-//! (`transaction.version` 2), a producer that comes back and asks for the abort that it got hears of its new epoch and goes on: to it,
-//! its request has only come again (KAFKA-19367).
+//! The epoch is bumped, so that the producer's further writes are rejected. With `transaction.version` 2, where each
+//! transaction has its own epoch, a producer that returns and aborts the same transaction receives the new epoch and
+//! continues. Its request is treated as a retry (KAFKA-19367).
 
 use types::Str;
 
@@ -11,7 +11,7 @@ use crate::markers::Ending;
 use crate::{Producer, Transaction, TransactionState};
 
 impl Turn<'_> {
-    /// Aborts an open transaction that is past its time-out.
+    /// Aborts an open transaction that is past its timeout.
     pub(crate) fn time_out(&mut self, transactional_id: &Str) {
         if self.transaction(transactional_id).is_some_and(|it| it.state == TransactionState::Ongoing) {
             self.fence(transactional_id, Ending::TimedOut);
@@ -24,7 +24,7 @@ impl Turn<'_> {
         let Some(open) = self.transaction(transactional_id) else { return };
         let Producer { id, epoch } = open.producer;
         let prepared = Transaction {
-            // The last epoch is kept back for this: the step always exists.
+            // The last epoch is reserved for this, so the bump is always possible.
             producer: Producer { id, epoch: epoch.saturating_add(1) },
             state: TransactionState::PrepareAbort,
             client_version: level,

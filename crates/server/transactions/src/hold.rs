@@ -1,9 +1,9 @@
-//! Requests that wait for the transaction before them to be finished.
+//! Requests that wait for the previous transaction to complete.
 //!
-//! A producer that has ended its transaction begins the next one at once, often before the markers of the first are written.
-//! Kafka refuses it with CONCURRENT_TRANSACTIONS, and it asks again after a pause. Here the request waits, and is decided in the
-//! same turn that finishes the transaction: both records are written together. It does not wait longer than `hold_ms`, because
-//! the client's request timeout is unknown, and later responses on its connection wait with it.
+//! A producer that has ended its transaction begins the next one at once, often before the markers of the first are
+//! written. Kafka rejects that with CONCURRENT_TRANSACTIONS, and the producer retries after a backoff. Here the request
+//! waits, and is decided in the turn that completes the transaction, so both records are written together. It waits at
+//! most `hold_ms`, because the client's request timeout is unknown, and later responses on its connection wait with it.
 
 use machine::Ticket;
 use types::{ErrorCode, Str};
@@ -38,7 +38,7 @@ impl Turn<'_> {
         held.push(Held { ticket, command });
     }
 
-    /// The transaction of this id is finished: whoever waits is decided now.
+    /// Decides the waiting requests of this id, whose transaction has completed.
     pub(crate) fn release_held(&mut self, transactional_id: &Str) {
         let Some(held) = self.soft.held.remove(transactional_id.as_str()) else { return };
         self.soft.timers.cancel(Timer::Held(transactional_id.clone()));
@@ -47,7 +47,7 @@ impl Turn<'_> {
         }
     }
 
-    /// They have waited long enough.
+    /// Fails the waiting requests of this id after `hold_ms`.
     pub(crate) fn stop_holding(&mut self, transactional_id: &Str) {
         for Held { ticket, command } in self.soft.held.remove(transactional_id.as_str()).unwrap_or_default() {
             self.answer(ticket, command.refused(ErrorCode::ConcurrentTransactions));

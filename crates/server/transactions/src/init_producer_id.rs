@@ -1,9 +1,9 @@
-//! InitProducerId (22) with a transactional id: who may write under it from here on.
+//! InitProducerId (22) with a transactional id: assigns the producer id and epoch that may write from now on.
 //!
-//! A new id gets a producer id with epoch 0. A known one gets the next epoch, which fences whoever had the one before; a
-//! transaction that is open is aborted first. A producer that says who it is (KIP-360) recovers instead: it gets the next epoch
-//! only if it is the present one, and the same answer again if it asks again. When the epochs of a producer id are used up, a
-//! new producer id begins at 0.
+//! A new transactional id gets a producer id with epoch 0. A known one gets the next epoch, which fences the previous
+//! producer; an open transaction is aborted first. A producer that sends its id and epoch (KIP-360) recovers instead:
+//! it gets the next epoch only if it is the current producer, and a retry gets the same response. When the epochs of a
+//! producer id are exhausted, a new producer id starts at epoch 0.
 
 use machine::Ticket;
 use types::{ErrorCode, NO_TIMESTAMP, Str};
@@ -13,22 +13,22 @@ use crate::markers::Ending;
 use crate::transaction::{LAST_EPOCH, NO_PRODUCER_ID, Partitions};
 use crate::{Answer, Command, Producer, Transaction, TransactionState};
 
-/// A producer wants to write under a transactional id.
+/// An InitProducerId request with a transactional id.
 #[derive(Clone, Debug, PartialEq)]
 pub struct InitProducerId {
     /// The transactional id.
     pub transactional_id: Str,
     /// How long its transactions may stay open, in milliseconds.
     pub timeout_ms: i32,
-    /// Who it says it is; `None` for a producer that starts.
+    /// The id and epoch that the producer has; `None` for a new producer.
     pub expected: Option<Producer>,
-    /// A producer id that was never given to anybody, if the driver has one at hand.
+    /// An unused producer id, if the driver has one available.
     pub fresh_producer_id: Option<i64>,
 }
 
-/// What follows from the state of the transactional id.
+/// The next step, which depends on the state of the transactional id.
 enum Next {
-    /// Written, and answered with the producer in it.
+    /// Write this state, and respond with its producer.
     Write(Box<Transaction>),
     /// The open transaction must be aborted first.
     Fence,
@@ -83,7 +83,7 @@ impl Turn<'_> {
             return Err(ErrorCode::ProducerFenced);
         }
         match known.state {
-            // What the present incarnation has open is aborted for itself, or for a producer that starts, but not for an older one.
+            // The current producer or a new one may abort the open transaction, but an older one may not.
             TransactionState::Ongoing if command.expected.is_some_and(|expected| expected != known.producer) => {
                 return Err(ErrorCode::ProducerFenced);
             }
@@ -107,7 +107,7 @@ impl Turn<'_> {
         })))
     }
 
-    /// The incarnation that follows the present one; `None` where that takes a new producer id.
+    /// The next producer epoch; `None` if that needs a new producer id.
     fn following(&self, command: &InitProducerId, known: &Transaction) -> Result<Option<Producer>, ErrorCode> {
         let present = known.producer;
         let last_epoch = self.soft.last_epochs.get(command.transactional_id.as_str()).copied();
@@ -117,8 +117,8 @@ impl Turn<'_> {
                 if last_epoch != Some(expected.epoch) {
                     return Err(ErrorCode::ProducerFenced);
                 }
-                // It asks again, because it has not heard the answer: nobody else can have come in between. The epoch that is kept
-                // back for fencing is nobody's.
+                // This is a retry after a lost response, so no other producer can have come in between. The epoch that
+                // is reserved for fencing is never given to a producer.
                 Ok(if present.epoch > LAST_EPOCH { fresh } else { Some(present) })
             }
             _ if known.is_exhausted() => Ok(fresh),
@@ -126,7 +126,7 @@ impl Turn<'_> {
         }
     }
 
-    /// A producer that recovered may ask again with the epoch it had; one that starts leaves no room for that.
+    /// Remembers the previous epoch of a recovering producer, so that it can retry. A new producer clears that epoch.
     fn note_recovery(&mut self, id: &Str, expected: Option<Producer>, now: Producer) {
         match expected {
             None => {
@@ -140,7 +140,7 @@ impl Turn<'_> {
     }
 }
 
-/// Is it the present producer, or the one before whose epochs are used up, which did not hear of its new id?
+/// Whether this is the current producer, or its predecessor with exhausted epochs that has not received the new id.
 fn is_expected(expected: Producer, known: &Transaction) -> bool {
     expected.id == known.producer.id || (expected.id == known.previous_producer_id && expected.epoch >= LAST_EPOCH)
 }

@@ -1,4 +1,5 @@
-//! Transactions as a Ledger: one `TransactionCoordinator` per partition of `__transaction_state` (KIP-98, KIP-360, KIP-890).
+//! Transactions as a ledger: one `TransactionCoordinator` per partition of `__transaction_state` (KIP-98, KIP-360,
+//! KIP-890).
 //!
 //! ```text
 //!              AddPartitions              End                     MarkersWritten
@@ -9,13 +10,12 @@
 //!     └───────────────────────────────────────── InitProducerId ────────────────────────────────────┘
 //! ```
 //!
-//! A transaction is decided when its Prepare record is committed: from then on nothing can change how it ends, only finish it. The
-//! markers that tell the partitions are not written here: the ledger orders them (`Answer::WriteMarkers`, to
-//! `machine::DRIVER`), and hears when they are there (`Command::MarkersWritten`). A coordinator that starts orders those of every
-//! transaction that was prepared.
+//! A transaction's outcome is final once its Prepare record is committed. This crate does not write the markers to the
+//! partitions: the ledger orders them (`Answer::WriteMarkers`, to `machine::DRIVER`), and the driver reports when they
+//! are written (`Command::MarkersWritten`). A coordinator that starts orders the markers of every prepared transaction.
 //!
-//! Durable is one record a transactional id, its newest. `Soft` is what need not survive: deadlines, who waits for a transaction to
-//! be finished, and the epoch that a producer had before its present one.
+//! The durable state is the newest record of each transactional id. `Soft` has the state that is only in memory:
+//! deadlines, requests that wait for a transaction to complete, and each producer's previous epoch.
 //!
 //! A timeout or a successor fences a producer by bumping its epoch. In version 2, a producer that then aborts its
 //! already aborted transaction learns the new epoch and continues. After a restart, the coordinator resends the markers
@@ -53,5 +53,5 @@ pub use soft::Soft;
 pub use state::TransactionState;
 pub use transaction::{Partitions, Producer, Transaction};
 
-/// What a turn of the coordinator decides.
+/// The records and responses of one decision of the coordinator.
 pub type Decision = machine::Decision<TransactionRecord, Answer>;

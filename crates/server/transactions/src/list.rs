@@ -1,5 +1,5 @@
-//! ListTransactions (66), versions 0-2: the transactional ids of this partition, filtered by state, producer id and duration
-//! (version 1). The pattern of version 2 is matched by the driver.
+//! ListTransactions (66), versions 0-2: the transactional ids of this partition, filtered by state, producer id and
+//! duration (version 1). The pattern of version 2 is matched by the driver.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use types::Str;
 use crate::coordinator::Turn;
 use crate::{Answer, TransactionState};
 
-/// Transactional ids are to be listed.
+/// A ListTransactions request.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ListTransactions {
     /// Only those in one of these states; `None` for all.
@@ -27,7 +27,7 @@ pub struct ListedTransaction {
     pub transactional_id: Str,
     /// Its present producer id.
     pub producer_id: i64,
-    /// Where it stands.
+    /// The transaction's state.
     pub state: TransactionState,
 }
 

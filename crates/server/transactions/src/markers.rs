@@ -1,8 +1,9 @@
-//! Markers: what tells the partitions of a transaction how it has ended.
+//! Markers, which write a transaction's outcome to its partitions.
 //!
-//! The ledger orders them once the Prepare record is committed, never before: a marker cannot be taken back. The driver writes them
-//! to every partition, waits until they are safe, and says so; then the transaction is complete, and the next one may begin.
-//! Markers that are written twice, after a restart, do no harm: no transaction can have begun in between.
+//! The ledger orders them only after the Prepare record is committed, because a marker cannot be undone. The driver
+//! writes them to every partition, waits until they are durable, and reports that. The transaction is then complete,
+//! and the next one may begin. Writing markers twice after a restart is harmless, because no transaction can have begun
+//! in between.
 
 use machine::Ticket;
 use types::{ErrorCode, Str};
@@ -13,7 +14,7 @@ use crate::{Answer, Partitions, Producer, TransactionState};
 /// Why a transaction ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// Its producer said so.
+    /// Its producer sent EndTxn.
     Client,
     /// Another producer took over the transactional id.
     Fenced,
@@ -23,7 +24,7 @@ pub enum Ending {
     Resumed,
 }
 
-/// Markers to be written.
+/// An order to the driver to write markers. The driver carries it out once the Prepare record is committed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MarkerOrder {
     /// The transactional id.
@@ -41,7 +42,8 @@ pub struct MarkerOrder {
 }
 
 impl MarkerOrder {
-    /// Does the transaction still wait for just these markers? An order that was given twice may come when the next one is open.
+    /// Whether the transaction still waits for exactly these markers. A repeated order may arrive when the next
+    /// transaction is open.
     pub fn is_due(&self, coordinator: &crate::TransactionCoordinator) -> bool {
         let state = if self.committed { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort };
         let found = coordinator.transaction(&self.transactional_id);
@@ -49,7 +51,7 @@ impl MarkerOrder {
     }
 }
 
-/// The markers of an order are in all logs, and safe there.
+/// The markers of an order are durable in all logs.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MarkersWritten {
     /// The transactional id of the order.
@@ -73,7 +75,7 @@ impl Turn<'_> {
         self.order(Answer::WriteMarkers(order));
     }
 
-    /// Finishes the transaction, and decides who has waited for that.
+    /// Completes the transaction, and decides the requests that waited for that.
     pub(crate) fn markers_written(&mut self, ticket: Ticket, command: &MarkersWritten) {
         let id = &command.transactional_id;
         let ordered = self.transaction(id).filter(|it| it.state.is_prepared() && it.producer == command.producer);

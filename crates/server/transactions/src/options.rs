@@ -1,9 +1,10 @@
-//! `TransactionOptions`: the settings of a coordinator, with Kafka's defaults, and the limits of what it keeps in memory.
+//! `TransactionOptions`: the settings of a coordinator, with Kafka's defaults, and the limits of what it keeps in
+//! memory.
 
 /// The settings of a coordinator.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TransactionOptions {
-    /// `transaction.max.timeout.ms`: a producer that asks for more is refused.
+    /// `transaction.max.timeout.ms`: a producer that requests a longer timeout is rejected.
     pub max_timeout_ms: i32,
     /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`: a transaction is aborted at the first multiple of
     /// this after its deadline. The default here is the deadline itself; a broker passes its setting.
@@ -14,17 +15,17 @@ pub struct TransactionOptions {
     pub expiration_check_interval_ms: i64,
     /// The finalised level of the feature `transaction.version`.
     pub transaction_version: i16,
-    /// `max.message.bytes` of the transaction topic: what one record may take.
+    /// `max.message.bytes` of the transaction topic: the size limit of one record.
     pub max_record_bytes: usize,
-    /// Transactional ids in one partition of the transaction topic; more are refused with POLICY_VIOLATION.
+    /// Transactional ids in one partition of the transaction topic; more are rejected with POLICY_VIOLATION.
     pub max_transactional_ids: usize,
-    /// Bytes that the transactional ids of all coordinators take together, with the partitions of open transactions. What would take
-    /// more is refused with POLICY_VIOLATION.
+    /// The memory limit for the transactional ids of all coordinators, with the partitions of open transactions. A
+    /// request that would exceed it fails with POLICY_VIOLATION.
     pub max_bytes: usize,
     /// `add.partitions.to.txn.retry.backoff.max.ms`: how long a request waits for the previous transaction to complete,
     /// before it fails with CONCURRENT_TRANSACTIONS.
     pub hold_ms: i64,
-    /// Requests of one transactional id that wait so; more are told at once.
+    /// The maximum number of such waiting requests for one transactional id. Further ones fail at once.
     pub max_held: usize,
 }
 

@@ -1,7 +1,7 @@
 //! `TransactionRecord`: one entry of a partition of `__transaction_state`, and its bytes.
 //!
-//! The value's version follows the level of the feature `transaction.version`: 0 below 1, else 1. What is read here is kept for
-//! long: names are copied out of the large buffers that a log is read with.
+//! The value's version follows the level of the feature `transaction.version`: 0 below 1, else 1. Decoded records live
+//! long, so names are copied out of the log's large read buffers.
 
 use bytes::Bytes;
 use records::coordinator::{decode_value, encode_key, encode_value};
@@ -10,7 +10,7 @@ use types::Str;
 
 use crate::Transaction;
 
-/// What a record costs beside its own bytes, generously.
+/// A generous estimate of a record's overhead.
 const FRAME_BYTES: usize = 128;
 /// The same for one topic inside a record.
 const TOPIC_FRAME_BYTES: usize = 16;
@@ -27,12 +27,12 @@ pub enum TransactionRecord {
         /// The version of the value.
         version: i16,
     },
-    /// A transactional id is gone.
+    /// The tombstone of a transactional id.
     Removed {
         /// The id.
         transactional_id: Str,
     },
-    /// Something else, kept as it is.
+    /// A record of an unknown type, kept unchanged.
     Unknown {
         /// The key's bytes, with the type number in front.
         key: Bytes,
@@ -44,20 +44,20 @@ pub enum TransactionRecord {
 /// Why a record cannot be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// The bytes are not what their key says.
+    /// The bytes do not match the record type in the key.
     #[error("malformed transaction record: {0}")]
     Malformed(#[from] RecordError),
-    /// The record names a state that there is not.
+    /// The record has an unknown state.
     #[error("unknown transaction state {0}")]
     UnknownState(i8),
-    /// A name is longer than the record can say.
+    /// A name is too long for the record format.
     #[error("cannot encode the record: {0}")]
     Unwritable(String),
 }
 
 impl TransactionRecord {
-    /// A transactional id in a state, for this level of `transaction.version`. What the version cannot say is left out here
-    /// already, so that memory never knows more than the log.
+    /// The record of a transactional id's state, for this level of `transaction.version`. Fields that the version lacks
+    /// are dropped here already, so that the state in memory never has more than the log.
     pub(crate) fn of(transactional_id: &Str, transaction: Transaction, level: i16) -> TransactionRecord {
         let version = TransactionLogValue::written_version(level);
         let transaction = match version {
@@ -103,7 +103,7 @@ impl TransactionRecord {
         Some(batch::BatchBuilder::new(0).append(0, Some(&key), value.as_deref(), &[]).size())
     }
 
-    /// About how many bytes it takes in the log; never less than it does.
+    /// An upper estimate of its size in the log.
     pub(crate) fn estimated_bytes(&self) -> usize {
         match self {
             TransactionRecord::Transaction { transactional_id, transaction, .. } => {
@@ -115,7 +115,7 @@ impl TransactionRecord {
     }
 }
 
-/// About how many bytes a transactional id takes in the log in this state; never less than it does.
+/// An upper estimate of the record's size for a transactional id in this state.
 pub(crate) fn estimated_bytes(transactional_id: &Str, transaction: &Transaction) -> usize {
     let topics = transaction.partitions.iter();
     let topics = topics.map(|(topic, numbers)| TOPIC_FRAME_BYTES + topic.len() + 4 * numbers.len());
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_records_are_refused() {
+    fn corrupt_records_are_rejected() {
         let key = Bytes::from_static(b"\0\0\0\x01p");
         assert!(TransactionRecord::from_bytes(Bytes::from_static(b"\0"), None).is_err());
         assert!(TransactionRecord::from_bytes(key.clone(), Some(Bytes::from_static(b"\0"))).is_err());

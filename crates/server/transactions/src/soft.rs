@@ -1,4 +1,4 @@
-//! `Soft`: what a coordinator keeps in memory only: deadlines, who waits, and the epochs before the present ones.
+//! `Soft`: the state that a coordinator keeps only in memory: deadlines, waiting requests and previous epochs.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +10,18 @@ use crate::hold::Held;
 use crate::timers::{Timer, Timers};
 use crate::{Answer, TransactionOptions};
 
-/// What need not survive the coordinator. Made by `TransactionCoordinator::resume`.
+/// The soft state: state that is not in the log, and is lost when the coordinator moves.
+/// `TransactionCoordinator::resume` creates it.
 #[derive(Debug)]
 pub struct Soft {
     pub(crate) options: TransactionOptions,
     pub(crate) timers: Timers,
-    /// Requests that wait for a transaction to be finished, at most `max_held` an id.
+    /// Requests that wait for a transaction to complete, at most `max_held` for each id.
     pub(crate) held: BTreeMap<Str, Vec<Held>>,
-    /// The epoch that a producer had before its present one, where it may still say so: a retry whose answer was lost
-    /// (KIP-360). At most one entry a transactional id.
+    /// Each producer's previous epoch, while a retry after a lost response may still carry it (KIP-360). There is at
+    /// most one entry for each transactional id.
     pub(crate) last_epochs: BTreeMap<Str, i16>,
-    /// About what the transactions that are here take, as a part of what those of all coordinators do.
+    /// The approximate memory of this coordinator's transactions, as its part of the total of all coordinators.
     pub(crate) bytes: Share,
     pub(crate) rejections: Rejections,
     /// The id at which an unfinished search for expired ids continues.
@@ -42,14 +43,14 @@ impl Soft {
         }
     }
 
-    /// Counts what is here with what other coordinators have, so that the limit holds for all of them together.
+    /// Counts this coordinator's memory in a shared total, so that the limit applies to all coordinators together.
     #[must_use]
     pub fn with_total(mut self, total: &Total) -> Soft {
         self.bytes.move_to(total);
         self
     }
 
-    /// Notes there what is rejected at a limit.
+    /// Records the rejections at a limit in `rejections`.
     #[must_use]
     pub fn with_rejections(mut self, rejections: Rejections) -> Soft {
         self.rejections = rejections;
@@ -66,15 +67,15 @@ impl Soft {
         self.options = options;
     }
 
-    /// Answers all who wait with this code, because the partition moves away or its log failed. The soft state is done with
-    /// afterwards: make a new one with `TransactionCoordinator::resume`.
+    /// Fails all waiting requests with this code, because the partition moves away or its log failed. The soft state is
+    /// unusable afterwards: create a new one with `TransactionCoordinator::resume`.
     pub fn abandon(&mut self, code: ErrorCode) -> Vec<(Ticket, Answer)> {
         self.timers = Timers::default();
         let held = std::mem::take(&mut self.held).into_values().flatten();
         held.map(|held| (held.ticket, held.command.refused(code))).collect()
     }
 
-    /// How many requests wait for an answer.
+    /// How many requests wait for a response.
     pub fn waiting(&self) -> usize {
         self.held.values().map(Vec::len).sum()
     }

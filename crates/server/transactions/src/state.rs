@@ -1,15 +1,15 @@
-//! `TransactionState`: where a transaction stands, with Kafka's numbers and names.
+//! `TransactionState`: the states of a transaction, with Kafka's codes and names.
 
-/// Where a transaction stands.
+/// The state of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum TransactionState {
     /// The producer has an epoch and no transaction yet.
     Empty,
-    /// Partitions are part of the transaction, and it is not decided how it ends.
+    /// The transaction has partitions, and its outcome is not decided.
     Ongoing,
-    /// It commits; not all partitions are told yet.
+    /// The commit is decided, but not all markers are written yet.
     PrepareCommit,
-    /// It aborts; not all partitions are told yet.
+    /// The abort is decided, but not all markers are written yet.
     PrepareAbort,
     /// It has committed.
     CompleteCommit,
@@ -44,7 +44,7 @@ impl TransactionState {
         TransactionState::ALL.get(usize::try_from(code).ok()?).copied()
     }
 
-    /// The name in answers.
+    /// The name in responses.
     pub fn name(self) -> &'static str {
         match self {
             TransactionState::Empty => "Empty",
@@ -63,7 +63,7 @@ impl TransactionState {
         TransactionState::ALL.into_iter().find(|state| state.name() == name)
     }
 
-    /// Is it decided, and not all partitions are told yet?
+    /// Whether the outcome is decided, but not all markers are written yet.
     pub fn is_prepared(self) -> bool {
         matches!(self, TransactionState::PrepareCommit | TransactionState::PrepareAbort)
     }
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_and_names_come_back() {
+    fn codes_and_names_round_trip() {
         for (number, state) in TransactionState::ALL.into_iter().enumerate() {
             assert_eq!(state.code(), number as i8);
             assert_eq!(TransactionState::from_code(state.code()), Some(state));

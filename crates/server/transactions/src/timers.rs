@@ -1,18 +1,18 @@
-//! `Timer`: what a coordinator of transactions is to do when its time has come.
+//! `Timer`: the scheduled work of a transaction coordinator.
 
 use types::Str;
 
-/// All that it is to do.
+/// All timers of a coordinator.
 pub(crate) type Timers = machine::Timers<Timer>;
 
-/// What happens when the time has come.
+/// The action of a timer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// The open transaction of this id is past its time-out.
+    /// The open transaction of this id is past its timeout.
     TimeOut(Str),
     /// The markers of this id's prepared transaction are ordered again, because the coordinator has just started.
     Markers(Str),
-    /// Who waits for this id's transaction to be finished has waited long enough.
+    /// The requests that wait for this id's transaction to complete have timed out.
     Held(Str),
     /// Unused transactional ids are removed.
     Expiration,

@@ -1,4 +1,4 @@
-//! `Transaction`: all that is known durably of one transactional id, as its newest record has it.
+//! `Transaction`: the durable state of one transactional id, which is its newest record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,11 @@ use crate::TransactionState;
 
 /// No producer id.
 pub(crate) const NO_PRODUCER_ID: i64 = -1;
-/// The highest epoch that a producer gets. One is kept back, so that it can always be fenced.
+/// The highest epoch that a producer gets. One more is reserved, so that the producer can always be fenced.
 pub(crate) const LAST_EPOCH: i16 = i16::MAX - 1;
 
-/// About what a transactional id takes beside its name, its deadline included; a topic of its transaction, and a partition of that.
+/// The approximate memory of a transactional id with its deadline, of a topic in its transaction, and of a partition,
+/// excluding names.
 const ID_BYTES: usize = 1_024;
 const TOPIC_BYTES: usize = 256;
 const PARTITION_BYTES: usize = 8;
@@ -21,7 +22,7 @@ const PARTITION_BYTES: usize = 8;
 /// Partitions by topic.
 pub type Partitions = BTreeMap<Str, BTreeSet<i32>>;
 
-/// A producer in one of its incarnations.
+/// A producer id with one of its epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Producer {
     /// Its id.
@@ -30,18 +31,19 @@ pub struct Producer {
     pub epoch: i16,
 }
 
-/// What is known of a transactional id.
+/// The state of a transactional id.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Transaction {
     /// The producer that may write.
     pub producer: Producer,
-    /// The producer id before the last change of this state, -1 for none: tells a retry after ids were changed.
+    /// The producer id before the last change of this state, or -1. It identifies a retry after the id has changed.
     pub previous_producer_id: i64,
-    /// The producer id that takes over when the transaction is complete, because this one's epochs are used up; -1 for none.
+    /// The producer id that takes over when the transaction is complete, because this one's epochs are used up; -1 for
+    /// none.
     pub next_producer_id: i64,
     /// How long a transaction may stay open, in milliseconds.
     pub timeout_ms: i32,
-    /// Where it stands.
+    /// The transaction's state.
     pub state: TransactionState,
     /// The partitions it wrote to, or was about to.
     pub partitions: Partitions,
@@ -49,7 +51,7 @@ pub struct Transaction {
     pub start_ms: TimestampMs,
     /// When this record was written.
     pub last_update_ms: TimestampMs,
-    /// The version of transactions that the client speaks: with 2 and more the epoch goes up with each transaction.
+    /// The client's transaction version. From version 2, each transaction bumps the epoch.
     pub client_version: i16,
 }
 
@@ -69,7 +71,7 @@ impl Transaction {
         }
     }
 
-    /// Who writes once the transaction is complete.
+    /// The producer id and epoch that write once the transaction is complete.
     pub fn successor(&self) -> Producer {
         match self.next_producer_id {
             NO_PRODUCER_ID => self.producer,
@@ -77,12 +79,12 @@ impl Transaction {
         }
     }
 
-    /// May no further epoch be given to a client under this producer id?
+    /// Whether this producer id has no epoch left for a client.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.producer.epoch >= LAST_EPOCH
     }
 
-    /// About how many bytes it takes in memory under this id.
+    /// Its approximate memory, including this id.
     pub(crate) fn bytes(&self, transactional_id: &str) -> usize {
         let topics = self.partitions.iter();
         let topics = topics.map(|(topic, numbers)| TOPIC_BYTES + topic.len() + PARTITION_BYTES * numbers.len());
@@ -101,7 +103,7 @@ impl Transaction {
         self.partitions.get(topic).is_some_and(|known| known.contains(&partition))
     }
 
-    /// Adds partitions, with names of their own.
+    /// Adds partitions, and copies their topic names.
     pub(crate) fn add(&mut self, partitions: &Partitions) {
         for (topic, numbers) in partitions {
             match self.partitions.get_mut(topic.as_str()) {
@@ -113,10 +115,10 @@ impl Transaction {
         }
     }
 
-    /// What a record says. `None` where it names a state that is none.
+    /// Decodes a record's value. Returns `None` for an unknown state.
     pub(crate) fn from_value(value: &TransactionLogValue) -> Option<Transaction> {
         let state = TransactionState::from_code(value.transaction_status)?;
-        // A transaction that has not begun has none, whatever the record says.
+        // A transaction that has not begun has no partitions, even if the record lists some.
         let topics = value.transaction_partitions.iter().flatten().filter(|_| state != TransactionState::Empty);
         let partitions = topics.map(|topic| (topic.topic.detached(), topic.partition_ids.iter().copied().collect()));
         Some(Transaction {

@@ -27,7 +27,7 @@ pub fn init(fresh: Option<i64>) -> InitProducerId {
     }
 }
 
-/// A producer that recovers and says who it is.
+/// A producer that recovers, and sends its id and epoch.
 pub fn recover(expected: Producer, fresh: Option<i64>) -> InitProducerId {
     InitProducerId { expected: Some(expected), ..init(fresh) }
 }

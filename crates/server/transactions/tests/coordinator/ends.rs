@@ -1,4 +1,4 @@
-//! A transaction ends: by its producer, in both versions of the protocol, once and again.
+//! A producer ends its transaction, in both protocol versions, with and without retries.
 
 use transactions::{Command, Producer};
 
@@ -14,7 +14,7 @@ fn open(client_version: i16) -> Play {
     play
 }
 
-/// The code or producer that an end is answered at once; nothing is said of what waits.
+/// The error code or the producer in the immediate response to an end, or "waits".
 fn answer(play: &mut Play, who: Producer, committed: bool, version: i16) -> String {
     play.said();
     play.ask("ends", if committed { commit(who, version) } else { abort(who, version) });
@@ -67,7 +67,7 @@ fn a_commit_of_version_2_takes_the_next_epoch() {
 }
 
 #[test]
-fn an_end_that_comes_again_waits_for_the_markers_and_hears_the_same() {
+fn retried_end_waits_for_the_markers_and_gets_the_same_response() {
     for version in [0, 2] {
         let mut play = open(version);
         play.ask("commits", commit(producer(7, 0), version));
@@ -121,7 +121,7 @@ fn version_0_ends_nothing_that_is_not_open() {
 }
 
 #[test]
-fn an_abort_of_nothing_is_complete_at_once() {
+fn abort_without_a_transaction_completes_at_once() {
     let mut play = Play::at_level(2);
     play.ask("a", Command::InitProducerId(init(Some(7))));
     play.said();
@@ -182,7 +182,7 @@ fn a_prepared_transaction_is_finished_by_the_next_coordinator() {
 }
 
 #[test]
-fn an_order_that_was_left_aside_is_given_again_only_while_it_is_wanted() {
+fn skipped_order_is_repeated_only_while_it_is_needed() {
     let mut play = open(2);
     play.ask("commits", commit(producer(7, 0), 2));
     play.ask("again", Command::OrderMarkers("x".into()));

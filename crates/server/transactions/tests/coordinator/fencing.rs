@@ -1,4 +1,4 @@
-//! Transactions that others end: another producer takes over, or the time is over.
+//! Transactions that the coordinator aborts, because another producer takes over or they time out.
 
 use transactions::{AddPartitions, Command, InitProducerId, TransactionOptions, TransactionState};
 use types::Str;
@@ -40,7 +40,7 @@ fn a_second_producer_aborts_what_the_first_left_open_and_waits_for_that() {
 }
 
 #[test]
-fn who_was_overtaken_does_not_abort_what_his_successor_has_open() {
+fn replaced_producer_does_not_abort_the_transaction_of_its_successor() {
     for level in [1, 2] {
         let mut play = open(level);
         play.ask("b", Command::InitProducerId(init(None)));
@@ -113,7 +113,7 @@ fn a_transaction_that_overruns_is_aborted_at_the_next_check() {
 }
 
 #[test]
-fn many_transactions_that_time_out_at_once_are_aborted_in_turns_that_the_log_takes() {
+fn simultaneous_timeouts_are_split_into_batches_that_fit() {
     let mut play = Play::new(TransactionOptions { max_record_bytes: 1_000, ..TransactionOptions::default() });
     for number in 0..20 {
         let transactional_id = Str::from(format!("id-{number}"));
@@ -130,7 +130,7 @@ fn many_transactions_that_time_out_at_once_are_aborted_in_turns_that_the_log_tak
 }
 
 #[test]
-fn a_producer_that_was_timed_out_goes_on_also_when_the_coordinator_moves() {
+fn timed_out_producer_continues_after_the_coordinator_moves() {
     for recovers in [false, true] {
         let mut play = open(2);
         play.until(60_000);
@@ -148,7 +148,7 @@ fn a_producer_that_was_timed_out_goes_on_also_when_the_coordinator_moves() {
 }
 
 #[test]
-fn who_was_overtaken_stays_fenced_when_the_coordinator_moves() {
+fn replaced_producer_stays_fenced_when_the_coordinator_moves() {
     let mut play = open(2);
     play.ask("b", Command::InitProducerId(init(None)));
     play.mark();
@@ -195,7 +195,7 @@ fn a_transaction_that_ended_in_time_has_no_deadline() {
 }
 
 #[test]
-fn the_last_epoch_leaves_room_for_fencing() {
+fn last_epoch_is_reserved_for_fencing() {
     let mut play = Play::at_level(2);
     play.ask("a", Command::InitProducerId(init(Some(7))));
     let transactions::TransactionRecord::Transaction { transactional_id, mut transaction, version } =
@@ -212,7 +212,7 @@ fn the_last_epoch_leaves_room_for_fencing() {
     play.said();
     play.ask("a aborts", abort(last, 2));
     play.ask("a recovers", Command::InitProducerId(recover(last, Some(8))));
-    // Nobody hears of the epoch that was kept back.
+    // No producer receives the reserved epoch.
     expect(&mut play, &["60000 a aborts: PRODUCER_FENCED", "60000 log: x Empty 8/0", "60000 a recovers: 8/0"]);
 }
 

@@ -1,4 +1,4 @@
-//! The coordinator as a driver plays it: what is asked, what stands in the log, what is answered, which markers are ordered.
+//! Tests that drive the coordinator, and check its records, responses and marker orders.
 
 mod commands;
 mod ends;

@@ -1,8 +1,8 @@
-//! Random producers against a model of the partitions they write to, with retries, lost answers and coordinators that move.
+//! Random producers against a model of their partitions, with retries, lost responses and coordinator failovers.
 //!
-//! The model knows nothing of the coordinator's states. It knows what clients were told and what stands in the partitions, and
-//! checks what must hold whatever happens: a transaction commits everywhere or nowhere, a commit that was acknowledged is
-//! one, nobody who was fenced is ever accepted again, no incarnation is given out twice, no transaction stays open.
+//! The model does not know the coordinator's states, only the clients' responses and the partitions' contents. It
+//! checks these invariants: a transaction commits everywhere or nowhere, an acknowledged commit is committed, a fenced
+//! producer is never accepted again, no producer epoch is assigned twice, and no transaction stays open.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,12 +67,12 @@ struct Client {
     producer: Option<Producer>,
     /// The transaction it is in.
     serial: Option<Serial>,
-    /// What it last asked to end, for a retry.
+    /// Its last EndTxn request, for a retry.
     last_end: Option<(Producer, Serial, bool)>,
     asked: Option<(Ticket, Asked)>,
 }
 
-/// What a partition has of one producer id.
+/// A partition's state for one producer id.
 #[derive(Debug, Default)]
 struct Written {
     epoch: i16,
@@ -87,7 +87,7 @@ struct World {
     outcomes: BTreeMap<Serial, BTreeSet<bool>>,
     /// Ends that were acknowledged.
     acknowledged: BTreeMap<Serial, bool>,
-    /// Incarnations that were given to clients, by how: each to one client only.
+    /// The client that received each producer id and epoch. No two clients may receive the same.
     given: BTreeMap<(i64, i16), usize>,
     /// The client that last became the producer of a transactional id.
     holders: BTreeMap<Str, usize>,
@@ -139,7 +139,7 @@ impl World {
         Str::from(IDS[client % IDS.len()])
     }
 
-    /// Half of the clients speak version 2, where the cluster does.
+    /// Half of the clients use version 2, where the cluster does.
     fn version_of(&self, client: usize) -> i16 {
         if client < CLIENTS / 2 { 0 } else { self.play.options.transaction_version.min(2) / 2 * 2 }
     }
@@ -169,7 +169,7 @@ impl World {
                 }
             }
             Step::RepeatEnd { client } if self.clients[client].asked.is_none() => {
-                // Only a client that has not gone on repeats.
+                // Only a client that has not begun another transaction retries.
                 let it = &self.clients[client];
                 if let (Some((producer, serial, committed)), None) = (it.last_end, it.serial) {
                     self.end(client, producer, serial, committed);
@@ -238,7 +238,7 @@ impl World {
         self.clients[client].asked = Some((ticket, asked));
     }
 
-    /// Clients hear their answers.
+    /// Delivers the responses to the clients.
     fn hear(&mut self) {
         for (ticket, answer) in self.play.answered() {
             let asking = |it: &Client| it.asked.as_ref().is_some_and(|(asked, _)| *asked == ticket);
@@ -274,7 +274,7 @@ impl World {
         }
     }
 
-    /// The client is fenced, or does not know what became of its transaction: it writes no more under this epoch.
+    /// The client is fenced, or does not know its transaction's outcome, so it stops writing with this epoch.
     fn give_up(&mut self, client: usize) {
         self.clients[client].producer = None;
         self.clients[client].serial = None;
@@ -284,7 +284,7 @@ impl World {
     fn append(&mut self, client: usize, partition: i32, serial: Serial) {
         let Some(producer) = self.clients[client].producer else { return };
         let there = self.partitions[partition as usize].entry(producer.id).or_default();
-        // What a log does with an epoch that it knows to be over.
+        // A log rejects an epoch that is older than one it has seen.
         if producer.epoch < there.epoch {
             return self.give_up(client);
         }
@@ -308,7 +308,7 @@ impl World {
         }
     }
 
-    /// Everything that was begun is brought to its end.
+    /// Runs until all transactions have ended.
     fn rest(&mut self) {
         for _ in 0..4 {
             self.play.until(self.play.now_ms + TIMEOUT_MS as u64 + 1);
@@ -336,7 +336,7 @@ impl World {
 
 proptest! {
     #[test]
-    fn transactions_are_whole_and_fenced_producers_silent(
+    fn transactions_are_atomic_and_fenced_producers_cannot_write(
         steps in proptest::collection::vec(step(), 1..120),
         level in 0..=2i16,
         first_epoch in prop_oneof![Just(0), (i16::MAX - 6)..(i16::MAX - 1)],
@@ -350,7 +350,7 @@ proptest! {
         world.check();
         prop_assert_eq!(world.play.unanswered(), 0);
         prop_assert_eq!(&replay::<TransactionCoordinator>(&world.play.log), &world.play.coordinator);
-        // The bytes say all there is to say as well.
+        // The encoded records reproduce the state as well.
         let bytes = world.play.log.iter().map(|record| record.to_bytes().unwrap());
         let read: Vec<_> = bytes.map(|(key, value)| TransactionRecord::from_bytes(key, value).unwrap()).collect();
         prop_assert_eq!(&read, &world.play.log);

@@ -1,4 +1,4 @@
-//! Partitions become part of a transaction, or are asked about.
+//! Adding partitions to a transaction, and verifying them.
 
 use transactions::{Command, TransactionOptions, TransactionState};
 
@@ -28,7 +28,7 @@ fn the_first_partition_begins_the_transaction_and_known_ones_cost_nothing() {
 }
 
 #[test]
-fn only_the_present_producer_adds() {
+fn only_the_current_producer_adds_partitions() {
     let mut play = ready();
     play.ask("another id", add(producer(8, 0), &[0], 2));
     play.ask("older", add(producer(7, -1), &[0], 2));
@@ -50,7 +50,7 @@ fn only_the_present_producer_adds() {
 }
 
 #[test]
-fn a_question_is_answered_partition_by_partition_and_changes_nothing() {
+fn verification_has_a_result_per_partition_and_changes_nothing() {
     let mut play = ready();
     play.ask("asks", verify(producer(7, 0), &[0]));
     play.ask("adds", add(producer(7, 0), &[0, 2], 0));
@@ -74,7 +74,7 @@ fn a_question_is_answered_partition_by_partition_and_changes_nothing() {
 }
 
 #[test]
-fn a_question_before_anything_was_added_is_abortable() {
+fn verification_before_any_addition_is_abortable() {
     let mut play = ready();
     play.ask("asks", verify(producer(7, 0), &[0, 1]));
     expect(&mut play, &["0 asks: t-0 TRANSACTION_ABORTABLE, t-1 TRANSACTION_ABORTABLE"]);
@@ -95,7 +95,7 @@ fn an_addition_waits_for_the_transaction_before_and_is_written_with_its_completi
 }
 
 #[test]
-fn who_has_waited_too_long_or_finds_too_many_waiting_comes_again() {
+fn request_must_retry_after_the_hold_or_if_too_many_wait() {
     let mut play = Play::new(TransactionOptions { hold_ms: 100, max_held: 2, ..TransactionOptions::default() });
     play.ask("a", Command::InitProducerId(init(Some(7))));
     play.ask("adds", add(producer(7, 0), &[0], 0));
@@ -116,7 +116,7 @@ fn who_has_waited_too_long_or_finds_too_many_waiting_comes_again() {
 }
 
 #[test]
-fn more_partitions_than_a_record_takes_are_refused() {
+fn partitions_that_exceed_the_record_limit_are_rejected() {
     let mut play = Play::new(TransactionOptions { max_record_bytes: 200, ..TransactionOptions::default() });
     play.ask("a", Command::InitProducerId(init(Some(7))));
     let many: Vec<i32> = (0..100).collect();

@@ -1,4 +1,4 @@
-//! `Play`: drives a coordinator as a broker would, and writes down what it says.
+//! `Play`: drives a coordinator as a broker would, and records a transcript.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,7 +11,7 @@ use types::ErrorCode;
 
 use super::commands::written;
 
-/// A coordinator, its log, the time, the orders that wait, and who said what.
+/// A coordinator with its log, a clock, the pending orders and a transcript.
 pub struct Play {
     pub coordinator: TransactionCoordinator,
     pub soft: Soft,
@@ -22,7 +22,7 @@ pub struct Play {
     waiting: BTreeMap<Ticket, String>,
     next_ticket: Ticket,
     answers: Vec<(Ticket, Answer)>,
-    /// The most records that one passing of time wrote.
+    /// The largest number of records that one call of `expire` wrote.
     largest_turn: usize,
     lines: Vec<String>,
 }
@@ -51,14 +51,14 @@ impl Play {
         Play::new(TransactionOptions { transaction_version, ..TransactionOptions::default() })
     }
 
-    /// Begins with what another coordinator has left in the log.
+    /// Starts from a record that another coordinator has left in the log.
     pub fn after(&mut self, record: TransactionRecord) {
         self.coordinator.apply(&record);
         self.log.push(record);
         self.soft = self.coordinator.resume(self.options.clone(), Now::at_ms(self.now_ms));
     }
 
-    /// Asks something under a name; the ticket it got is returned.
+    /// Sends a command under a name for the transcript, and returns its ticket.
     pub fn ask(&mut self, name: &str, command: Command) -> Ticket {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
@@ -74,7 +74,7 @@ impl Play {
         self.ask("markers", written(&order));
     }
 
-    /// Lets time pass, firing every timer at its moment.
+    /// Advances the clock, and fires each timer at its deadline.
     pub fn until(&mut self, at_ms: u64) {
         while let Some(deadline) = self.coordinator.deadline(&self.soft) {
             let due_ms = deadline.as_millis() as u64;
@@ -99,27 +99,27 @@ impl Play {
         self.soft = self.coordinator.resume(self.options.clone(), Now::at_ms(self.now_ms));
     }
 
-    /// What was said since the last time.
+    /// The transcript since the last call.
     pub fn said(&mut self) -> Vec<String> {
         std::mem::take(&mut self.lines)
     }
 
-    /// What was answered since the last time.
+    /// The responses since the last call.
     pub fn answered(&mut self) -> Vec<(Ticket, Answer)> {
         std::mem::take(&mut self.answers)
     }
 
-    /// How many requests have no answer yet.
+    /// How many requests have no response yet.
     pub fn unanswered(&self) -> usize {
         self.waiting.len()
     }
 
-    /// The most records that one passing of time wrote.
+    /// The largest number of records that one call of `expire` wrote.
     pub fn largest_turn(&self) -> usize {
         self.largest_turn
     }
 
-    /// What is known of "x".
+    /// The state of "x".
     pub fn x(&self) -> &Transaction {
         self.coordinator.transaction("x").expect("x is known")
     }
@@ -143,13 +143,13 @@ impl Play {
     }
 
     fn note_answer(&mut self, ticket: Ticket, answer: Answer) {
-        let name = self.waiting.remove(&ticket).expect("a ticket is answered once, and only if it was handed out");
+        let name = self.waiting.remove(&ticket).expect("each issued ticket gets exactly one response");
         self.lines.push(format!("{} {name}: {}", self.now_ms, answer_words(&answer)));
         self.answers.push((ticket, answer));
     }
 }
 
-/// Compares a transcript with what it must be.
+/// Compares the transcript with the expected lines.
 #[track_caller]
 pub fn expect(play: &mut Play, lines: &[&str]) {
     assert_eq!(play.said(), lines);

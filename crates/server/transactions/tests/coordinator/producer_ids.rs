@@ -1,4 +1,4 @@
-//! Who may write under a transactional id: new ids, next epochs, recovery, used-up epochs.
+//! InitProducerId: new ids, epoch bumps, recovery and exhausted epochs.
 
 use transactions::{Command, InitProducerId, TransactionOptions};
 use types::Str;
@@ -26,7 +26,7 @@ fn in_epoch(epoch: i16) -> Play {
 }
 
 #[test]
-fn a_new_id_asks_for_a_producer_id_and_begins_at_epoch_0() {
+fn new_id_needs_a_producer_id_and_begins_at_epoch_0() {
     let mut play = Play::at_level(2);
     play.ask("a", inits(init(None)));
     play.ask("a", inits(init(Some(7))));
@@ -38,7 +38,7 @@ fn a_new_id_asks_for_a_producer_id_and_begins_at_epoch_0() {
 }
 
 #[test]
-fn what_nobody_may_ask_is_refused() {
+fn invalid_requests_are_rejected() {
     let mut play = Play::new(TransactionOptions { max_timeout_ms: 1_000, ..TransactionOptions::default() });
     let ask = |timeout_ms, id: &str| InitProducerId { transactional_id: Str::from(id), timeout_ms, ..init(Some(1)) };
     play.ask("empty", inits(ask(5, "")));
@@ -60,7 +60,7 @@ fn what_nobody_may_ask_is_refused() {
 }
 
 #[test]
-fn more_ids_than_allowed_are_refused_and_known_ones_go_on() {
+fn new_ids_beyond_the_limit_are_rejected_and_known_ones_continue() {
     let mut play = Play::new(TransactionOptions { max_transactional_ids: 1, ..TransactionOptions::default() });
     play.ask("x", inits(init(Some(1))));
     play.ask("y", inits(InitProducerId { transactional_id: Str::from("y"), ..init(Some(2)) }));
@@ -86,7 +86,7 @@ fn ids_and_partitions_take_memory_that_has_a_limit() {
 }
 
 #[test]
-fn new_ids_leave_room_for_the_transactions_of_those_that_are_there() {
+fn new_ids_leave_memory_for_the_transactions_of_existing_ones() {
     let mut play = Play::new(TransactionOptions { max_bytes: 100_000, ..TransactionOptions::default() });
     play.ask("x", inits(init(Some(1))));
     for id in 2..1_000 {
@@ -98,7 +98,7 @@ fn new_ids_leave_room_for_the_transactions_of_those_that_are_there() {
 }
 
 #[test]
-fn a_producer_that_recovers_gets_the_next_epoch_and_the_same_answer_when_it_asks_again() {
+fn recovering_producer_gets_the_next_epoch_and_the_same_response_on_a_retry() {
     let mut play = Play::at_level(2);
     play.ask("a", inits(init(Some(7))));
     play.ask("a", inits(recover(producer(7, 0), None)));
@@ -153,7 +153,7 @@ fn after_the_last_epoch_a_new_producer_id_begins() {
 }
 
 #[test]
-fn a_recovery_that_took_a_new_id_is_answered_again() {
+fn retried_recovery_gets_the_same_new_producer_id() {
     let mut play = in_epoch(i16::MAX - 1);
     play.ask("a", inits(recover(producer(7, i16::MAX - 1), Some(8))));
     play.ask("again", inits(recover(producer(7, i16::MAX - 1), None)));
@@ -174,7 +174,7 @@ fn the_end_of_a_transaction_in_the_last_epoch_brings_a_new_producer_id() {
         "a commits",
         Command::End(transactions::EndTransaction { fresh_producer_id: Some(8), ..end(last, true, 2) }),
     );
-    // The client has heard of its new id, the markers are not written yet.
+    // The client has received its new id, but the markers are not written yet.
     play.ask("a adds", add(producer(8, 0), &[1], 2));
     play.mark();
     play.ask("a repeats", commit(last, 2));
@@ -197,7 +197,7 @@ fn the_end_of_a_transaction_in_the_last_epoch_brings_a_new_producer_id() {
 }
 
 #[test]
-fn an_end_that_brought_a_new_producer_id_is_answered_again() {
+fn retried_end_gets_the_same_new_producer_id() {
     let mut play = in_epoch(i16::MAX - 1);
     let last = producer(7, i16::MAX - 1);
     let aborts = transactions::EndTransaction { fresh_producer_id: Some(8), ..end(last, false, 2) };

@@ -1,4 +1,4 @@
-//! What people ask: one transactional id, or all of them.
+//! Describing one transactional id, and listing all.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ fn three() -> Play {
 }
 
 #[test]
-fn ids_are_described_as_they_stand() {
+fn description_shows_the_current_state() {
     let mut play = three();
     for id in ["x", "y", "w", ""] {
         play.ask(id, Command::Describe(Str::from(id)));

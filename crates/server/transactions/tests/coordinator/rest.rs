@@ -1,4 +1,4 @@
-//! Transactional ids that nobody uses any more.
+//! The expiration of unused transactional ids.
 
 use transactions::{Command, InitProducerId, TransactionOptions};
 use types::Str;
@@ -37,7 +37,7 @@ fn an_unused_id_is_forgotten_and_one_with_an_open_transaction_is_not() {
 }
 
 #[test]
-fn many_expired_ids_are_removed_in_turns_that_the_log_takes() {
+fn many_expired_ids_are_removed_in_batches_that_fit() {
     let mut play = Play::new(short(600));
     for number in 0..5 {
         let id = Str::from(format!("id-{number}"));
@@ -48,6 +48,6 @@ fn many_expired_ids_are_removed_in_turns_that_the_log_takes() {
     play.until(12_000);
     assert_eq!(play.coordinator.id_count(), 0);
     assert_eq!(play.log.len(), before + 5);
-    // Two tombstones are all that half of such a log takes.
+    // Half of this batch limit holds only two tombstones.
     assert!(play.largest_turn() <= 2, "{}", play.largest_turn());
 }
