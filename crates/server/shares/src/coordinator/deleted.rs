@@ -1,7 +1,7 @@
 //! The records that retention or DeleteRecords removed before a share group had finished them.
 //!
-//! The leader counts them, and writes the count with the start offset that passes them. It is a tagged field, so a Kafka
-//! coordinator does not keep it.
+//! The leader counts them, and writes the count with the start offset that passes them. It is a tagged field, so a
+//! Kafka coordinator does not keep it.
 
 use types::TimestampMs;
 use wire::tags::ShareDeletedRecordsField;

@@ -36,7 +36,8 @@ pub enum Answer {
     Prune(Offset),
 }
 
-/// The share partitions of one partition of `__share_group_state`.
+/// The ledger of one partition of `__share_group_state`: a replicated state machine with the share partitions in its
+/// log.
 #[derive(Debug, Default)]
 pub struct ShareCoordinator {
     pub(super) entries: BTreeMap<ShareKey, Entry>,

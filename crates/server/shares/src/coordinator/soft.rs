@@ -55,7 +55,7 @@ impl Default for CoordinatorOptions {
     }
 }
 
-/// What a share coordinator keeps in memory only.
+/// The soft state: the state that a share coordinator keeps only in memory, and not in its log.
 #[derive(Debug)]
 pub struct Soft {
     /// The settings. Running timers keep their time when these change.
