@@ -21,7 +21,7 @@ use wire::{ProbeRequest, ProbeResponse};
 const LATE: u32 = 2;
 /// A longer gap between two ticks is a pause of this node.
 const PAUSE: u32 = 3;
-/// A check without a response for this long is reported. A node suspects nobody for as long after a pause.
+/// A check without a response for this long is reported. A node suspects no peer for as long after a pause.
 const REPORTED: u32 = 4;
 pub(super) const TIMEOUT: u32 = 8;
 /// The lease for taking writes outlasts an election of the controller. `grants.rs` has the one for acknowledging them.

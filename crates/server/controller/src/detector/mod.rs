@@ -61,9 +61,9 @@ pub struct FailureDetector {
     grants: Arc<Mutex<Grants>>,
     /// Probes go out at a tick, so that an idle node wakes once for both.
     ticked: Notify,
-    /// Since when the serving threads have been asked for a sign of life.
+    /// Since when the serving threads have had a liveness check pending.
     challenged: Watched<Option<Duration>>,
-    /// What the controller of this epoch must be told.
+    /// The links to report to the controller of this epoch.
     broken_links: Watched<(Option<LeaderEpoch>, BrokenLinks)>,
     /// A broker has reached this one, or has turned out to take no part.
     contacted: Notify,

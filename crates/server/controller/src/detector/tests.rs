@@ -16,7 +16,7 @@ struct Nodes {
     controller: (NodeId, i32),
     /// A node whose serving threads do not run.
     blocked: Option<NodeId>,
-    /// Who suspected whom.
+    /// The pairs of a suspecting node and its suspect.
     suspicions: Vec<(NodeId, NodeId)>,
     probes: usize,
 }
@@ -76,13 +76,13 @@ fn only_a_node_that_is_silent_for_the_timeout_is_suspected() {
             assert!(suspicions.iter().all(|it| it.1 == victim), "seed {seed}: {suspicions:?}");
             assert_eq!(suspicions.is_empty(), !is_long, "seed {seed}");
             nodes.run(6, |_| true, |_, _| true);
-            assert_eq!(nodes.suspicions, [], "seed {seed}: the node that was paused suspects nobody");
+            assert_eq!(nodes.suspicions, [], "seed {seed}: the node that was paused suspects no peer");
         }
     }
 }
 
 #[test]
-fn controller_fences_nobody_without_a_witness() {
+fn controller_fences_no_broker_without_a_witness() {
     let mut nodes = Nodes::new(4);
     nodes.run(40, |_| true, |from, to| from + to != 1);
     nodes.run(40, |_| true, |from, to| from != 0 && to != 0);

@@ -13,7 +13,7 @@ use wire::fitness::{Cause, MAX_PROBLEMS, Problem, Stage};
 
 /// A shorter symptom is not reported.
 const SUSPECTED_AFTER: Duration = Duration::from_millis(700);
-/// How long a node stays aside after the cause has ended. Each relapse doubles this, up to the maximum.
+/// How long a node still counts as unfit after the cause has ended. Each relapse doubles this, up to the maximum.
 const FIRST_HOLD: Duration = Duration::from_secs(4);
 const MAX_HOLD: Duration = Duration::from_secs(24);
 /// A problem is a relapse if the node has been fit for less than this.

@@ -133,7 +133,7 @@ impl Fitness {
 
     fn learn(&self, controller: NodeId, response: &FitnessData) {
         let (known, now, epoch) = (self.verdict.load(), self.clock.monotonic(), response.controller_epoch);
-        // A controller whose metadata thread is blocked still takes itself for the active one.
+        // A controller whose metadata thread is blocked still considers itself active.
         let is_deposed = known.is_younger(LIFETIME, now) && known.source.is_some_and(|(_, latest, _)| epoch < latest);
         if response.error_code != ErrorCode::None.code() || is_deposed {
             return;

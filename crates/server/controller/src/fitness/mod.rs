@@ -1,4 +1,5 @@
-//! A node that cannot work steps aside: it reports why, and the controller moves what fitter replicas can take.
+//! A node that cannot work reports why, and the controller moves its leaderships and ISR memberships to fitter
+//! replicas.
 //!
 //! ```text
 //!  lifecycle/self_check ─▶ judge ─▶ own report ── link ──▶ the active controller's table ─▶ elections, ISR changes

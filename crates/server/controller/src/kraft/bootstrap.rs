@@ -1,7 +1,8 @@
 //! Reads the records that formatting left for the first active controller.
 //!
 //! Vltava and Kafka up to 4.3 write them to `bootstrap.checkpoint`. Kafka 4.4 writes them to the snapshot at offset 0
-//! (KIP-1170), also for a static quorum. In both places they take effect only when a controller appends them to the log.
+//! (KIP-1170), also for a static quorum. In both places they take effect only when a controller appends them to the
+//! log.
 
 use std::path::Path;
 

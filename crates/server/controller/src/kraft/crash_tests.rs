@@ -1,7 +1,7 @@
-//! The metadata log on a disk that loses its power at any operation, also while it is read again.
+//! The metadata log on a disk that loses power at any operation, including during recovery.
 //!
-//! What was synced is there, in the log or in a snapshot. `quorum-state` says what it was last told to, or what it was being told: a vote is
-//! never taken back.
+//! Every fsynced record survives, in the log or in a snapshot. `quorum-state` has the last completed write or the one
+//! in progress, so a vote is never undone.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const CLUSTER: &str = "c";
 const NOW_MS: TimestampMs = 1_000_000;
 /// A metadata.version.
 const LEVEL: i16 = 30;
-/// A snapshot removes what it covers from a log that is larger.
+/// If the log is larger than this, a snapshot deletes the records that it covers.
 const KEEP_BYTES: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -57,12 +57,12 @@ struct World {
     log: Option<(MetadataLog, Arc<Log>)>,
     /// By offset, everything that was written or was about to be.
     written: Vec<String>,
-    /// So many of them are promised.
+    /// The number of those records that must survive.
     durable: usize,
     promised: Option<QuorumState>,
-    /// What was to be written over it.
+    /// The state whose write was in progress.
     attempted: Option<QuorumState>,
-    /// Topics ever named.
+    /// The number of topic names used so far.
     named: usize,
     found: Option<Found>,
 }
@@ -153,7 +153,7 @@ impl World {
                 let id = SnapshotId { end_offset, epoch };
                 metadata.write_snapshot(id, &Checkpoint::default(), &mut records, LEVEL, NOW_MS)?;
                 metadata.trim_to(id, KEEP_BYTES)?;
-                // As a node does from time to time.
+                // A node does this periodically.
                 let removal = log.retain(NOW_MS).map_err(|error| error.to_string())?;
                 removal.map_or(Ok(()), |removal| removal.run()).map_err(|error| error.to_string())
             }
@@ -207,7 +207,7 @@ impl Crashing for World {
         let found = self.found.clone().expect("it has started");
         let count = found.topics.len();
         assert!(count >= self.durable, "{count} records are there, {} were promised", self.durable);
-        assert_eq!(self.written.get(..count), Some(&found.topics[..]), "records that nobody wrote there");
+        assert_eq!(self.written.get(..count), Some(&found.topics[..]), "the log has records that were never written");
         assert!(
             found.state == self.promised || found.state == self.attempted,
             "{:?}, and not {:?} or {:?}",
@@ -215,7 +215,7 @@ impl Crashing for World {
             self.promised,
             self.attempted
         );
-        // All of it is on the platter.
+        // All recovered records are on disk.
         self.written.truncate(count);
         self.durable = count;
         self.promised.clone_from(&found.state);
@@ -242,6 +242,6 @@ fn metadata_and_votes_survive_the_failure_of_any_operation() {
 }
 
 #[test]
-fn same_seed_does_the_same_to_the_metadata_log() {
+fn same_seed_gives_the_same_metadata_log() {
     power_cuts::same_seed_does_the_same::<World>(3);
 }

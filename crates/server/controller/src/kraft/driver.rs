@@ -151,7 +151,7 @@ impl Driver {
         let mut idle_since = self.parts.clock.monotonic();
         let step = move || {
             let began = self.parts.clock.monotonic();
-            self.parts.kraft.status().rested(began.saturating_sub(idle_since));
+            self.parts.kraft.status().add_idle_time(began.saturating_sub(idle_since));
             let next = self.step();
             idle_since = self.parts.clock.monotonic();
             self.parts.kraft.status().turns.record(idle_since.saturating_sub(began).as_micros() as u64);
@@ -160,7 +160,8 @@ impl Driver {
         tasks::spawn_loop("controller", wakeup, Box::new(step))
     }
 
-    /// Runs one round. Returns the time until the next timer, or `None` when the driver has ended.
+    /// Runs one round, which is one iteration of the event loop. Returns the time until the next timer, or `None` when
+    /// the driver has ended.
     fn step(&mut self) -> Option<Duration> {
         let result = if self.is_ending() { self.poll_disk() } else { self.round() };
         if let Err(error) = result {

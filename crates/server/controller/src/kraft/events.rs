@@ -13,7 +13,8 @@ use types::{LeaderEpoch, NodeId};
 const MAX_PARTITION_LINES: usize = 3;
 /// Unclean elections of one decision that have their own line at INFO, however large the decision is.
 const MAX_UNCLEAN_LINES: usize = 20;
-/// Lines per minute at INFO about elections, and again about ISR changes. A broker that catches up causes many decisions.
+/// Lines per minute at INFO about elections, and again about ISR changes. A broker that catches up causes many
+/// decisions.
 const MAX_LINES_PER_MINUTE: u32 = 100;
 
 /// Limits the lines about partitions.

@@ -1,8 +1,8 @@
 //! Fences a broker whose process has ended, without waiting for its session to expire.
 //!
 //! A broker keeps connections to the active controller for its metadata fetch, heartbeats and probes. If it closes all
-//! of them and opens none within a grace period, the controller gets a hint to fence it. A wrong hint costs elections but
-//! no records, because a hint never causes an unclean election.
+//! of them and opens none within a grace period, the controller gets a hint to fence it. A wrong hint costs elections
+//! but no records, because a hint never causes an unclean election.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,7 +72,8 @@ impl Liveness {
 }
 
 impl Kraft {
-    /// A hint that the leader of this epoch is down. A voter starts the pre-vote, and an observer looks for a successor.
+    /// A hint that the leader of this epoch is down. A voter starts the pre-vote, and an observer looks for a
+    /// successor.
     pub(crate) fn leader_lost(&self, leader_id: NodeId, epoch: LeaderEpoch) {
         self.post(QuorumMessage::Input(Input::LeaderLost { epoch, leader_id }));
     }

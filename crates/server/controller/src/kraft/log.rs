@@ -39,7 +39,7 @@ type BatchVisitor<'a> = &'a mut dyn FnMut(&Bytes) -> Result<(), String>;
 /// Why records could not be appended.
 #[derive(Debug)]
 pub(super) enum AppendFailure {
-    /// The disk is full; the log is as it was, and freeing space is enough to go on.
+    /// The disk is full. The log is unchanged, and can continue once space is freed.
     Full(String),
     /// The log cannot be used any more.
     Broken(String),
@@ -75,7 +75,7 @@ pub(super) struct MetadataLog {
     log: Arc<Log>,
 }
 
-/// What the log held when it was opened.
+/// The contents of the log when it was opened.
 #[derive(Default)]
 pub(super) struct Replayed {
     /// For the quorum.
@@ -141,7 +141,7 @@ impl MetadataLog {
         self.append(&control_batch(base, epoch, records.iter(), now_ms)?, epoch)
     }
 
-    /// Appends records of the controller, all or none; says where the log ends then.
+    /// Appends the controller's records, all or none, and returns the new log end offset.
     pub(super) fn append_records(
         &self,
         drafts: &[Draft],
@@ -211,7 +211,7 @@ impl MetadataLog {
 
     fn remove_snapshots_before(&self, snapshot: SnapshotId) -> Result<(), String> {
         for older in self.snapshots(false)?.into_iter().filter(|older| older.id < snapshot && older.id.end_offset > 0) {
-            // A snapshot that stays behind does no harm; it goes with the next one.
+            // A leftover snapshot is harmless, and is deleted with the next one.
             let _ = self.disk.remove_file(&self.path.join(older.id.file_name()));
         }
         Ok(())
@@ -246,7 +246,7 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// What is committed may be read by the log's own bookkeeping, too.
+    /// Passes the high watermark to the log, for its own bookkeeping.
     pub(super) fn committed(&self, high_watermark: Offset) {
         self.log.advance_high_watermark(high_watermark);
     }
@@ -266,7 +266,8 @@ impl MetadataLog {
         Ok(SnapshotInfo { id, size_bytes: content.len() as i64 })
     }
 
-    /// If the log is larger than `keep_bytes`, deletes the records and snapshots before this one. Returns the new start.
+    /// If the log is larger than `keep_bytes`, deletes the records and snapshots before this one. Returns the new
+    /// start.
     pub(super) fn trim_to(&self, id: SnapshotId, keep_bytes: u64) -> Result<Option<Offset>, String> {
         let mut start = None;
         if self.log.size() > keep_bytes {
@@ -289,7 +290,7 @@ impl MetadataLog {
                 Some(CheckpointName { id, stage: Stage::Complete }) => {
                     found.push(SnapshotInfo { id, size_bytes: entry.length as i64 });
                 }
-                // What was being written or deleted when the process ended is worthless.
+                // A file that was being written or deleted when the process ended is useless.
                 Some(_) if removes_incomplete => {
                     let _ = self.disk.remove_file(&self.path.join(&entry.name));
                 }
@@ -311,7 +312,7 @@ impl MetadataLog {
             synced_end_offset: self.end(),
             ..RecoveredLog::default()
         };
-        // What a crash left unsynced is synced now, or the end could not be told as durable.
+        // Fsync what a crash left unflushed. Otherwise the log's end could not be reported as durable.
         self.sync()?;
         let epochs = self.log.epoch_starts().map_err(|error| error.to_string())?;
         facts.epochs =
@@ -332,8 +333,8 @@ impl MetadataLog {
 
     /// Follows the scan of the log.
     fn read_snapshot(&self, id: SnapshotId, replayed: &mut Replayed, visit: Visitor<'_>) -> Result<(), String> {
-        // Records in the snapshot at offset 0 are not committed: see `bootstrap.rs`. Earlier builds applied them without
-        // appending them, so a log that does not start with bootstrap records still needs them.
+        // Records in the snapshot at offset 0 are not committed: see `bootstrap.rs`. Earlier builds applied them
+        // without appending them, so a log that does not start with bootstrap records still needs them.
         let applies = id.end_offset > 0 || replayed.lacks_bootstrap;
         let path = self.path.join(id.file_name());
         let checkpoint = stream_checkpoint(&self.disk, &path, &mut |it| if applies { visit(it) } else { Ok(()) })?;
@@ -358,7 +359,7 @@ impl MetadataLog {
 
     fn read_batches(&self, offsets: Range<Offset>, visit: BatchVisitor<'_>) -> Result<(), String> {
         let mut unread = offsets;
-        // KAFKA-14104: a metadata log that is damaged must not be believed.
+        // KAFKA-14104: a corrupt metadata log must not be trusted.
         self.read_from(&mut unread, visit).map_err(|reason| {
             match first_corruption(&self.disk, &self.path, unread.start, Offset::MAX) {
                 Ok(Some((path, damage))) => damaged_at(&path, &damage),
@@ -438,7 +439,7 @@ pub(super) fn check_start(directory: &Path, start: Offset, known: Offset) -> Res
     ))
 }
 
-/// The metadata log is damaged: where, and what to do.
+/// The message for a corrupt metadata log, with the location and the remedy.
 pub fn damaged(what: impl Display) -> String {
     format!(
         "the metadata log is corrupt: {what}; restore its directory from a backup, or remove the corrupt segment if \
@@ -491,7 +492,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_without_the_snapshot_that_it_begins_with_is_not_believed() {
+    fn log_without_its_starting_snapshot_is_rejected() {
         let (disk, path) = (Disk::memory(), Path::new("/d"));
         LogDirectory::format(&disk, path, "c", 1).unwrap();
         let directory = Arc::new(LogDirectory::open(&disk, path, "c", 1, Clock::manual(0)).unwrap());

@@ -145,7 +145,7 @@ impl Kraft {
         &self.0.status
     }
 
-    /// What this node tells other nodes about its metadata log.
+    /// The summary of its metadata log that this node sends to other nodes.
     pub fn log_summary(&self) -> LogSummary {
         let now = self.0.clock.monotonic();
         let summary = self.0.summary.lock().clone();

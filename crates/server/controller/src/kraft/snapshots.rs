@@ -16,7 +16,7 @@ const MAX_PIECE: usize = 8 * 1024 * 1024;
 /// A downloaded snapshot that passed all checks.
 pub(super) struct Downloaded {
     pub(super) image: ClusterImage,
-    /// What to tell the quorum once it is installed.
+    /// The input for the quorum once the snapshot is installed.
     pub(super) installed: Input,
 }
 

@@ -1,4 +1,4 @@
-//! `Status`: how the thread of the metadata log fares: its role in the quorum, its log, its snapshots, and how busy it is.
+//! `Status`: the state and metrics of the metadata log's thread: its quorum role, log, snapshots and load.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use types::{LeaderEpoch, NodeId, Offset, TimestampMs};
 
 use super::history::History;
 
-/// What the driver lets others see of itself.
+/// The driver's state and metrics, which other threads read.
 #[derive(Debug, Default)]
 pub struct Status {
     report: Mutex<Report>,
@@ -31,38 +31,38 @@ pub struct Status {
     pub bytes_received: Counter,
     /// Microseconds for which this node knew no leader.
     pub elections: Summary,
-    /// Nanoseconds in which there was nothing to do.
+    /// The driver's idle time, in nanoseconds.
     idle_ns: Counter,
-    /// What the controller was asked.
+    /// The commands that the controller received.
     pub commands: Counter,
-    /// What it was not asked, because too many questions waited.
+    /// The commands that were rejected because the queue was full.
     pub refused: Counter,
     /// Heartbeats of brokers that the controller never saw, for the same reason.
     pub lost_heartbeats: Counter,
-    /// Microseconds that questions to the controller waited for their turn.
+    /// Microseconds that commands waited in the controller's queue.
     pub waits: Summary,
     /// Records that were written.
     pub records: Counter,
     /// Microseconds from a write until it was committed.
     pub commits: Summary,
-    /// Microseconds of work at a time.
+    /// The duration of each round of work, in microseconds.
     pub turns: Summary,
     /// Records that were committed together.
     pub batches: Summary,
-    /// Microseconds that it took to act on them.
+    /// Microseconds that it took to apply them.
     pub applications: Summary,
     /// Leaders that were elected although they may lack records.
     pub unclean_elections: Counter,
-    /// Leaders that were out of the in-sync set and lack nothing (KIP-966).
+    /// Leaders that were elected from outside the ISR and have all committed records (KIP-966).
     pub eligible_elections: Counter,
     /// Recent elections and ISR changes.
     pub history: History,
 }
 
-/// How things stood after the last piece of work.
+/// The driver's state after its last round.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Report {
-    /// The part this node plays in the quorum; none before the first piece of work.
+    /// This node's role in the quorum; `None` before the first round.
     pub role: Option<RoleName>,
     pub epoch: LeaderEpoch,
     pub leader_id: Option<NodeId>,
@@ -89,7 +89,7 @@ pub struct Report {
 }
 
 impl Status {
-    /// How things stood after the last piece of work.
+    /// The driver's state after its last round.
     pub fn report(&self) -> Report {
         *self.report.lock()
     }
@@ -126,18 +126,18 @@ impl Status {
         }
     }
 
-    /// There was nothing to do for so long.
-    pub(super) fn rested(&self, time: Duration) {
+    /// Adds to the idle time.
+    pub(super) fn add_idle_time(&self, time: Duration) {
         self.idle_ns.add(time.as_nanos() as u64);
     }
 
-    /// Time in which there was nothing to do.
+    /// The total idle time.
     pub fn idle(&self) -> Duration {
         Duration::from_nanos(self.idle_ns.value())
     }
 }
 
-/// What the driver notes while it works.
+/// The driver's private bookkeeping for the metrics.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
     report: Report,
@@ -148,7 +148,7 @@ pub(super) struct Notes {
 }
 
 impl Notes {
-    /// Begins with what the log says: when its last record was written, and its latest snapshot.
+    /// Starts from the time of the log's last record, and its latest snapshot.
     pub(super) fn of(last_ms: TimestampMs, snapshots: &[SnapshotInfo]) -> Notes {
         let latest = snapshots.iter().max_by_key(|snapshot| snapshot.id);
         let report = Report {
@@ -160,12 +160,12 @@ impl Notes {
         Notes { report, ..Notes::default() }
     }
 
-    /// Records were written, up to here.
+    /// Notes a write that ends at this offset.
     pub(super) fn wrote(&mut self, end: Offset, now: Now) {
         self.written.push_back((end, now));
     }
 
-    /// Everything below is committed and applied.
+    /// Notes that all records below the high watermark are committed and applied.
     pub(super) fn committed(&mut self, high_watermark: Offset, now: Duration, status: &Status) {
         while let Some((_, wrote)) = self.written.pop_front_if(|(end, _)| *end <= high_watermark) {
             status.commits.record(now.saturating_sub(wrote.monotonic).as_micros() as u64);
@@ -206,7 +206,7 @@ impl Notes {
         (self.report.snapshot_bytes, self.report.snapshot_at) = (bytes, now);
     }
 
-    /// Lets others see how things stand.
+    /// Publishes the driver's current state in `status`.
     pub(super) fn tell(&mut self, quorum: &Quorum, status: &Status) {
         self.report = Report {
             role: Some(quorum.role()),

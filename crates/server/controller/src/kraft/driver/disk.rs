@@ -37,7 +37,7 @@ pub(super) struct DiskState {
     /// Set while the disk is full.
     retry_at: Option<Duration>,
     pub(super) is_blocked: bool,
-    /// What the state machine was last told.
+    /// The value that was last reported to the state machine.
     is_writable: bool,
     stored_identity: LogIdentity,
     stored_committed: Option<EpochEnd>,
