@@ -1,7 +1,8 @@
-//! Snapshot files of the metadata log: `<end offset>-<epoch>.checkpoint`, and `bootstrap.checkpoint` of a formatted directory.
+//! Snapshot files of the metadata log: `<end offset>-<epoch>.checkpoint`, and `bootstrap.checkpoint` of a formatted
+//! directory.
 //!
-//! A file is record batches like a log's: a control batch with the header (and the voters), data batches, a control batch with
-//! the footer. Offsets count from 0, the leader epoch is the snapshot's, nothing is compressed.
+//! A file consists of record batches, like a log: a control batch with the header (and the voters), data batches, and a
+//! control batch with the footer. Offsets start at 0, the leader epoch is the snapshot's, and nothing is compressed.
 
 use std::path::Path;
 
@@ -13,7 +14,7 @@ use runtime::Disk;
 use storage::inspect::{BatchFile, Found};
 use types::{LeaderEpoch, TimestampMs};
 
-/// Records in one batch.
+/// The size of the records in one batch.
 const BATCH_BYTES: usize = 1024 * 1024;
 /// The file that formatting leaves for the first active controller.
 pub const BOOTSTRAP: &str = "bootstrap.checkpoint";
@@ -21,7 +22,7 @@ pub const BOOTSTRAP: &str = "bootstrap.checkpoint";
 /// Takes the records of a snapshot in order. An error ends the read.
 pub type Visitor<'a> = &'a mut dyn FnMut(MetadataRecord) -> Result<(), String>;
 
-/// What a snapshot holds.
+/// The contents of a snapshot.
 #[derive(Clone, Debug, Default)]
 pub struct Checkpoint {
     /// kraft.version and voters.
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn checkpoint_round_trips() {
         let checkpoint = sample();
         let bytes = checkpoint.encode(3, 30, 1).unwrap();
         assert!(Batches::new(&bytes).count() > 3, "large images take several batches");
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_behind_right_checksums_is_refused_or_reads_as_what_can_be_written() {
+    fn corruption_with_valid_checksums_is_rejected_or_decodes_to_encodable_records() {
         let mut small = sample();
         small.records.truncate(3);
         let whole = small.encode(3, 30, 1).unwrap();
@@ -255,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_file_is_refused() {
+    fn truncated_file_is_rejected() {
         let bytes = sample().encode(3, 30, 1).unwrap();
         for cut in [0, 1, 60, 61, bytes.len() / 2, bytes.len() - 1] {
             assert!(Checkpoint::decode(&bytes.slice(..cut)).is_err(), "{cut}");

@@ -1,8 +1,9 @@
-//! Formatting: what `vltava format` (and `kafka-storage format`) leaves in empty log directories.
+//! Formats empty log directories, for `vltava format` and `kafka-storage format`.
 //!
-//! Every directory gets `meta.properties`. The directory of the metadata log gets `bootstrap.checkpoint` with the features that
-//! the first active controller shall finalize and, with `--standalone` or initial controllers, the snapshot `0-0` that names
-//! the voters. Nothing is changed when one of the directories is formatted already, unless that is to be ignored.
+//! Every directory gets `meta.properties`. The directory of the metadata log also gets `bootstrap.checkpoint`, with the
+//! features that the first active controller finalizes. With `--standalone` or initial controllers, it gets the
+//! snapshot `0-0`, which lists the voters. If a directory is already formatted, nothing is changed unless
+//! `ignore_formatted` is set.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,11 +26,11 @@ use crate::checkpoint::{BOOTSTRAP, Checkpoint};
 pub struct Format {
     /// The cluster's id.
     pub cluster_id: String,
-    /// Leave directories alone that are formatted already.
+    /// Skips directories that are already formatted.
     pub ignore_formatted: bool,
-    /// This node is the only voter of a quorum whose voters can change.
+    /// This node is the only voter of a dynamic quorum.
     pub standalone: bool,
-    /// The voters of a quorum whose voters can change: `id@host:port:directory-id`, separated by commas.
+    /// The voters of a dynamic quorum: `id@host:port:directory-id`, separated by commas.
     pub initial_controllers: Option<String>,
     /// The voters are not known here.
     pub no_initial_controllers: bool,
@@ -37,25 +38,25 @@ pub struct Format {
     pub release_version: Option<String>,
     /// Levels of features, `name=level`.
     pub features: Vec<String>,
-    /// SCRAM credentials to begin with, as `scram_user` reads them.
+    /// The initial SCRAM credentials, as `scram_user` returns them.
     pub scram: Vec<MetadataRecord>,
 }
 
-/// What was done.
+/// The result of formatting.
 #[derive(Clone, PartialEq)]
 pub struct Formatted {
     /// Directories that were formatted now, and what each is for.
     pub directories: Vec<(PathBuf, DirectoryUse)>,
-    /// What the cluster begins with. SCRAM credentials are in it.
+    /// The cluster's bootstrap metadata, including the SCRAM credentials.
     pub bootstrap: Bootstrap,
 }
 
-/// What a log directory is for.
+/// The use of a log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirectoryUse {
     /// Logs of topics.
     Data,
-    /// The metadata log as well; the voters stand in the configuration, or are not known yet.
+    /// Also the metadata log. The voters are in the configuration, or are not known yet.
     Metadata,
     /// The metadata log of a voter, which knows the others from its log.
     Voter,
@@ -67,7 +68,7 @@ pub enum FormatError {
     /// A directory cannot be formatted.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// What was asked for does not fit.
+    /// The arguments are invalid or inconsistent.
     #[error("{0}")]
     Argument(String),
     /// A file cannot be written.
@@ -83,7 +84,7 @@ impl Format {
     /// Formats the directories of these settings.
     pub fn run(&self, disk: &Disk, settings: &Settings, clock: &Clock) -> Result<Formatted, FormatError> {
         let bootstrap = self.bootstrap()?;
-        // Any text will do, as for Apache Kafka; `kafka-storage random-uuid` makes one that no other cluster has.
+        // As in Apache Kafka, any text is accepted. `kafka-storage random-uuid` generates a unique id.
         if self.cluster_id.trim().is_empty() {
             return Err(argument("the cluster id is empty: use the same non-empty id on every node of the cluster"));
         }
@@ -106,7 +107,7 @@ impl Format {
         if let (Some(path), false) = (formatted.first(), self.ignore_formatted) {
             return Err(DirectoryError::AlreadyFormatted(path.clone()).into());
         }
-        // The new ones shall not be another cluster's than those beside them.
+        // The new directories must belong to the same cluster and node as the formatted ones.
         for path in &formatted {
             LogDirectory::check_owner(disk, path, &self.cluster_id, settings.node_id())?;
         }
@@ -124,7 +125,8 @@ impl Format {
                 DirectoryUse::Voter => Some(self.initial_directory_id(settings)?.unwrap_or(own_id)),
                 DirectoryUse::Data | DirectoryUse::Metadata => None,
             };
-            // First: what counts as formatted has all that a cluster begins with, wherever the power goes.
+            // Written first, so that a directory that counts as formatted has its bootstrap metadata after any power
+            // failure.
             if purpose != DirectoryUse::Data {
                 write_bootstrap(disk, &path, &bootstrap, voters.as_ref(), clock.now_ms())?;
             }
@@ -139,7 +141,7 @@ impl Format {
         Ok(Formatted { directories, bootstrap })
     }
 
-    /// The features that the cluster begins with: the defaults of its metadata version, unless others are asked for.
+    /// The cluster's initial features: the defaults of its metadata version, unless the arguments override them.
     pub fn bootstrap(&self) -> Result<Bootstrap, FormatError> {
         let mut version = match self.release_version.as_deref() {
             None => MetadataVersion::LATEST,
@@ -339,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn who_joins_voters_that_can_change_may_name_their_kraft_version() {
+    fn node_that_joins_a_dynamic_quorum_may_set_kraft_version() {
         let features = vec!["kraft.version=1".to_owned()];
         assert!(Format { no_initial_controllers: true, features, ..Format::default() }.bootstrap().is_ok());
     }
@@ -358,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn formatted_directory_has_all_that_a_cluster_begins_with_wherever_the_power_is_cut() {
+    fn formatted_directory_has_its_bootstrap_metadata_after_any_power_cut() {
         let mut pairs = Settings::zero_configuration_properties();
         pairs.push(("log.dirs".to_owned(), "/d".to_owned()));
         let (settings, _) = Settings::from_properties(&pairs).unwrap();

@@ -1,10 +1,10 @@
-//! `--add-scram`: a SCRAM credential that a new cluster begins with, as Kafka's storage tool reads it (KIP-900).
+//! `--add-scram`: an initial SCRAM credential of a new cluster, in the syntax of Kafka's storage tool (KIP-900).
 //!
-//! `SCRAM-SHA-512=[name=admin,password=secret]`, with `iterations=` and `salt=` where wanted, or `saltedpassword=` and `salt=` in place
-//! of the password. Values may stand in double quotes. No error shows a password.
+//! The form is `SCRAM-SHA-512=[name=admin,password=secret]`, optionally with `iterations=` and `salt=`, or with
+//! `saltedpassword=` and `salt=` in place of the password. Values may be in double quotes. No error shows a password.
 //!
-//! Other users of a machine see the arguments of its programs. So `password-file=` names a file whose first line is the password, and any value
-//! may be looked up: `password=${env:NAME}`.
+//! Other users of a machine can see a program's arguments. So `password-file=` names a file whose first line is the
+//! password, and any value may be a reference such as `password=${env:NAME}`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,7 +18,7 @@ use records::MetadataRecord;
 use security::sasl::{DEFAULT_ITERATIONS, MAX_ITERATIONS, MIN_ITERATIONS, Mechanism, ScramCredential};
 use types::Str;
 
-/// Reads an argument of `--add-scram`, and looks up what stands elsewhere. The error is a sentence without its beginning.
+/// Parses an argument of `--add-scram`, and resolves its references. The error is a sentence without its beginning.
 pub fn scram_user(argument: &str, lookup: &Lookup<'_>) -> Result<MetadataRecord, String> {
     let (name, rest) = argument.trim().split_once('=').ok_or("expected MECHANISM=[name=…,password=…]")?;
     let Some(Mechanism::Scram(hash)) = Mechanism::parse(name) else {
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_may_stand_elsewhere() {
+    fn password_may_come_from_a_file_or_a_reference() {
         let salt = STANDARD.encode([7; 16]);
         let of = |password: &str| record(&format!("SCRAM-SHA-512=[name=admin,{password},salt={salt}]"));
         let expected = ScramCredential::of_password(security::sasl::ScramHash::Sha512, "a,b=]", &[7; 16], 4096);
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_without_the_password() {
+    fn errors_do_not_show_the_password() {
         for wrong in [
             "x",
             "PLAIN=[name=a,password=hidden]",

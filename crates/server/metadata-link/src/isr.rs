@@ -227,7 +227,8 @@ impl IsrManager {
     }
 
     fn accept(&self, partition: &Arc<Partition>, change: &IsrChange, state: &PartitionState, unlogged: &mut Unlogged) {
-        // If the change completed a reassignment, the registration differs from the proposal, and the metadata says how.
+        // If the change completed a reassignment, the registration differs from the proposal, and the metadata says
+        // how.
         let is_as_proposed =
             state.isr.len() == change.isr.len() && change.isr.iter().all(|it| state.isr.contains(&it.0));
         if is_as_proposed && state.leader_epoch == change.leader_epoch {

@@ -1,5 +1,5 @@
-//! A node's dealings with the cluster's metadata: the first checkpoint of a new directory, the configuration in force, and its
-//! requests to the active controller, such as ISR changes, producer ids and internal topics.
+//! A node's use of the cluster's metadata: the first checkpoint of a new directory, the effective configuration, and
+//! its requests to the active controller, such as ISR changes, producer ids and internal topics.
 #![allow(missing_docs, reason = "the items are public only for the broker's other crates")]
 
 pub mod checkpoint;

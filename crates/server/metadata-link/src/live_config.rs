@@ -1,4 +1,4 @@
-//! Configuration as it is in force now: the file's settings, with what the metadata log says on top.
+//! The effective configuration: the file's settings, overridden by the dynamic configs in the metadata log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use config::{BrokerLayers, GroupOptions, Settings};
 use metadata::{ClusterImage, ConfigResource};
 use types::NodeId;
 
-/// What was set at run time for this node and for all nodes.
+/// The dynamic configs of this node and of all nodes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LiveConfig {
     dynamic_broker: BTreeMap<String, String>,
@@ -27,21 +27,22 @@ impl LiveConfig {
         BrokerLayers { dynamic_broker: &self.dynamic_broker, dynamic_default: &self.dynamic_default, settings }
     }
 
-    /// The settings of a group with these of its own, or of one that has none.
+    /// The settings of a group with these overrides, if it has any.
     pub fn group_options(&self, settings: &Settings, set: Option<&BTreeMap<String, String>>) -> GroupOptions {
         let (layers, nothing) = (self.layers(settings), BTreeMap::new());
         GroupOptions::resolve(set.unwrap_or(&nothing), |name| layers.value(name))
     }
 
-    /// What was set for all nodes.
+    /// The dynamic configs of all nodes.
     pub fn for_all(&self) -> &BTreeMap<String, String> {
         &self.dynamic_default
     }
 
-    /// The settings with everything on top that fits.
+    /// The settings with all valid dynamic configs applied.
     pub fn settings(&self, settings: &Arc<Settings>) -> Arc<Settings> {
         let mut left = self.clone();
-        // Apache Kafka may have taken one. Here its text would be the password.
+        // Apache Kafka may have accepted a reference to a config provider. Here its literal text would become the
+        // password.
         for layer in [&mut left.dynamic_default, &mut left.dynamic_broker] {
             let unresolved =
                 layer.extract_if(.., |key, value| key.ends_with("sasl.jaas.config") && config::has_variable(value));
@@ -61,19 +62,19 @@ impl LiveConfig {
                 is_less |= left.dynamic_broker.remove(error.key()).is_some();
             }
             if !is_less {
-                // It is a setting of the file that does not fit what is on top.
+                // A setting in the file conflicts with the dynamic configs.
                 return settings.clone();
             }
         }
     }
 }
 
-/// The value of a key where nothing is set at run time.
+/// The value of a key without dynamic configs.
 pub fn in_file(settings: &Settings, name: &str) -> Option<String> {
     LiveConfig::default().layers(settings).value(name)
 }
 
-/// What was set for a resource, by name.
+/// The dynamic configs of a resource, by name.
 pub fn set_for(image: &ClusterImage, resource: &ConfigResource) -> BTreeMap<String, String> {
     let set = image.configs_of(resource);
     set.map(|configs| {
@@ -82,7 +83,7 @@ pub fn set_for(image: &ClusterImage, resource: &ConfigResource) -> BTreeMap<Stri
     .unwrap_or_default()
 }
 
-/// Is this boolean key of a node true now? It copies nothing, so a request can ask.
+/// Whether this boolean key of a node is true now. It copies nothing, so the request path can call it.
 pub fn is_on(image: &ClusterImage, settings: &Settings, key: &str) -> bool {
     let layers = [ConfigResource::broker(settings.node_id()), ConfigResource::cluster()];
     let dynamic = layers.iter().find_map(|resource| image.config(resource, key));
@@ -111,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_fit_takes_nothing_else_with_it() {
+    fn invalid_dynamic_config_does_not_affect_the_others() {
         let set = |pairs: &[(&str, &str)]| {
             pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
         };

@@ -1,4 +1,4 @@
-//! Producer ids: taken one by one from blocks that the controller hands out, so that no id is ever given twice.
+//! Producer ids, taken one at a time from blocks that the controller allocates, so that no id is assigned twice.
 
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ use types::{ErrorCode, NodeId};
 
 use crate::controller_link::ControllerLink;
 
-/// What is left of the present block.
+/// The remaining ids of the current block.
 #[derive(Debug)]
 pub struct ProducerIds {
     node: NodeId,
     controller: Arc<ControllerLink>,
-    /// Held while a new block is fetched: others wait for that block instead of asking for their own.
+    /// Locked while a new block is fetched, so that other callers wait for it and do not request their own.
     block: Mutex<(i64, i64)>,
 }
 
@@ -25,7 +25,8 @@ impl ProducerIds {
         ProducerIds { node, controller, block: Mutex::new((0, 0)) }
     }
 
-    /// The next id. The future is boxed, so that the request path does not compile the requests to the controller again.
+    /// The next id. The future is boxed, so that the request path does not compile the requests to the controller
+    /// again.
     pub fn next<'a>(&'a self, cluster: &'a Cluster) -> BoxFuture<'a, Result<i64, ErrorCode>> {
         Box::pin(self.take_next(cluster))
     }
@@ -39,7 +40,7 @@ impl ProducerIds {
                 Ok(Answer::AllocateProducerIds(Ok(fresh))) => {
                     *block = (fresh.first, fresh.first + i64::from(fresh.length))
                 }
-                // Clients try again on this one; they would give up on most others.
+                // Clients retry after this error, but give up after most others.
                 _ => return Err(ErrorCode::CoordinatorLoadInProgress),
             }
         }

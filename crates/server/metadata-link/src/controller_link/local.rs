@@ -9,7 +9,7 @@ use runtime::Permit;
 use tasks::{BoxFuture, Watched};
 use types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
-/// The controller's answer, and the metadata offset that includes its effect.
+/// The controller's response, and the metadata offset that includes its effect.
 pub type Decided = Result<(Answer, Offset), ErrorCode>;
 
 /// Where the active controller is, as far as this node knows.

@@ -23,7 +23,7 @@ pub(super) async fn call(pool: &Pool, address: &Address, command: &Command) -> R
     Ok((code != ErrorCode::NotController.code()).then_some(answer))
 }
 
-/// The response's top-level error code, and the answer.
+/// The response's top-level error code, and the decoded result.
 async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answer), PeerError> {
     Ok(match command {
         Command::ReplaceBroker(it, known_epoch) | Command::ReplaceIntactBroker(it, known_epoch) => {

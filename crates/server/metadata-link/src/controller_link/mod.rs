@@ -27,7 +27,7 @@ const MAX_FORWARDED: usize = 16;
 const FIRST_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The way to the active controller.
+/// The connection to the active controller, which may be on this node.
 #[derive(Debug)]
 pub struct ControllerLink {
     kraft: Box<dyn LocalQuorum>,
@@ -64,7 +64,7 @@ impl ControllerLink {
         }
     }
 
-    /// Submits a command to this node's own controller. The answer comes when this node has published its effect, so
+    /// Submits a command to this node's own controller. It returns when this node has published its effect, so
     /// a new topic is usable when its creator learns of it.
     pub async fn ask_here(&self, command: Command, memory: Option<Arc<Permit>>) -> Result<(Answer, Offset), ErrorCode> {
         let (answer, offset) = self.kraft.ask_controller(command, memory).await?;
