@@ -134,6 +134,8 @@ def test_limits_name_their_flags(sql):
     endless = ("WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM r) "
                "SELECT hex(randomblob(500)) FROM r ORDER BY 1")
     assert "--max-disk" in sql.error(endless, "--max-disk", "1MiB")
+    wide = "SELECT " + ", ".join(f"length(printf('%.*c', {900_000 + it}, 'x'))" for it in range(400))
+    assert "for computed values" in sql.error(wide, "--max-memory", "1MiB")
 
 
 def test_star_and_describe_show_the_fields(sql):

@@ -8,7 +8,7 @@ use crate::columns::quoted;
 use crate::error::Result;
 use crate::session::{Session, mib};
 use crate::table::Table;
-use crate::{Error, ErrorKind, Limits, sandbox, tokens};
+use crate::{Error, ErrorKind, Limits, heap, sandbox, tokens};
 
 const MAX_LISTED_COLUMNS: usize = 30;
 pub(crate) const ONLY_SELECT: &str = "only SELECT is allowed";
@@ -92,9 +92,13 @@ pub(crate) fn too_long(limits: &Limits) -> Error {
 pub(crate) fn explain(error: &rusqlite::Error, limits: &Limits, tables: &[Arc<Table>]) -> Error {
     let message = message(error);
     let (kind, message) = match error.sqlite_error_code() {
+        Some(ErrorCode::OutOfMemory) if heap::is_per_query() => {
+            let limit = mib(sandbox::heap_bytes(limits));
+            (ErrorKind::Memory, format!("the query needs more than its limit of {limit} of memory for computed values"))
+        }
         // Another query may have taken it.
         Some(ErrorCode::OutOfMemory) => {
-            (ErrorKind::Unavailable, format!("SQLite has used up its {} for this process", mib(sandbox::HEAP_BYTES)))
+            (ErrorKind::Unavailable, format!("SQLite has used up its {} for this process", mib(sandbox::SHARED_HEAP_BYTES)))
         }
         Some(ErrorCode::TooBig) => return too_long(limits),
         Some(ErrorCode::DiskFull | ErrorCode::CannotOpen | ErrorCode::SystemIoFailure) => {

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | How does a caller start a query, and get its rows? | `run.rs`, `options.rs`, `value.rs` |
 //! | What do all parts of one query share? | `session.rs` |
-//! | How is a statement checked, bound to topics and run? | `engine.rs`, `sandbox.rs`, `advice.rs` |
+//! | How is a statement checked, bound to topics and run? | `engine.rs`, `sandbox.rs`, `heap.rs`, `advice.rs` |
 //! | Which comparisons would mislead, and where does a statement have them? | `operand.rs`; `usages.rs`, `expressions.rs`, `tokens.rs` |
 //! | Which columns does a topic have? | `columns.rs`, `sample.rs` |
 //! | How does a record become a row? | `topic.rs`, `decode.rs`, `scan.rs`, `row.rs`, `skipped.rs` |
@@ -23,6 +23,7 @@ mod engine;
 mod error;
 mod expressions;
 mod functions;
+mod heap;
 mod join_index;
 mod latest;
 mod operand;
@@ -46,6 +47,7 @@ mod virtual_table;
 
 pub use columns::{Column, Type};
 pub use error::{Error, ErrorKind};
+pub use heap::prepare_heap_limits;
 pub use options::{Cluster, Limits, Mask, Masks, Options, Point, Schedule};
 pub use run::{Event, Run, Step, Task, check_syntax};
 pub use standing::{Position, TopicPosition};

@@ -5,11 +5,13 @@ use rusqlite::config::DbConfig;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
 
-use crate::Limits;
+use crate::{Limits, heap};
 
-/// The most that SQLite allocates in the whole process. It has no such limit for one connection. Sorts and groups use
-/// temporary files instead, so only very long values come near it.
-pub(crate) const HEAP_BYTES: u64 = 1 << 30;
+/// The heap limit of all queries together, in a process that cannot have one for each.
+pub(crate) const SHARED_HEAP_BYTES: u64 = 1 << 30;
+/// The buffers of a statement's sorts must fit, however low its memory limit is.
+const MIN_HEAP_BYTES: u64 = 256 << 20;
+const MAX_VALUE_BYTES: u64 = 256 << 20;
 const STATEMENT_BYTES: i32 = 256 << 10;
 /// SQLite recurses for each level of a statement. Its thread has room for these, also in a debug build.
 pub(crate) const STACK_BYTES: usize = 32 << 20;
@@ -24,12 +26,21 @@ const CACHE_KIB: i32 = 16 << 10;
 
 /// The longest text or binary value, and the longest row.
 pub(crate) fn max_value_bytes(limits: &Limits) -> u64 {
-    (limits.memory_bytes / 16).clamp(1 << 20, HEAP_BYTES / 4)
+    (limits.memory_bytes / 16).clamp(1 << 20, MAX_VALUE_BYTES)
 }
 
+/// The most that SQLite allocates for a query. Sorts and groups use temporary files, so only long values come near it.
+pub(crate) fn heap_bytes(limits: &Limits) -> u64 {
+    limits.memory_bytes.saturating_mul(2).max(MIN_HEAP_BYTES)
+}
+
+/// Call it on the query's own thread, which gets the heap limit.
 pub(crate) fn open(limits: &Limits) -> rusqlite::Result<Connection> {
+    let has_own_limit = heap::limit_thread(heap_bytes(limits));
     let mut connection = Connection::open_in_memory()?;
-    connection.pragma_update_and_check(None, "hard_heap_limit", HEAP_BYTES as i64, |_| Ok(()))?;
+    if !has_own_limit {
+        connection.pragma_update_and_check(None, "hard_heap_limit", SHARED_HEAP_BYTES as i64, |_| Ok(()))?;
+    }
     connection.pragma_update(None, "cache_size", -CACHE_KIB)?;
     connection.pragma_update(None, "temp_store", "FILE")?;
 

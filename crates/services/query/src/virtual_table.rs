@@ -1,4 +1,4 @@
-//! Presents a [`Table`] to SQLite. This is the crate's only unsafe code.
+//! Presents a [`Table`] to SQLite.
 #![allow(unsafe_code, reason = "SQLite's interface for virtual tables depends on the layout of two structs")]
 
 use std::borrow::Cow;

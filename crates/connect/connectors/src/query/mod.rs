@@ -19,6 +19,9 @@ pub(crate) struct SqlQuery;
 #[async_trait]
 impl Connector for SqlQuery {
     fn description(&self) -> Description {
+        // A worker calls this when it registers its plug-ins, before a SQLite connector can open a database.
+        query::prepare_heap_limits();
+
         let millis =
             |name, doc| Key::new(name, KeyType::Long, doc).within(Schedule::MIN_EVERY_MS..=Schedule::MAX_WINDOW_MS);
         let keys = vec![
