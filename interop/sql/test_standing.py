@@ -57,7 +57,6 @@ def judge(sql):
         database.execute(f"CREATE TABLE all_{topic} (_timestamp BIGINT, {COLUMNS[topic]})")
         database.executemany(f"INSERT INTO all_{topic} VALUES (?{', ?' * len(rows[0][1])})",
                              [[time_ms, *row.values()] for time_ms, row in rows])
-    database.execute('CREATE VIEW "side@latest" AS FROM all_side')
     return database
 
 
@@ -70,6 +69,7 @@ def test_nexmark(sql, judge, number):
         for topic in ("bid", "person", "auction"):
             judge.execute(f"CREATE OR REPLACE VIEW {topic} AS SELECT *, _timestamp >= {end - EVERY_MS} AS _new "
                           f"FROM all_{topic} WHERE _timestamp >= {start} AND _timestamp < {end}")
+        judge.execute(f'CREATE OR REPLACE VIEW "side@latest" AS FROM all_side WHERE _timestamp < {end}')
         expected += judge.execute(text.replace(":start", str(start)).replace(":end", str(end))).fetchall()
 
     found = sql.rows(text, "--every", f"{EVERY_MS}ms", "--window", f"{window_ms}ms", "--from", "earliest",
@@ -136,13 +136,73 @@ def test_a_skipped_record_counts_once_in_overlapping_windows(sql):
     assert done.stderr.count("skipped 1 record") == 1
 
 
-@pytest.mark.parametrize("text, window, warning", [
-    ("SELECT count(*) FROM bid WHERE _timestamp > ago('5m')", "2s", "ago reaches back before the window"),
-    ("SELECT price FROM bid", "4s", "each row repeats"),
-    ('SELECT count(*) FROM bid, "side@latest"', "2s", "newer than its window"),
+@pytest.mark.parametrize("text, window, remedy", [
+    ("SELECT count(*) FROM bid WHERE _timestamp > ago('5m')", "2s", "make the window at least 5m long"),
+    ("SELECT price FROM bid", "4s", "add `_new` to WHERE"),
 ])
-def test_a_misleading_window_gets_a_warning(sql, judge, text, window, warning):
-    assert warning in sql.run(text, "--every", "2s", "--window", window, "--from", "earliest", "--count", "1").stderr
+def test_a_misleading_window_is_rejected(sql, judge, text, window, remedy):
+    for flags in (["--from", "earliest", "--count", "1"], ["--into", "rejected"]):
+        assert remedy in sql.error(text, "--every", "2s", "--window", window, *flags)
+
+
+def test_a_computed_age_beyond_the_window_gets_a_warning(sql, judge):
+    done = sql.run("SELECT count(*) FROM bid WHERE _timestamp + 0 > ago('5m')", "--every", "2s", "--from", "earliest",
+                   "--count", "1")
+    assert "ago reaches back before the window" in done.stderr
+
+
+def test_a_late_step_has_the_latest_values_of_its_time(sql):
+    # The later values are more than one update ignores, and the other partition must still be read.
+    later = [Record("a", '{"most": 200}', START_MS + 60_000)] * 6_000
+    sql.fill("limits", [Record("a", '{"most": 100}'), *later, Record("a", None, START_MS + 120_000),
+                        Record("b", '{"most": 7}', partition=1)], 2)
+    sql.fill("spent", [Record(key, "x", START_MS + step * 60_000) for step, key in enumerate("aaab")])
+    text = 'SELECT most FROM spent LEFT JOIN "limits@latest" USING (_key)'
+    assert sql.rows(text, "--every", "1m", "--from", "earliest", "--count", "4") == [(100,), (200,), (None,), (7,)]
+
+
+def test_a_new_key_ends_the_skipping_of_empty_windows(sql):
+    sql.fill("beats", [Record("a", "x"), Record("b", "x", START_MS + 600_000)])
+    sql.fill("devices", [Record("b", "x", START_MS + 300_000)])
+    done = sql.run('SELECT _key FROM "devices@latest" WHERE _key NOT IN (SELECT _key FROM beats)',
+                   "--every", "1m", "--from", "earliest", "--count", "1")
+    assert done.stdout.split()[-2:] == ["2026-01-01T00:06:00.000Z", "b"]
+    assert "empty in the steps before its first record" in done.stderr
+
+
+def test_a_step_waits_for_a_transaction_that_holds_back_a_latest_table(sql, folder):
+    sql.fill("checked", [Record("a", "x")])
+    sql.fill("blocked", [Record("b", "x")])
+    producer = Producer({**client_settings(sql.node), "transactional.id": "blocked"})
+    producer.init_transactions()
+    producer.begin_transaction()
+    sql.send("blocked", [Record("a", "x")], producer)
+
+    errors = folder / "errors"
+    arguments = sql.command('SELECT count(*) AS n FROM checked JOIN "blocked@latest" USING (_key)', "--every", "1m",
+                            "--from", "earliest", "-n", "1", "--json")
+    with errors.open("w") as file, subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=file, text=True) as query:
+        try:
+            wait_for("the warning", lambda: query.poll() is not None or "an open transaction" in errors.read_text())
+            producer.commit_transaction()
+            assert query.communicate(timeout=50)[0] == '{"n":1}\n'
+        finally:
+            query.kill()
+
+
+def test_a_step_runs_after_its_delay_and_warns_of_slower_records(sql, folder):
+    sql.fill("slow", [Record(None, "x")])
+    errors = folder / "errors"
+    arguments = sql.command("SELECT :end AS e FROM (SELECT count(*) FROM slow)", "--every", "200ms", "--delay", "2s",
+                            "--json")
+    with errors.open("w") as file, subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=file, text=True) as query:
+        try:
+            end_ms = json.loads(query.stdout.readline())["e"]
+            assert time.time() * 1000 >= end_ms + 2_000
+            sql.send("slow", [Record(None, "x", end_ms - 1)])
+            wait_for("the warning", lambda: "raise --delay" in errors.read_text())
+        finally:
+            query.kill()
 
 
 def test_a_query_of_the_past_has_the_time_of_each_step(sql):

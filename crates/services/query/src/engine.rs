@@ -209,7 +209,7 @@ impl Prepared<'_> {
         let engine = self.engine;
         let session = &engine.session;
         session.start_run();
-        engine.tables.iter().try_for_each(|table| table.start_run())?;
+        engine.tables.iter().try_for_each(|table| table.start_run(engine.is_standing))?;
         for index in 1..=self.statement.parameter_count() {
             let is_start = self.statement.parameter_name(index) == Some(":start");
             let bound = if is_start { window_ms.start } else { window_ms.end };

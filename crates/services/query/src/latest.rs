@@ -1,4 +1,7 @@
 //! `TOPIC@latest`: the newest record of each key, without the deleted keys.
+//!
+//! For a standing query, each partition ends at the first record that is later than the step. So a step that runs late
+//! gets the values that it would have got on time.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -14,8 +17,10 @@ use crate::topic::{Ranges, Records, Topic};
 
 /// What a record and its entry take besides their bytes.
 const ENTRY_BYTES: usize = size_of::<ConsumerRecord>() + 100;
-/// A transaction that holds back the table for this long gets a warning.
-const HELD_BACK_MS: i64 = 60_000;
+/// After reading this many records beyond the step, an update starts a new read without their partitions.
+const MAX_IGNORED_RECORDS: usize = 5_000;
+/// A record or a run is late if it is this long after a step's end.
+const LATE_MS: i64 = 5_000;
 
 /// A record's key, after a number that decides the order of the rows. For a caller with masks that is a hash, because
 /// the order of the keys would tell something about masked ones.
@@ -31,69 +36,130 @@ pub(crate) struct Latest {
     /// Where the next update starts in each partition.
     positions: BTreeMap<i32, Offset>,
     pub(crate) reserved_bytes: usize,
-    /// The largest timestamp that was not in the future when it was read.
-    pub(crate) newest_ms: i64,
-    held_back: HeldBack,
-}
-
-/// Since when an open transaction has kept the readable end of a partition at an offset.
-#[derive(Default)]
-struct HeldBack(BTreeMap<(i32, Offset), i64>);
-
-impl HeldBack {
-    /// Returns whether a partition has been stuck for long. Under a steady stream of transactions, one is always open,
-    /// but the readable end advances.
-    fn update(&mut self, topic: &Topic, now_ms: i64) -> bool {
-        let ends = topic.held_back.keys().map(|partition| (*partition, topic.ranges[partition].end));
-        self.0 = ends.map(|end| (end, self.0.get(&end).copied().unwrap_or(now_ms))).collect();
-        self.0.values().any(|since_ms| now_ms - since_ms >= HELD_BACK_MS)
-    }
+    /// For each partition whose position is at a record of a later step, that record's timestamp.
+    pending_ms: BTreeMap<i32, i64>,
+    /// Whether a row may have changed since the table's last run.
+    pub(crate) has_changed: bool,
+    /// Whether an offset had no record, as after compaction.
+    has_gaps: bool,
+    /// The time just before the offsets were first looked up for a step. They serve all steps that were due by then.
+    seen_at_ms: i64,
+    /// The high watermarks at that time which the last stable offsets have not reached yet.
+    awaited: BTreeMap<i32, Offset>,
 }
 
 impl Latest {
-    pub(crate) fn is_new(&self) -> bool {
-        self.positions.is_empty()
+    /// Reads the records before `step_end_ms` that the table lacks, and returns the topic as it is now.
+    pub(crate) fn update(&mut self, session: &Session, topic: &Topic, step_end_ms: i64) -> Result<Topic> {
+        // During the long first read, compaction may remove a key's record for one beyond the read's end.
+        if self.positions.is_empty() {
+            self.read(session, &topic.refreshed(session)?, step_end_ms)?;
+        }
+        let topic = topic.refreshed(session)?;
+        self.read(session, &topic, step_end_ms)?;
+        Ok(topic)
     }
 
-    /// Reads what the topic has got since the last update. Returns whether that may have changed a row.
-    pub(crate) fn update(&mut self, session: &Session, topic: &Topic) -> Result<bool> {
+    /// Updates the table for the step that ends at `end_ms`, and is due at `due_ms`.
+    pub(crate) fn advance(&mut self, session: &Session, topic: &Topic, end_ms: i64, due_ms: i64) -> Result<()> {
+        let now_ms = session.clock.now_ms();
+        let topic = self.update(session, topic, end_ms)?;
+        // The awaited offsets stay fixed, because a busy producer always has an open transaction.
+        if self.seen_at_ms < due_ms {
+            self.seen_at_ms = now_ms;
+            self.awaited.clone_from(&topic.held_back);
+        }
+        self.awaited.retain(|partition, end| topic.holds_back(*partition, *end));
+
+        let name = &topic.name;
+        let Some(next_ms) = self.next_change_ms() else { return Ok(()) };
+        if self.records.is_empty() && next_ms - end_ms >= LATE_MS {
+            session.warn(format!(
+                "{name}@latest is empty in the steps before its first record; a query that ends has its current values"
+            ))?;
+        }
+        if self.has_gaps && now_ms - due_ms >= LATE_MS {
+            session.warn(format!(
+                "a step has run late, so {name}@latest lacks the values of that time that compaction may have removed; \
+                 the topic's min.compaction.lag.ms keeps them"
+            ))?;
+        }
+        Ok(())
+    }
+
+    /// Since when records of the step may be in or behind an open transaction.
+    pub(crate) fn held_back_since_ms(&self) -> Option<i64> {
+        self.awaited.keys().any(|partition| !self.pending_ms.contains_key(partition)).then_some(self.seen_at_ms)
+    }
+
+    /// The time of the earliest record that waits for a later step.
+    pub(crate) fn next_change_ms(&self) -> Option<i64> {
+        self.pending_ms.values().min().copied()
+    }
+
+    fn read(&mut self, session: &Session, topic: &Topic, step_end_ms: i64) -> Result<()> {
         let is_behind = |(partition, position): (&i32, &Offset)| {
             topic.ranges.get(partition).is_some_and(|range| range.start > *position)
         };
         // Deleted records that were never read may have been tombstones.
-        let starts_again = self.topic_id != topic.id || self.positions.iter().any(is_behind);
-        if starts_again {
+        if self.topic_id != topic.id || self.positions.iter().any(is_behind) {
             session.release(self.reserved_bytes);
-            *self = Latest { topic_id: topic.id.clone(), ..Latest::default() };
+            *self = Latest { topic_id: topic.id.clone(), has_changed: true, ..Latest::default() };
         }
-
-        let now_ms = session.clock.now_ms();
-        let warning = format!("an open transaction holds back the new values of {}@latest", topic.name);
-        if self.held_back.update(topic, now_ms) {
-            session.warn_of_wait(warning)?;
-        } else {
-            session.resolve(warning)?;
-        }
+        self.pending_ms.retain(|_, time_ms| *time_ms >= step_end_ms);
 
         let end_offset = session.options.offsets().end;
-        let end_ms = session.options.times_ms().end;
-        let unread = |(partition, range): (&i32, &std::ops::Range<Offset>)| {
-            (*partition, self.positions.get(partition).copied().unwrap_or(range.start)..range.end.min(end_offset))
-        };
-        let ranges: Ranges = topic.ranges.iter().map(unread).collect();
+        let mut ranges = Ranges::new();
+        for (partition, range) in &topic.ranges {
+            let position = *self.positions.entry(*partition).or_insert(range.start);
+            ranges.insert(*partition, position..range.end.min(end_offset));
+        }
+        loop {
+            ranges.retain(|partition, range| !range.is_empty() && !self.pending_ms.contains_key(partition));
+            if ranges.is_empty() {
+                return Ok(());
+            }
 
-        let mut records = Records::new(session, &topic.name, &ranges);
-        while let Some(chunk) = records.next_chunk(session)? {
-            for record in chunk.into_iter().filter(|record| record.timestamp_ms < end_ms) {
-                if record.timestamp_ms <= now_ms {
-                    self.newest_ms = self.newest_ms.max(record.timestamp_ms);
-                }
-                self.add(session, record)?;
+            let is_complete = self.read_ranges(session, topic, &ranges, step_end_ms)?;
+            for (partition, range) in &mut ranges {
+                let has_ended = is_complete && !self.pending_ms.contains_key(partition);
+                range.start = if has_ended { range.end } else { self.positions[partition] };
+                self.positions.insert(*partition, range.start);
             }
         }
-        let has_changed = starts_again || ranges.values().any(|range| !range.is_empty());
-        self.positions.extend(ranges.into_iter().map(|(partition, range)| (partition, range.end.max(range.start))));
-        Ok(has_changed)
+    }
+
+    /// Returns false if it has stopped early, because too many of the records belong to later steps.
+    fn read_ranges(&mut self, session: &Session, topic: &Topic, ranges: &Ranges, step_end_ms: i64) -> Result<bool> {
+        // As in a step, a timestamp in the future ends nothing.
+        let later_ms = step_end_ms..=session.clock.now_ms();
+        let end_ms = session.options.times_ms().end;
+
+        let mut ignored = 0;
+        let mut records = Records::new(session, &topic.name, ranges);
+        while let Some(chunk) = records.next_chunk(session)? {
+            for record in chunk {
+                let partition = record.partition.partition;
+                if self.pending_ms.contains_key(&partition) {
+                    ignored += 1;
+                    continue;
+                }
+
+                let is_later = later_ms.contains(&record.timestamp_ms);
+                let position = if is_later { record.offset } else { record.offset + 1 };
+                self.has_gaps |= self.positions.insert(partition, position) != Some(record.offset);
+                if is_later {
+                    self.pending_ms.insert(partition, record.timestamp_ms);
+                } else if record.timestamp_ms < end_ms {
+                    self.has_changed = true;
+                    self.add(session, record)?;
+                }
+            }
+            if ignored > MAX_IGNORED_RECORDS {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn add(&mut self, session: &Session, mut record: ConsumerRecord) -> Result<()> {
@@ -131,24 +197,5 @@ impl Latest {
             self.records.range((after.clone().map_or(Unbounded, Excluded), Unbounded)).take(count).collect();
         *after = Some(page.last()?.0.clone());
         Some(page.into_iter().map(|(_, record)| record).filter(|record| record.value.is_some()).cloned().collect())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn one_stuck_partition_is_noticed_while_others_advance() {
-        let topic = |first_end: Offset, second_end: Offset| Topic {
-            name: "orders".into(),
-            id: String::new(),
-            ranges: Ranges::from([(0, 0..first_end), (1, 0..second_end)]),
-            held_back: BTreeMap::from([(0, 100), (1, 100)]),
-        };
-        let mut held_back = HeldBack::default();
-        assert!(!held_back.update(&topic(5, 10), 0));
-        assert!(held_back.update(&topic(5, 20), HELD_BACK_MS));
-        assert!(!held_back.update(&topic(6, 30), 2 * HELD_BACK_MS));
     }
 }

@@ -14,6 +14,7 @@
 //! | How does SQLite read a table? | `virtual_table.rs`, `plan.rs`, `table.rs`; for joins `join_index.rs` |
 //! | What is in `TOPIC@latest`? | `latest.rs` |
 //! | Which records belong to a step? | `steps.rs`, driven by `standing.rs` |
+//! | Which statements do not fit their window? | `windows.rs` |
 //! | Which functions are added or replaced? | `functions/` |
 
 mod advice;
@@ -44,6 +45,7 @@ mod topic;
 mod usages;
 mod value;
 mod virtual_table;
+mod windows;
 
 pub use columns::{Column, Type};
 pub use error::{Error, ErrorKind};

@@ -40,7 +40,8 @@ pub enum Point {
 /// The limits of one run of a statement.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// For the inner sides of joins and for `@latest` tables. One row may have a sixteenth of it.
+    /// For the inner sides of joins and for `@latest` tables. One row may have a sixteenth of it, and SQLite's own
+    /// heap twice as much.
     pub memory_bytes: u64,
     /// For what sorts and groups write to temporary files.
     pub disk_bytes: u64,
@@ -94,6 +95,8 @@ pub struct Schedule {
     pub every_ms: i64,
     /// How far back each run reads.
     pub window_ms: i64,
+    /// How long after its end a step runs.
+    pub delay_ms: i64,
     /// A time in the first step. `None` is now, and 0 the time of the topics' first record.
     pub from_ms: Option<i64>,
     /// Where an earlier run of the query has ended. It overrides `from_ms`.
@@ -105,6 +108,13 @@ impl Schedule {
     pub const MIN_EVERY_MS: i64 = 100;
     /// The longest window, which keeps the arithmetic of times from overflowing.
     pub const MAX_WINDOW_MS: i64 = 3_660 * 86_400_000;
+    /// By then, the records of punctual producers have arrived.
+    pub const DEFAULT_DELAY_MS: i64 = 1_000;
+
+    /// When the step after the one that ends at `end_ms` is due.
+    pub fn next_due_ms(&self, end_ms: i64) -> i64 {
+        end_ms + self.every_ms + self.delay_ms
+    }
 
     /// Returns the reason why these lengths cannot be used.
     pub fn check(&self) -> Result<(), &'static str> {
@@ -116,6 +126,9 @@ impl Schedule {
         }
         if self.window_ms > Schedule::MAX_WINDOW_MS {
             return Err("the window must be at most ten years long");
+        }
+        if !(0..=Schedule::MAX_WINDOW_MS).contains(&self.delay_ms) {
+            return Err("the delay must be between zero and ten years");
         }
         Ok(())
     }

@@ -21,6 +21,8 @@ pub enum Task {
     Once(String),
     /// A statement, after each step.
     Standing(String, Schedule),
+    /// No run: it reports the errors and warnings with which the same standing query would start.
+    Check(String, Schedule),
     /// No statement: it reports the [columns](Event::Table) of a table.
     Describe(String),
 }
@@ -162,6 +164,7 @@ fn perform(session: &Arc<Session>, task: Task) -> Result<()> {
             engine.prepare()?.run(times_ms.start.max(0)..end_ms).map(drop)
         }
         Task::Standing(text, schedule) => standing::run(session, &text, &schedule),
+        Task::Check(text, schedule) => standing::check(session, &text, &schedule),
         Task::Describe(name) => Table::open(session, &name, &[]).map(drop),
     }
 }

@@ -1,6 +1,6 @@
 //! Runs a statement after each step, over the offsets of its window. Those offsets are its only state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,10 +14,8 @@ use crate::session::Session;
 use crate::steps::{Steps, Times, Window, step_end_ms};
 use crate::table::Table;
 use crate::topic::{Ranges, Records, Topic};
-use crate::{Error, ErrorKind, Event, Schedule, Step, Type};
+use crate::{Error, ErrorKind, Event, Schedule, Step, Type, tokens, windows};
 
-/// A step runs this long after its end, when the records of punctual producers have arrived.
-const GRACE_MS: i64 = 1_000;
 /// The offsets of each partition that one search for the end of a step reads.
 const SEARCH_OFFSETS: i64 = 5_000;
 /// The wait before the next look at a topic whose fields are not known yet. A longer sleep is cut to it too, because
@@ -28,27 +26,8 @@ const HELD_BACK_MS: i64 = 5_000;
 /// The wait before the next look at such a transaction, until the warning.
 const TRANSACTION_POLL: Duration = Duration::from_millis(100);
 
-/// An `@latest` table with a value from this long after a step's end gets a warning.
-const LATE_VALUE_MS: i64 = 3_000;
 /// A statement that uses the time runs for this many empty windows in a row. More are skipped, with a warning.
 const MAX_EMPTY_STEPS: i64 = 10_000;
-/// With one of these words, the rows of an empty window may depend on its time.
-const TIME_WORDS: [&str; 4] = [":start", ":end", "ago", "now"];
-/// With one of these, a statement may be meant for windows that overlap.
-const WINDOW_WORDS: [&str; 12] = [
-    "_new",
-    "group",
-    "over",
-    "count",
-    "sum",
-    "total",
-    "avg",
-    "min",
-    "max",
-    "group_concat",
-    "json_group_array",
-    "limit",
-];
 
 /// The steps that a position keeps for one table, which its partitions share. The position must fit into one record.
 const STORED_STEPS: usize = 1_000;
@@ -75,18 +54,20 @@ pub struct TopicPosition {
     pub fields: Vec<(String, Type)>,
 }
 
+/// Reports the errors and warnings of the query's start, without reading its window.
+pub(crate) fn check(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Result<()> {
+    schedule.check().map_err(Error::invalid)?;
+    let (_, warning) = Standing::new(session, schedule).try_to_bind(text)?;
+    warning.map_or(Ok(()), |text| session.warn_of_wait(text))
+}
+
 pub(crate) fn run(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Result<()> {
     schedule.check().map_err(Error::invalid)?;
     let mut standing = Standing::new(session, schedule);
 
-    let lower_case = text.to_ascii_lowercase();
-    let words: BTreeSet<&str> = lower_case.split(|it: char| !it.is_alphanumeric() && it != '_' && it != ':').collect();
-    let uses_time = TIME_WORDS.iter().any(|word| words.contains(word));
-    if words.contains("_timestamp") {
+    let uses_time = windows::uses_time(text);
+    if windows::has_name(&tokens::of(text), "_timestamp") {
         session.max_age_ms.store(schedule.window_ms, Relaxed);
-    }
-    if schedule.window_ms > schedule.every_ms && !uses_time && !WINDOW_WORDS.iter().any(|word| words.contains(word)) {
-        session.warn("the windows overlap, so each row repeats in several steps; add `_new` to WHERE".to_owned())?;
     }
 
     loop {
@@ -101,6 +82,11 @@ pub(crate) fn run(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Re
             }
             session.start_run();
             standing.scan_past(end_ms)?;
+            for table in &engine.tables {
+                if let Some(latest) = &table.latest {
+                    latest.lock().advance(session, &table.topic, end_ms, end_ms + schedule.delay_ms)?;
+                }
+            }
             if standing.wait_for_transactions(&engine.tables, end_ms)? {
                 continue;
             }
@@ -109,9 +95,8 @@ pub(crate) fn run(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Re
             session.now_ms.store(end_ms, Relaxed);
             session.send(Ok(Event::StepStart(end_ms)))?;
             let rows = statement.run(window_ms.clone())?;
-            engine.tables.iter().try_for_each(|table| table.warn_if_changed_after(end_ms + LATE_VALUE_MS))?;
             standing.end_ms =
-                if is_empty && rows == 0 { standing.skip_empty_steps(end_ms, uses_time)? } else { end_ms };
+                if is_empty && rows == 0 { standing.skip_empty_steps(&engine.tables, end_ms, uses_time)? } else { end_ms };
             standing.report(&engine.tables, Some(window_ms))?;
         }
     }
@@ -158,8 +143,7 @@ impl Followed {
             }
         }
 
-        self.awaited
-            .retain(|partition, end| topic.held_back.contains_key(partition) && topic.ranges[partition].end < *end);
+        self.awaited.retain(|partition, end| topic.holds_back(*partition, *end));
         self.topic = topic;
         Ok(())
     }
@@ -184,21 +168,33 @@ impl<'a> Standing<'a> {
         }
     }
 
+    /// Also returns a warning if the statement names a field that a topic without records may still get.
+    fn try_to_bind(&self, text: &str) -> Result<(Engine, Option<String>)> {
+        let session = self.session;
+        session.start_run();
+        session.first_ms.store(self.window_start_ms(), Relaxed);
+        let mut engine = Engine::new(session, text.to_owned())?;
+        engine.is_standing = true;
+        let warning = match engine.bind(&self.resumed) {
+            Ok(()) => None,
+            Err(error) if engine.lacks_records => Some(format!("{error}. The query waits for its first record")),
+            Err(error) => return Err(error),
+        };
+
+        windows::check_overlap(text, self.schedule).map_err(Error::invalid)?;
+        // The timestamps of an `@latest` table can be of any age. Its columns in use are known only after binding.
+        if !engine.tables.iter().any(|table| table.is_latest() && (warning.is_some() || table.uses_timestamp())) {
+            windows::check_ages(text, self.schedule).map_err(Error::invalid)?;
+        }
+        Ok((engine, warning))
+    }
+
     /// Waits while the statement names a field that a topic without records may still get.
     fn bind(&mut self, text: &str) -> Result<Engine> {
         let session = self.session;
         let mut waiting: Option<String> = None;
         loop {
-            session.start_run();
-            session.first_ms.store(self.window_start_ms(), Relaxed);
-            let mut engine = Engine::new(session, text.to_owned())?;
-            engine.is_standing = true;
-            let bound = engine.bind(&self.resumed);
-            let warning = match bound {
-                Ok(()) => None,
-                Err(error) if engine.lacks_records => Some(format!("{error}. The query waits for its first record")),
-                Err(error) => return Err(error),
-            };
+            let (engine, warning) = self.try_to_bind(text)?;
             if warning != waiting {
                 waiting.take().map_or(Ok(()), |text| session.resolve(text))?;
                 warning.clone().map_or(Ok(()), |text| session.warn_of_wait(text))?;
@@ -291,7 +287,7 @@ impl<'a> Standing<'a> {
     /// Waits until the step is due, and then looks up the end offsets, unless they are that recent.
     fn wait_for(&mut self, end_ms: i64) -> Result<()> {
         let session = self.session;
-        let due_ms = end_ms + GRACE_MS;
+        let due_ms = end_ms + self.schedule.delay_ms;
         while let Ok(wait_ms @ 1..) = u64::try_from(due_ms - session.clock.now_ms()) {
             session.sleep(POLL.min(Duration::from_millis(wait_ms)))?;
         }
@@ -312,16 +308,16 @@ impl<'a> Standing<'a> {
         let now_ms = session.clock.now_ms();
         let mut is_waiting = false;
         let mut is_long = false;
-        for followed in self.topics.values() {
-            let name = &followed.topic.name;
+        for table in tables {
+            let name = &table.name;
             let warning =
                 format!("the query waits for an open transaction in {name}; `vltava transactions list` shows it");
-            if !followed.is_held_back(end_ms) {
+            let Some(since_ms) = self.held_back_since_ms(table, end_ms) else {
                 session.resolve(warning)?;
                 continue;
-            }
+            };
             is_waiting = true;
-            if now_ms - followed.seen_at_ms >= HELD_BACK_MS {
+            if now_ms - since_ms >= HELD_BACK_MS {
                 is_long = true;
                 session.warn_of_wait(warning)?;
             }
@@ -338,6 +334,13 @@ impl<'a> Standing<'a> {
             followed.refresh(session)?;
         }
         Ok(true)
+    }
+
+    fn held_back_since_ms(&self, table: &Table, end_ms: i64) -> Option<i64> {
+        match self.topics.get(&table.name) {
+            Some(followed) => followed.is_held_back(end_ms).then_some(followed.seen_at_ms),
+            None => table.held_back_since_ms(),
+        }
     }
 
     /// Reads each partition until a record belongs to a later step than this one, or to its end.
@@ -368,6 +371,13 @@ impl<'a> Standing<'a> {
                     session.warn(format!(
                         "the timestamps of {name} are out of order, so some records count in a later step; for the \
                          past, group by time_bucket in a query that ends"
+                    ))?;
+                }
+                if partitions.values().any(|steps| steps.has_late_arrival) {
+                    let name = &topic.name;
+                    session.warn(format!(
+                        "records of {name} have arrived after their step had run, and count in a later one; to get them \
+                         in time, raise --delay, or a connector's `delay.ms`"
                     ))?;
                 }
                 for (partition, range) in ranges {
@@ -402,9 +412,13 @@ impl<'a> Standing<'a> {
     }
 
     /// Returns the end of the last step that need not run.
-    fn skip_empty_steps(&self, end_ms: i64, uses_time: bool) -> Result<i64> {
-        let last_ms = self.last_empty_step(end_ms);
-        if uses_time && (last_ms - end_ms) / self.schedule.every_ms <= MAX_EMPTY_STEPS {
+    fn skip_empty_steps(&self, tables: &[Arc<Table>], end_ms: i64, uses_time: bool) -> Result<i64> {
+        // A new value of an `@latest` table can give an empty window a row.
+        let changes = tables.iter().filter_map(|table| table.latest.as_ref()?.lock().next_change_ms());
+        let every_ms = self.schedule.every_ms;
+        let last_unchanged = changes.map(|time_ms| end_ms.max(step_end_ms(time_ms, every_ms) - every_ms));
+        let last_ms = last_unchanged.fold(self.last_empty_step(end_ms), i64::min);
+        if uses_time && (last_ms - end_ms) / every_ms <= MAX_EMPTY_STEPS {
             return Ok(end_ms);
         }
         if uses_time {
@@ -420,7 +434,7 @@ impl<'a> Standing<'a> {
         let every_ms = self.schedule.every_ms;
         let all_steps = self.topics.values().flat_map(|followed| followed.partitions.values());
         let next_with_records = all_steps.filter_map(|steps| steps.next_after(end_ms));
-        let next_unseen = self.topics.values().map(|followed| step_end_ms(followed.seen_at_ms - GRACE_MS, every_ms));
+        let next_unseen = self.topics.values().map(|followed| step_end_ms(followed.seen_at_ms - self.schedule.delay_ms, every_ms));
         next_with_records.chain(next_unseen).min().map_or(end_ms, |next_ms| end_ms.max(next_ms - every_ms))
     }
 
@@ -448,10 +462,10 @@ impl<'a> Standing<'a> {
             }
         }
 
-        let next_due_ms = end_ms + self.schedule.every_ms + GRACE_MS;
-        let behind_ms = (self.session.clock.now_ms() - next_due_ms).max(0);
-        let is_held_back = |followed: &Followed| followed.is_held_back(end_ms + self.schedule.every_ms);
-        let is_held_back = window_ms.is_none() && self.topics.values().any(is_held_back);
+        let behind_ms = (self.session.clock.now_ms() - self.schedule.next_due_ms(end_ms)).max(0);
+        let next_end_ms = end_ms + self.schedule.every_ms;
+        let is_held_back =
+            window_ms.is_none() && tables.iter().any(|table| self.held_back_since_ms(table, next_end_ms).is_some());
         self.session.send(Ok(Event::Step(Step { window_ms, behind_ms, is_held_back, position })))
     }
 }

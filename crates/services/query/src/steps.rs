@@ -45,6 +45,8 @@ pub(crate) struct Steps {
     history_end: Offset,
     /// Whether one of those is in a later step than its timestamp.
     pub(crate) has_late_history: bool,
+    /// Whether a newer record has arrived after its own step had run.
+    pub(crate) has_late_arrival: bool,
     /// Whether the query starts at the earliest record, so that none is before its first step.
     pub(crate) reads_all: bool,
 }
@@ -58,6 +60,7 @@ impl Steps {
             resumed: Window::default(),
             history_end: history.end,
             has_late_history: false,
+            has_late_arrival: false,
             reads_all: false,
         }
     }
@@ -102,6 +105,7 @@ impl Steps {
         };
         let is_history = (self.resumed.offsets.end..self.history_end).contains(&offset) && own_end_ms != i64::MIN;
         self.has_late_history |= is_history && self.starts.back().is_some_and(|(last_end_ms, _)| end_ms < *last_end_ms);
+        self.has_late_arrival |= offset >= self.history_end && (1..times.open_end_ms).contains(&own_end_ms);
         if self.starts.back().is_none_or(|(last_end_ms, _)| end_ms > *last_end_ms) {
             self.starts.push_back((end_ms, offset));
         }
@@ -134,6 +138,19 @@ mod tests {
 
     const EVERY_MS: i64 = 10;
     const WINDOW_MS: i64 = 30;
+
+    #[test]
+    fn only_a_record_whose_step_has_run_is_a_late_arrival() {
+        let times = Times { every_ms: EVERY_MS, open_end_ms: 1_010, now_ms: 1_015 };
+        let mut steps = Steps::new(0..1);
+        // One from before the query, a punctual one, one from the future, and one without a timestamp.
+        for (offset, timestamp_ms) in (0..).zip([990, 1_000, 9_000, -1]) {
+            steps.add(offset, timestamp_ms, times);
+        }
+        assert!(!steps.has_late_arrival);
+        steps.add(4, 999, times);
+        assert!(steps.has_late_arrival);
+    }
 
     #[test]
     fn each_record_is_new_once_under_disorder_and_restarts() {

@@ -8,7 +8,7 @@ use formats::Decoder;
 use parking_lot::Mutex;
 use types::Offset;
 
-use crate::columns::{self, FIRST_FIELD, NEW, VALUE};
+use crate::columns::{self, FIRST_FIELD, NEW, TIMESTAMP, VALUE};
 use crate::error::Result;
 use crate::join_index::JoinIndex;
 use crate::latest::Latest;
@@ -151,19 +151,22 @@ impl Table {
         used.into_iter().filter_map(|it| Some((self.columns[it].field.clone()?, self.columns[it].kind))).collect()
     }
 
-    /// Frees what the previous run has indexed, unless it is an `@latest` table that has not changed.
-    pub(crate) fn start_run(&self) -> Result<()> {
+    pub(crate) fn uses_timestamp(&self) -> bool {
+        self.state.lock().uses.iter().any(|it| it.plan.used.contains(&TIMESTAMP))
+    }
+
+    /// Frees what the previous run has indexed, unless it is an `@latest` table that has not changed. A standing query
+    /// has updated such a table for its step.
+    pub(crate) fn start_run(&self, is_standing: bool) -> Result<()> {
         let has_changed = match &self.latest {
             None => true,
             Some(latest) => {
                 let mut latest = latest.lock();
-                // During the long first read, compaction may remove a key's record for one beyond the read's end.
-                if latest.is_new() {
-                    latest.update(&self.session, &self.topic.refreshed(&self.session)?)?;
+                if !is_standing {
+                    latest.update(&self.session, &self.topic, i64::MAX)?;
                 }
-                let has_changed = latest.update(&self.session, &self.topic.refreshed(&self.session)?)?;
                 self.state.lock().topic_id.clone_from(&latest.topic_id);
-                has_changed
+                std::mem::take(&mut latest.has_changed)
             }
         };
 
@@ -187,12 +190,9 @@ impl Table {
         skipped.map_or(Ok(()), |(count, first)| self.session.send(Ok(Event::Skipped { count, first })))
     }
 
-    /// An `@latest` table is not what it was at the time of a step that runs late.
-    pub(crate) fn warn_if_changed_after(&self, time_ms: i64) -> Result<()> {
-        if self.latest.as_ref().is_none_or(|latest| latest.lock().newest_ms <= time_ms) {
-            return Ok(());
-        }
-        self.session.warn(format!("a step has run late, with values of {} that are newer than its window", self.name))
+    /// For an `@latest` table, since when an open transaction keeps a step from running.
+    pub(crate) fn held_back_since_ms(&self) -> Option<i64> {
+        self.latest.as_ref()?.lock().held_back_since_ms()
     }
 
     /// A start or an end applies to every table, so it can empty the one in which a join looks values up.

@@ -69,6 +69,11 @@ impl Topic {
         Topic::find(session, &self.name)?.ok_or_else(gone)
     }
 
+    /// Whether an open transaction still keeps the query from reading a partition up to `end`.
+    pub(crate) fn holds_back(&self, partition: i32, end: Offset) -> bool {
+        self.held_back.contains_key(&partition) && self.ranges.get(&partition).is_some_and(|range| range.end < end)
+    }
+
     /// False also if the caller may not know.
     pub(crate) fn is_compacted(&self, session: &Session) -> Result<bool> {
         let request = session.cluster.admin.describe_configs([ConfigResource::topic(&*self.name)], Default::default());

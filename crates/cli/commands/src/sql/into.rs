@@ -36,11 +36,14 @@ pub(crate) fn connector_config(text: &str, schedule: &Schedule, topic: &str) -> 
             ("from", if from_ms == 0 { "earliest".to_owned() } else { selection::time::format(from_ms) })
         }),
     );
+    if schedule.delay_ms != Schedule::DEFAULT_DELAY_MS {
+        keys.push(("delay.ms", schedule.delay_ms.to_string()));
+    }
     keys.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
 /// What `--replace` sets or removes. The other keys stay, such as credentials, converters and transforms.
-const QUERY_KEYS: [&str; 7] = ["query", "every.ms", "window.ms", "topic", "from", "text.columns", "errors.tolerance"];
+const QUERY_KEYS: [&str; 8] = ["query", "every.ms", "window.ms", "delay.ms", "topic", "from", "text.columns", "errors.tolerance"];
 
 /// The worker shows secrets as `[hidden]`, and keeps the stored ones when it gets that back.
 fn replace_query(existing: &serde_json::Value, mut new: BTreeMap<String, String>) -> BTreeMap<String, String> {
@@ -87,7 +90,15 @@ impl Sql {
                 return Err(Failure::new(format!("the connector {name} exists; --replace replaces its query")));
             }
             config = replace_query(existing, config);
+            for (key, flag) in [("delay.ms", "--delay"), ("text.columns", "--text"), ("errors.tolerance", "--skip-errors")] {
+                if existing.get(key).is_some() && !config.contains_key(key) {
+                    terminal::warn(&format!("the connector's `{key}` is removed; {flag} sets it"));
+                }
+            }
         } else {
+            if self.replace {
+                terminal::warn(&format!("there is no connector {name} to replace, so this creates one"));
+            }
             self.create_topic(topic).await?;
             // The task starts a moment later, and must see what is written once this command has ended.
             let now = selection::time::format(runtime::Clock::system().now_ms());
@@ -119,6 +130,8 @@ impl Sql {
                 "If a connector {name} has run before, --from has no effect until you stop it and run \
                  `vltava connect offsets {name} --reset`."
             ));
+        } else if existing.is_none() {
+            report.line(format!("If a connector {name} has run before, this one continues at its offsets."));
         }
         report.line("A restart can repeat rows, unless the worker has exactly.once.source.support=enabled.");
         report.set("connector", name);
@@ -135,8 +148,8 @@ impl Sql {
         schedule: &Schedule,
         target: &str,
     ) -> Result<(), Failure> {
-        let schedule = Schedule { from_ms: None, window_ms: schedule.every_ms, ..schedule.clone() };
-        let mut run = self.start(settings, options, Task::Standing(text, schedule))?;
+        let schedule = Schedule { from_ms: None, ..schedule.clone() };
+        let mut run = self.start(settings, options, Task::Check(text, schedule))?;
         let outcome = loop {
             match run.next().await {
                 Err(error) => break Err(explain(error)),
@@ -144,7 +157,7 @@ impl Sql {
                     break Err(Failure::usage(format!("the query reads {target}, so it cannot write to it")));
                 }
                 Ok(Some(Event::Warning(text) | Event::Waiting(text))) => terminal::warn(&terminal::visible(&text)),
-                Ok(Some(Event::Step(_)) | None) => break Ok(()),
+                Ok(None) => break Ok(()),
                 Ok(Some(_)) => {}
             }
         };
@@ -203,10 +216,10 @@ mod tests {
             "query": "SELECT 1", "text.columns": "a",
             "consumer.override.sasl.jaas.config": "[hidden]", "value.converter": "avro",
         });
-        let schedule = Schedule { every_ms: 100, window_ms: 200, from_ms: None, position: None };
+        let schedule = Schedule { every_ms: 100, window_ms: 200, delay_ms: 3_000, from_ms: None, position: None };
         let replaced = replace_query(&existing, connector_config("SELECT 2", &schedule, "out"));
         let expected = json!({
-            "query": "SELECT 2", "every.ms": "100", "window.ms": "200", "topic": "out",
+            "query": "SELECT 2", "every.ms": "100", "window.ms": "200", "delay.ms": "3000", "topic": "out",
             "consumer.override.sasl.jaas.config": "[hidden]", "value.converter": "avro",
         });
         assert_eq!(json!(replaced), expected);

@@ -79,6 +79,9 @@ pub struct Sql {
     /// With --every: how far back each run reads [default: one step].
     #[arg(long, value_name = "DURATION", value_parser = parse::duration, requires = "every")]
     window: Option<i64>,
+    /// With --every: how long after its end a step runs, so that slow records arrive first [default: 1s].
+    #[arg(long, value_name = "DURATION", value_parser = parse::duration, requires = "every")]
+    delay: Option<i64>,
     /// With --every: exit after this many rows.
     #[arg(short = 'n', long, value_name = "ROWS", requires = "every", conflicts_with = "into")]
     count: Option<std::num::NonZeroU64>,
@@ -161,7 +164,8 @@ impl Sql {
             Some(Point::Offset(0)) => Some(0),
             Some(Point::Offset(_)) => return Err(Failure::usage("with --every, --from is earliest, a time or an age")),
         };
-        let schedule = Schedule { every_ms, window_ms: self.window.unwrap_or(every_ms), from_ms, position: None };
+        let delay_ms = self.delay.unwrap_or(Schedule::DEFAULT_DELAY_MS);
+        let schedule = Schedule { every_ms, window_ms: self.window.unwrap_or(every_ms), delay_ms, from_ms, position: None };
         schedule.check().map_err(Failure::usage)?;
         Ok(Some(schedule))
     }

@@ -28,6 +28,8 @@ impl Connector for SqlQuery {
             Key::new("query", KeyType::String, "One SELECT statement over topics.").required(),
             millis("every.ms", "The length of a step. The query runs after each.").required(),
             millis("window.ms", "How far back each run reads. The default is one step.").importance(Importance::High),
+            Key::new("delay.ms", KeyType::Long, "How long after its end a step runs. The default is one second.")
+                .within(0..=Schedule::MAX_WINDOW_MS),
             Key::new("topic", KeyType::String, "The topic for the rows.").required(),
             Key::new(
                 "from",
@@ -84,8 +86,9 @@ fn schedule(config: &Config) -> Result<Schedule, ConfigError> {
         "earliest" => Some(0),
         text => Some(selection::time::parse(text).ok_or_else(invalid)?),
     };
-    let schedule =
-        Schedule { every_ms, window_ms: config.integer("window.ms").unwrap_or(every_ms), from_ms, position: None };
+    let window_ms = config.integer("window.ms").unwrap_or(every_ms);
+    let delay_ms = config.integer("delay.ms").unwrap_or(Schedule::DEFAULT_DELAY_MS);
+    let schedule = Schedule { every_ms, window_ms, delay_ms, from_ms, position: None };
     schedule.check().map_err(|reason| ConfigError::new("window.ms", reason))?;
     Ok(schedule)
 }
