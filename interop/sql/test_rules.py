@@ -110,12 +110,14 @@ def test_a_time_range_that_empties_a_joined_table_gets_a_warning(sql):
 def test_older_records_have_the_newest_defaults(sql, folder):
     day = {"name": "day", "type": {"type": "int", "logicalType": "date"}, "default": 1}
     fields = [{"name": "cents", "type": "int"}, {"name": "qty", "type": "int", "default": 1}, day]
-    for count, value in [(1, '{"cents": 5}'), (3, '{"cents": 7, "qty": 2, "day": "2026-01-31"}')]:
+    # During a deployment, a producer with the old schema may write last.
+    old = (1, '{"cents": 5}')
+    for count, value in [old, (3, '{"cents": 7, "qty": 2, "day": "2026-01-31"}'), old]:
         file = folder / "sale.avsc"
         file.write_text(json.dumps({"type": "record", "name": "Sale", "fields": fields[:count]}))
         arguments = [VLTAVA, "produce", "evolved", "--schema", file, "--registry", sql.registry, "-b", sql.node.address]
         subprocess.run(arguments, input=value, text=True, check=True)
-    assert sql.rows("SELECT sum(cents * qty), min(day) FROM evolved") == [(19, "1970-01-02")]
+    assert sql.rows("SELECT sum(cents * qty), min(day) FROM evolved") == [(24, "1970-01-02")]
 
 
 def test_an_overflow_gets_a_warning(sql):

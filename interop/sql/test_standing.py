@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 import subprocess
 import time
 from collections import Counter
@@ -9,7 +10,8 @@ from decimal import Decimal
 
 import duckdb
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 
 from connect.servers import Worker
 from harness.environment import IS_LONG, VLTAVA
@@ -228,6 +230,68 @@ def test_earliest_is_the_first_record(sql, judge):
                     "--count", "1") == [(START_MS,)]
 
 
+def written(sql, topic):
+    arguments = [VLTAVA, "consume", topic, "--committed", "-b", sql.node.address]
+    lines = subprocess.run(arguments, capture_output=True, text=True, check=True).stdout.splitlines()
+    return [json.loads(line) for line in lines]
+
+
+def stop_after(worker, name, time_ms):
+    """Stops a connector once its stored position is after this time, and returns its offsets."""
+    path = f"/connectors/{name}/offsets"
+    wait_for("the position", lambda: any(it["offset"]["end_ms"] > time_ms for it in worker.call("GET", path)["offsets"]))
+    worker.call("PUT", f"/connectors/{name}/stop")
+    worker.wait_for_states(name, "STOPPED")
+    return worker.call("GET", path)
+
+
+def test_a_longer_step_keeps_the_reported_records_in_its_window(sql, folder):
+    sql.fill("ticks", [Record(None, "x", START_MS + it * 1_000) for it in range(20)])
+    with Worker(folder, sql.node, "longer", WORKER_SETTINGS) as worker:
+        create = ["SELECT count(*) AS n, sum(_new) AS fresh FROM ticks HAVING n > 1", "--from", "earliest",
+                  "--into", "longer", "--connect-url", worker.url]
+        assert sql.run(*create, "--every", "1s").returncode == 0
+        offsets = stop_after(worker, "longer", START_MS + 20_000)
+        offsets["offsets"][0]["offset"].update({"end_ms": START_MS + 15_000, "ticks/0": "15-15"})
+        worker.call("PATCH", "/connectors/longer/offsets", offsets)
+
+        assert sql.run(*create, "--every", "20s", "--replace").returncode == 0
+        worker.call("PUT", "/connectors/longer/resume")
+        wait_for("the row", lambda: written(sql, "longer"))
+        assert written(sql, "longer") == [{"n": 20, "fresh": 5}]
+
+
+def test_the_remedy_for_deleted_input_neither_skips_nor_repeats(sql, folder):
+    def send(number, partition):
+        now_ms = int(time.time() * 1000)
+        sql.send("trimmed", [Record(None, to_json({"n": number}), now_ms, partition)])
+        return now_ms
+
+    def remedy():
+        tasks = worker.call("GET", "/connectors/kept/status")["tasks"]
+        return re.search(r"with (\{.*\}) in the file", "".join(it.get("trace") or "" for it in tasks))
+
+    create_topic(sql.node, "trimmed", 2)
+    first_ms = send(1, 1)
+    with Worker(folder, sql.node, "kept", WORKER_SETTINGS) as worker:
+        assert sql.run("SELECT n FROM trimmed", "--every", "200ms", "--from", "earliest", "--into", "kept",
+                       "--connect-url", worker.url).returncode == 0
+        stop_after(worker, "kept", first_ms)
+        send(2, 0)
+        send(3, 1)
+        admin = AdminClient(dict(client_settings(sql.node)))
+        for deletion in admin.delete_records([TopicPartition("trimmed", 0, 1)]).values():
+            deletion.result()
+        worker.call("PUT", "/connectors/kept/resume")
+
+        offsets = json.loads(wait_for("the remedy", remedy)[1])
+        stop_after(worker, "kept", first_ms)
+        worker.call("PATCH", "/connectors/kept/offsets", offsets)
+        worker.call("PUT", "/connectors/kept/resume")
+        wait_for("the last row", lambda: {"n": 3} in written(sql, "kept"))
+        assert sorted(it["n"] for it in written(sql, "kept")) == [1, 3]
+
+
 @pytest.mark.parametrize("is_exactly_once", [True, False], ids=["exactly-once", "at-least-once"])
 def test_a_connector_reports_each_record_under_kills(sql, folder, is_exactly_once):
     name = f"events-{int(is_exactly_once)}"
@@ -244,9 +308,7 @@ def test_a_connector_reports_each_record_under_kills(sql, folder, is_exactly_onc
                         for it in numbers])
 
     def results():
-        arguments = [VLTAVA, "consume", f"{name}-out", "--committed", "-b", sql.node.address]
-        lines = subprocess.run(arguments, capture_output=True, text=True, check=True).stdout.splitlines()
-        return Counter(json.loads(line)["n"] for line in lines)
+        return Counter(it["n"] for it in written(sql, f"{name}-out"))
 
     def catch_up():
         return wait_for("all results", results, until=lambda found: len(found) == len(sent))
@@ -317,6 +379,7 @@ def test_a_connector_shows_each_current_warning_and_keeps_its_keys(sql, folder):
         assert worker.call("GET", path)["consumer.override.client.id"] == "own"
 
         wait_for("the condition", lambda: warnings("late"), until=lambda it: "task-degraded" in it and "an open" in it)
+        assert "it has fallen behind" in warnings("late")
         producer.abort_transaction()
         wait_for("its end", lambda: warnings("late"),
                  until=lambda it: "task-degraded" not in it and "an open" not in it)

@@ -172,6 +172,10 @@ pub trait TaskHost: Send + Sync {
         Ok(false)
     }
 
+    /// For a task with a schedule: when its next piece of work is due, in milliseconds since 1970. The worker's metrics
+    /// have the time since then. `None` if no work is due.
+    fn set_due_ms(&self, _due_ms: Option<i64>) {}
+
     /// Sets a detail in the task's status, such as the progress of a snapshot. Null removes it.
     fn set_detail(&self, name: &str, value: serde_json::Value);
 }

@@ -37,6 +37,9 @@ pub struct Retrying {
 }
 
 impl Retrying {
+    /// The cause for an operation that works, but too slowly. The condition shows it unchanged.
+    pub const BEHIND: &'static str = "it has fallen behind";
+
     /// Reports a failed attempt. Only callers that may read the task's status see the whole cause.
     pub fn failed(&mut self, cause: impl Display) {
         let Some(observer) = &self.observer else { return };

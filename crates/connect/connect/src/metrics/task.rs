@@ -6,6 +6,7 @@ use std::time::Duration;
 use observe::{Counter, Gauge, Page, Recent};
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use vltava_client::environment::clock;
 
 use super::window::Window;
 use crate::job::TaskState;
@@ -45,6 +46,8 @@ pub(crate) struct TaskMetrics {
     pub dead_letters: Counter,
     pub dead_letter_failures: Counter,
     pub last_error_ms: Gauge,
+    /// When the next work of a task with a schedule is due, or 0.
+    pub due_ms: Gauge,
     read_rate: Recent,
     write_rate: Recent,
     commit_rate: Recent,
@@ -146,6 +149,11 @@ impl TaskMetrics {
             page.counter(name, labels, counter.value());
         }
         page.gauge("kafka_connect_task_error_last_error_timestamp", labels, self.last_error_ms.value() as f64);
+        // From the clock, so that it also grows while the task is stuck, paused or failed.
+        if let due_ms @ 1.. = self.due_ms.value() {
+            let behind_ms = (clock().now_ms() - due_ms).max(0);
+            page.gauge("vltava_connect_task_behind_seconds", labels, behind_ms as f64 / 1_000.0);
+        }
         self.batch_sizes.print("kafka_connect_connector_task_batch_size_*", labels, page);
         self.commit_times.print("kafka_connect_connector_task_offset_commit_*_time_ms", labels, page);
 
@@ -207,6 +215,21 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+
+    #[tokio::test]
+    async fn only_a_task_with_a_schedule_has_a_delay() {
+        let metrics = Arc::new(TaskMetrics::default());
+        let registry = observe::Registry::default();
+        let printed = metrics.clone();
+        registry.collect_with(move |page| printed.print(TaskState::Running, &[], page));
+
+        assert!(!registry.print().contains("behind_seconds"));
+        metrics.due_ms.set(i64::MAX / 2);
+        assert!(registry.print().contains("behind_seconds 0\n"));
+        metrics.due_ms.set(1);
+        let page = registry.print();
+        assert!(page.contains("behind_seconds") && !page.contains("behind_seconds 0\n"), "{page}");
+    }
 
     #[tokio::test(start_paused = true)]
     async fn failed_commit_stays_in_the_percentage_until_the_next_commit() {

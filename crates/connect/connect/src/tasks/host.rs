@@ -199,6 +199,10 @@ impl TaskHost for Host {
         Ok(false)
     }
 
+    fn set_due_ms(&self, due_ms: Option<i64>) {
+        self.control.metrics.due_ms.set(due_ms.unwrap_or(0));
+    }
+
     fn set_detail(&self, name: &str, value: serde_json::Value) {
         self.control.set_detail(name, value);
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use conditions::table::services::{COPY_DIFFERS, TASK_DEGRADED};
-use connect_api::{Observer, RetryListener};
+use connect_api::{Observer, RetryListener, Retrying};
 use vltava_client::environment::clock;
 
 use super::MAX_WARNING_BYTES;
@@ -42,7 +42,10 @@ impl Series {
 
     fn failed_in_background(&mut self, error: &str) {
         let monitor = &self.control.monitor;
-        let cause = || cause::summary("its attempts keep failing", error);
+        let cause = || match error {
+            Retrying::BEHIND => error.to_owned(),
+            _ => cause::summary("its attempts keep failing", error),
+        };
         self.stall.failed(&monitor.conditions, || monitor.condition(&TASK_DEGRADED, &cause()).key(self.operation));
     }
 }

@@ -11,7 +11,9 @@ use connect_api::{
 };
 use formats::client::Client;
 use query::{Cluster, ErrorKind, Event, Limits, Options, Output, Run, Schedule, Step, Task, Value};
+use tokio::time::{Instant, Interval, MissedTickBehavior};
 use vltava_client::Admin;
+use vltava_client::environment::clock;
 
 use super::offsets;
 
@@ -22,6 +24,8 @@ const MAX_STEP_BYTES: usize = 64 << 20;
 /// The query has a warning at this delay, or at two steps if that is more.
 const BEHIND_MS: i64 = 30_000;
 const BEHIND_KEY: &str = "every.ms (behind)";
+/// Between two steps, the delay is updated this often.
+const TICK: Duration = Duration::from_secs(1);
 
 pub(super) struct QueryTask {
     host: Arc<dyn TaskHost>,
@@ -39,6 +43,11 @@ pub(super) struct QueryTask {
     /// The rows of the step that is running.
     rows: Vec<Vec<Value>>,
     row_bytes: usize,
+    /// When the next step is due. `None` before the first position, and while a topic has no records.
+    due_ms: Option<i64>,
+    /// When the run last reported a position.
+    reported_at: Instant,
+    ticks: Interval,
     /// The delay after the previous step.
     behind_ms: i64,
     /// The delay that the warning names, or 0.
@@ -62,6 +71,10 @@ impl QueryTask {
             limits: LIMITS,
             ..Options::default()
         };
+        let due_ms = schedule.position.as_ref().map(|position| schedule.next_due_ms(position.end_ms));
+        context.host.set_due_ms(due_ms);
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Ok(QueryTask {
             warnings: config.warnings().clone(),
             admin: context.host.reader()?,
@@ -75,6 +88,9 @@ impl QueryTask {
             columns: Vec::new(),
             rows: Vec::new(),
             row_bytes: 0,
+            due_ms,
+            reported_at: Instant::now(),
+            ticks,
             behind_ms: i64::MAX,
             warned_behind_ms: 0,
             keeping_up: config.warnings().retrying_in_background("run its steps on time"),
@@ -144,9 +160,14 @@ impl QueryTask {
         self.row_bytes = 0;
 
         self.host.set_detail("last_step", selection::time::format(step.position.end_ms).into());
-        self.host.set_detail("behind_ms", step.behind_ms.into());
         // A query that waits for a topic's first record is not too slow.
-        if step.window_ms.is_some() || step.is_held_back {
+        let is_on_schedule = step.window_ms.is_some() || step.is_held_back;
+        let has_input = is_on_schedule || self.waits.is_empty();
+        self.due_ms = has_input.then(|| self.schedule.next_due_ms(step.position.end_ms));
+        self.reported_at = Instant::now();
+        self.host.set_due_ms(self.due_ms);
+        self.host.set_detail("behind_ms", step.behind_ms.into());
+        if is_on_schedule {
             self.report_delay(step.behind_ms, step.is_held_back);
         }
 
@@ -155,14 +176,29 @@ impl QueryTask {
         Ok(SourceBatch { records, offsets, ..SourceBatch::default() })
     }
 
+    /// A step that is slow or stuck reports nothing, so the clock gives the delay meanwhile.
+    fn tick(&mut self) {
+        let Some(due_ms) = self.due_ms else { return };
+        let behind_ms = (clock().now_ms() - due_ms).max(0);
+        self.host.set_detail("behind_ms", behind_ms.into());
+        // Within a step the delay always grows, also in a query that catches up.
+        if self.reported_at.elapsed() >= Duration::from_millis(self.delay_limit_ms().unsigned_abs()) {
+            self.report_delay(behind_ms, false);
+        }
+    }
+
+    fn delay_limit_ms(&self) -> i64 {
+        BEHIND_MS.max(2 * self.schedule.every_ms)
+    }
+
     fn report_delay(&mut self, behind_ms: i64, is_held_back: bool) {
         // A query that starts in the past and catches up needs no warning.
         let is_catching_up = behind_ms < std::mem::replace(&mut self.behind_ms, behind_ms);
-        let limit_ms = BEHIND_MS.max(2 * self.schedule.every_ms);
+        let limit_ms = self.delay_limit_ms();
         if behind_ms < limit_ms {
             self.keeping_up.succeeded();
         } else if is_held_back || !is_catching_up {
-            self.keeping_up.failed("the query is behind");
+            self.keeping_up.failed(Retrying::BEHIND);
         }
 
         if is_held_back {
@@ -205,6 +241,10 @@ impl SourceTask for QueryTask {
             let event = tokio::select! {
                 event = run.next() => event.map_err(|error| explain(error, &self.schedule))?,
                 () = self.host.interrupted() => break SourceBatch::default(),
+                _ = self.ticks.tick() => {
+                    self.tick();
+                    continue;
+                }
             };
             if let Some(batch) = self.take(event.ok_or_else(|| Error::failed("the query has ended"))?)? {
                 break batch;
