@@ -97,9 +97,10 @@ pub(crate) fn explain(error: &rusqlite::Error, limits: &Limits, tables: &[Arc<Ta
             (ErrorKind::Memory, format!("the query needs more than its limit of {limit} of memory for computed values"))
         }
         // Another query may have taken it.
-        Some(ErrorCode::OutOfMemory) => {
-            (ErrorKind::Unavailable, format!("SQLite has used up its {} for this process", mib(sandbox::SHARED_HEAP_BYTES)))
-        }
+        Some(ErrorCode::OutOfMemory) => (
+            ErrorKind::Unavailable,
+            format!("SQLite has used up its {} for this process", mib(sandbox::SHARED_HEAP_BYTES)),
+        ),
         Some(ErrorCode::TooBig) => return too_long(limits),
         Some(ErrorCode::DiskFull | ErrorCode::CannotOpen | ErrorCode::SystemIoFailure) => {
             (ErrorKind::Unavailable, format!("cannot write a temporary file; TMPDIR names their directory: {message}"))

@@ -95,8 +95,11 @@ pub(crate) fn run(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Re
             session.now_ms.store(end_ms, Relaxed);
             session.send(Ok(Event::StepStart(end_ms)))?;
             let rows = statement.run(window_ms.clone())?;
-            standing.end_ms =
-                if is_empty && rows == 0 { standing.skip_empty_steps(&engine.tables, end_ms, uses_time)? } else { end_ms };
+            standing.end_ms = if is_empty && rows == 0 {
+                standing.skip_empty_steps(&engine.tables, end_ms, uses_time)?
+            } else {
+                end_ms
+            };
             standing.report(&engine.tables, Some(window_ms))?;
         }
     }
@@ -434,7 +437,8 @@ impl<'a> Standing<'a> {
         let every_ms = self.schedule.every_ms;
         let all_steps = self.topics.values().flat_map(|followed| followed.partitions.values());
         let next_with_records = all_steps.filter_map(|steps| steps.next_after(end_ms));
-        let next_unseen = self.topics.values().map(|followed| step_end_ms(followed.seen_at_ms - self.schedule.delay_ms, every_ms));
+        let next_unseen =
+            self.topics.values().map(|followed| step_end_ms(followed.seen_at_ms - self.schedule.delay_ms, every_ms));
         next_with_records.chain(next_unseen).min().map_or(end_ms, |next_ms| end_ms.max(next_ms - every_ms))
     }
 

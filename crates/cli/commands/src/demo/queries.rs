@@ -23,7 +23,13 @@ pub(super) struct Queries {
 }
 
 pub(super) fn schedule(standing: &Standing, from_ms: Option<i64>) -> Schedule {
-    Schedule { every_ms: standing.every_s * 1_000, window_ms: standing.window_s * 1_000, delay_ms: Schedule::DEFAULT_DELAY_MS, from_ms, position: None }
+    Schedule {
+        every_ms: standing.every_s * 1_000,
+        window_ms: standing.window_s * 1_000,
+        delay_ms: Schedule::DEFAULT_DELAY_MS,
+        from_ms,
+        position: None,
+    }
 }
 
 impl Queries {

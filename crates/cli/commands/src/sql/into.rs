@@ -43,7 +43,8 @@ pub(crate) fn connector_config(text: &str, schedule: &Schedule, topic: &str) -> 
 }
 
 /// What `--replace` sets or removes. The other keys stay, such as credentials, converters and transforms.
-const QUERY_KEYS: [&str; 8] = ["query", "every.ms", "window.ms", "delay.ms", "topic", "from", "text.columns", "errors.tolerance"];
+const QUERY_KEYS: [&str; 8] =
+    ["query", "every.ms", "window.ms", "delay.ms", "topic", "from", "text.columns", "errors.tolerance"];
 
 /// The worker shows secrets as `[hidden]`, and keeps the stored ones when it gets that back.
 fn replace_query(existing: &serde_json::Value, mut new: BTreeMap<String, String>) -> BTreeMap<String, String> {
@@ -90,7 +91,9 @@ impl Sql {
                 return Err(Failure::new(format!("the connector {name} exists; --replace replaces its query")));
             }
             config = replace_query(existing, config);
-            for (key, flag) in [("delay.ms", "--delay"), ("text.columns", "--text"), ("errors.tolerance", "--skip-errors")] {
+            for (key, flag) in
+                [("delay.ms", "--delay"), ("text.columns", "--text"), ("errors.tolerance", "--skip-errors")]
+            {
                 if existing.get(key).is_some() && !config.contains_key(key) {
                     terminal::warn(&format!("the connector's `{key}` is removed; {flag} sets it"));
                 }

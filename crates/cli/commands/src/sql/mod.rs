@@ -165,7 +165,8 @@ impl Sql {
             Some(Point::Offset(_)) => return Err(Failure::usage("with --every, --from is earliest, a time or an age")),
         };
         let delay_ms = self.delay.unwrap_or(Schedule::DEFAULT_DELAY_MS);
-        let schedule = Schedule { every_ms, window_ms: self.window.unwrap_or(every_ms), delay_ms, from_ms, position: None };
+        let schedule =
+            Schedule { every_ms, window_ms: self.window.unwrap_or(every_ms), delay_ms, from_ms, position: None };
         schedule.check().map_err(Failure::usage)?;
         Ok(Some(schedule))
     }
