@@ -239,7 +239,8 @@ def written(sql, topic):
 def stop_after(worker, name, time_ms):
     """Stops a connector once its stored position is after this time, and returns its offsets."""
     path = f"/connectors/{name}/offsets"
-    wait_for("the position", lambda: any(it["offset"]["end_ms"] > time_ms for it in worker.call("GET", path)["offsets"]))
+    wait_for("the position",
+             lambda: any(it["offset"]["end_ms"] > time_ms for it in worker.call("GET", path)["offsets"]))
     worker.call("PUT", f"/connectors/{name}/stop")
     worker.wait_for_states(name, "STOPPED")
     return worker.call("GET", path)

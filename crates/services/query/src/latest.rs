@@ -80,8 +80,8 @@ impl Latest {
         }
         if self.has_gaps && now_ms - due_ms >= LATE_MS {
             session.warn(format!(
-                "a step has run late, so {name}@latest lacks the values of that time that compaction may have removed; \
-                 the topic's min.compaction.lag.ms keeps them"
+                "a step has run late, so {name}@latest lacks the values of that time that compaction may have \
+                 removed; the topic's min.compaction.lag.ms keeps them"
             ))?;
         }
         Ok(())

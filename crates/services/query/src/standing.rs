@@ -379,8 +379,8 @@ impl<'a> Standing<'a> {
                 if partitions.values().any(|steps| steps.has_late_arrival) {
                     let name = &topic.name;
                     session.warn(format!(
-                        "records of {name} have arrived after their step had run, and count in a later one; to get them \
-                         in time, raise --delay, or a connector's `delay.ms`"
+                        "records of {name} have arrived after their step had run, and count in a later one; to get \
+                         them in time, raise --delay, or a connector's `delay.ms`"
                     ))?;
                 }
                 for (partition, range) in ranges {
