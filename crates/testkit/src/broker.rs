@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::{Client, in_time, virtual_time};
 
-/// A running broker; it is cut off without a clean stop when dropped, as a killed process would be.
+/// A running broker. Dropping it ends it without a clean stop, as `kill -9` does.
 #[derive(Debug)]
 pub struct TestBroker {
     /// The process of a simulated broker. It is dropped before the server, whose tasks it ends.
@@ -42,14 +42,14 @@ impl TestBroker {
         TestBroker::start(files, owned(set)).await
     }
 
-    /// A broker on a disk of the test's own, which may fail.
+    /// A broker on a disk that the test provides and can make fail.
     pub async fn on(disk: Disk, set: &[(&str, &str)]) -> TestBroker {
         let files = Files { disk, path: PathBuf::from("/vltava-data"), _directory: None };
         TestBroker::start(files, owned(set)).await
     }
 
-    /// A broker in memory with a listener for SASL beside the plain one, an authorizer, and a super user: `admin`, known by
-    /// PLAIN with the password `admin-secret`. So are `alice` and `bob` (`alice-secret`, `bob-secret`).
+    /// A broker in memory with an authorizer, and a SASL listener beside the plaintext one. The PLAIN users are the
+    /// super user `admin` (password `admin-secret`), `alice` (`alice-secret`) and `bob` (`bob-secret`).
     pub async fn secured_with(set: &[(&str, &str)]) -> TestBroker {
         let mut all = owned(&[
             ("listeners", "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
@@ -106,12 +106,12 @@ impl TestBroker {
         self.server.as_ref().expect("running")
     }
 
-    /// Where clients connect.
+    /// The address of the client listener.
     pub fn address(&self) -> SocketAddr {
         self.server().address().expect("a broker listens")
     }
 
-    /// Where controllers are reached.
+    /// The address of the controller listener.
     pub fn controller_address(&self) -> SocketAddr {
         let addresses = self.server().addresses();
         addresses
@@ -121,18 +121,18 @@ impl TestBroker {
             .expect("a controller listens")
     }
 
-    /// Where clients connect that authenticate themselves by SASL.
+    /// The address of the SASL listener.
     pub fn sasl_address(&self) -> SocketAddr {
         self.address_of("SASL_PLAINTEXT")
     }
 
-    /// Where the listener of this name is reached.
+    /// The address of the listener with this name.
     pub fn address_of(&self, listener: &str) -> SocketAddr {
         let mut addresses = self.server().addresses().iter();
         addresses.find(|(name, _)| name == listener).map(|(_, address)| *address).expect("such a listener")
     }
 
-    /// Lets a user do this, by an access control entry. The broker must be one that is [secured](TestBroker::secured_with).
+    /// Creates an ACL that allows a user this operation. The broker must be [secured](TestBroker::secured_with).
     pub async fn allow(&self, user: &str, operation: Operation, kind: ResourceType, name: &str) {
         let entry = wire::create_acls_request::Creation {
             resource_type: kind.code(),

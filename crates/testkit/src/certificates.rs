@@ -1,4 +1,4 @@
-//! Certificates for tests: an authority and what it signs.
+//! Certificates for tests: a CA and the certificates that it signs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tls::{Choice, ClientTls, client_config, store};
 /// The year 2100, in seconds since 1970.
 const FAR_AWAY: u64 = 4_102_444_800;
 
-/// An authority.
+/// A certificate authority (CA).
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Default for Authority {
@@ -34,7 +34,7 @@ impl Authority {
         self.issue_until(name, FAR_AWAY)
     }
 
-    /// The same with a certificate that ends at this moment, in seconds since 1970.
+    /// The same with a certificate that expires at this time, in seconds since 1970.
     pub fn issue_until(&self, name: &str, end: u64) -> (String, String) {
         let key = KeyPair::generate().expect("a key");
         let mut names = vec![name.to_owned()];
@@ -47,7 +47,7 @@ impl Authority {
         (key.serialize_pem(), certificate.pem())
     }
 
-    /// A client that trusts this authority, with a certificate for `name` where one is given.
+    /// A client that trusts this CA. It has a certificate for `name`, if one is given.
     pub fn client(&self, name: Option<&str>) -> Arc<ClientConfig> {
         self.client_with(name.map(|name| self.issue(name)))
     }

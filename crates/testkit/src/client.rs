@@ -14,12 +14,12 @@ use wire::{Request, SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use crate::{Socket, connect, in_time};
 
-/// What a connection cannot do.
+/// Why a request failed.
 #[derive(Debug)]
 pub enum ClientError {
     /// The broker closed the connection.
     Closed,
-    /// The answer cannot be read.
+    /// The response cannot be decoded.
     Answer(String),
 }
 
@@ -41,12 +41,12 @@ impl Client {
         Client { stream: connect(address).await.expect("the broker listens"), next: 0 }
     }
 
-    /// Connects if somebody listens.
+    /// Connects. Returns `None` if the connection fails.
     pub async fn try_connect(address: SocketAddr) -> Option<Client> {
         Some(Client { stream: connect(address).await.ok()?, next: 0 })
     }
 
-    /// Connects through TLS to a broker that must show a certificate for `localhost`.
+    /// Connects with TLS. The broker must present a certificate for `localhost`.
     pub async fn connect_tls(address: SocketAddr, config: Arc<ClientConfig>) -> io::Result<Client> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
@@ -71,7 +71,7 @@ impl Client {
         client
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     pub async fn ask<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
         match self.try_ask(version, request).await {
             Ok(response) => response,
@@ -85,7 +85,7 @@ impl Client {
         self.receive::<R>(version, correlation).await
     }
 
-    /// Sends a request without waiting; gives back its correlation id.
+    /// Sends a request without waiting, and returns its correlation id.
     pub async fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
         self.next += 1;
         let encoded = wire::frame::request_frame(self.next, Some("testkit"), version, request);
@@ -94,7 +94,7 @@ impl Client {
         self.next
     }
 
-    /// Receives the next answer, which must be the one to this request.
+    /// Receives the next response, which must belong to this request.
     pub async fn receive<R: Request>(&mut self, version: i16, correlation: i32) -> Result<R::Response, ClientError> {
         let frame = self.receive_raw().await.ok_or(ClientError::Closed)?;
         let decoded = wire::frame::decode_response::<R::Response>(frame, R::API, version);
@@ -105,7 +105,7 @@ impl Client {
 
     /// Sends bytes as they are.
     pub async fn send_raw(&mut self, bytes: &[u8]) {
-        // A broker that has closed the connection is noticed when its answer is awaited.
+        // If the broker has closed the connection, the next read reports it.
         let _ = self.stream.write_all(bytes).await;
     }
 

@@ -1,4 +1,5 @@
-//! `IdentityProvider`: answers over HTTP or HTTPS with its keys and with tokens, and can be told to keep silent or to talk nonsense.
+//! `IdentityProvider`: serves its keys and issues tokens over HTTP or HTTPS. A test can make it stay silent or return
+//! invalid responses.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,9 +19,9 @@ use tokio_rustls::TlsAcceptor;
 use crate::signing_key::{SigningKey, jwk_set};
 use crate::{Authority, TestBroker};
 
-/// What stands in the tokens that it gives out.
+/// The issuer of its tokens.
 pub const ISSUER: &str = "https://identity.test";
-/// For whom they are.
+/// The audience of its tokens.
 pub const AUDIENCE: &str = "kafka";
 
 /// A provider that runs until it is dropped.
@@ -35,7 +36,7 @@ pub struct IdentityProvider {
 #[derive(Debug)]
 struct State {
     key: Mutex<Arc<SigningKey>>,
-    /// Instead of its answer.
+    /// Replaces the normal response.
     instead: Mutex<Option<String>>,
     /// How long its tokens are valid.
     lifetime: Mutex<Duration>,
@@ -44,12 +45,12 @@ struct State {
 }
 
 impl IdentityProvider {
-    /// Speaks HTTP.
+    /// Starts a provider that uses HTTP.
     pub async fn start() -> IdentityProvider {
         IdentityProvider::serve(None).await
     }
 
-    /// Speaks HTTPS, as `localhost` by the word of this authority.
+    /// Starts a provider that uses HTTPS, with a certificate for `localhost` from this CA.
     pub async fn encrypted(authority: &Authority) -> IdentityProvider {
         let (key, chain) = authority.issue("localhost");
         let identity = store::identity_of_pem(key.as_bytes(), chain.as_bytes(), None).expect("a pair");
@@ -76,12 +77,12 @@ impl IdentityProvider {
         IdentityProvider { address, is_encrypted, state, task }
     }
 
-    /// Where its keys are.
+    /// The URL of its JWK Set.
     pub fn keys_url(&self) -> String {
         self.url("keys")
     }
 
-    /// Where clients get tokens, with the id `alice` (or another user) and the secret `alice-secret`.
+    /// The token endpoint. Clients use the id `alice` (or another user) and the secret `alice-secret`.
     pub fn tokens_url(&self) -> String {
         self.url("token")
     }
@@ -96,27 +97,27 @@ impl IdentityProvider {
         self.state.key.lock().clone()
     }
 
-    /// From now on it signs with this one, and knows no other.
+    /// Replaces its only signing key.
     pub fn change_key(&self, key: SigningKey) {
         *self.state.key.lock() = Arc::new(key);
     }
 
-    /// From now on it answers with this, or again as it should.
+    /// Sets the response to all further requests. `None` restores the normal responses.
     pub fn answer_instead(&self, answer: Option<&str>) {
         *self.state.instead.lock() = answer.map(str::to_owned);
     }
 
-    /// How long the tokens are valid that it gives out from now on.
+    /// Sets the lifetime of the tokens that it issues from now on.
     pub fn set_lifetime(&self, lifetime: Duration) {
         *self.state.lifetime.lock() = lifetime;
     }
 
-    /// How often it was asked for its keys.
+    /// The number of requests for its keys.
     pub fn asked_for_keys(&self) -> usize {
         self.state.asked_for_keys.load(Ordering::Relaxed)
     }
 
-    /// How often it was asked for a token.
+    /// The number of requests for a token.
     pub fn asked_for_tokens(&self) -> usize {
         self.state.asked_for_tokens.load(Ordering::Relaxed)
     }
@@ -126,7 +127,7 @@ impl IdentityProvider {
         self.state.token(user)
     }
 
-    /// A broker as [`TestBroker::secured_with`] makes it that believes this provider and nobody else.
+    /// A broker like that of [`TestBroker::secured_with`] that trusts only this provider.
     pub async fn broker(&self, set: &[(&str, &str)]) -> TestBroker {
         let keys = self.keys_url();
         let mut all = vec![
@@ -177,7 +178,7 @@ impl State {
     }
 }
 
-/// Who asks, by the header with id and secret, if the secret is right.
+/// The user in the header with the id and the secret, if the secret is correct.
 fn user(line: &str) -> Option<String> {
     let (name, value) = line.split_once(": ")?;
     let credentials = STANDARD.decode(value.strip_prefix("Basic ")?).ok()?;
@@ -212,7 +213,7 @@ async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, state: &State
     }
     let (status, body) = state.answer(&String::from_utf8_lossy(&request));
     let answer = format!("HTTP/1.1 {status} x\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    // Whoever asks may have gone.
+    // The client may have disconnected.
     let _ = stream.write_all(answer.as_bytes()).await;
     let _ = stream.shutdown().await;
 }

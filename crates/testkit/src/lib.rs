@@ -1,15 +1,13 @@
-//! A broker inside the test's own process, and what tests need around it.
+//! Brokers inside the test's own process, and other test support.
 //!
-//! [`TestBroker`] starts in milliseconds on free ports, with its files in memory or in a directory that removes itself.
-//! [`TestCluster`] runs several nodes, and stops, kills and restarts each.
-//! After [`simulate`], both run in virtual time.
-//! [`TransactionalProducer`] does what a client library does for transactions.
-//! [`IdentityProvider`] signs tokens and answers for its keys.
-//! [`wait_until`] polls for a result until the one [`DEADLINE`]. [`skipped`] names what a machine does not let a test do.
-//! [`on_terminal`] shows what a program prints where somebody looks.
-//! [`history`] writes down what clients do and finds what is wrong with it; [`Proxy`] cuts their connections.
-//! [`Network`] puts real processes into network namespaces and partitions them.
-//! [`Client`] speaks to any broker, one request at a time or several at once, in the version that the test names.
+//! [`TestBroker`] starts in milliseconds on free ports, with its files in memory or in a temporary directory.
+//! [`TestCluster`] runs several nodes, and stops, kills and restarts each. After [`simulate`], both run in virtual
+//! time. [`TransactionalProducer`] sends the requests of a transaction as a client library does. [`IdentityProvider`]
+//! signs tokens and serves its keys. [`wait_until`] polls for a result until the shared [`DEADLINE`]. [`skipped`]
+//! reports a test that cannot run on this machine. [`on_terminal`] captures what a program prints to a terminal.
+//! [`history`] records the clients' operations and finds anomalies; [`Proxy`] cuts their connections. [`Network`] puts
+//! real processes into network namespaces and partitions them. [`Client`] sends requests to any broker, one at a time
+//! or pipelined, in the version that the test names.
 
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 

@@ -21,7 +21,7 @@ const PRINTED_LOG_LINES: usize = 50;
 pub struct BrokerProcess {
     program: PathBuf,
     directory: TempDir,
-    /// Name and port of each listener; that for clients who need no password comes first.
+    /// The name and port of each listener. The first is for clients without authentication.
     listeners: Vec<(String, u16)>,
     address: Ipv4Addr,
     /// The argument for `nsenter`, if the process runs on a [`Host`].
@@ -111,14 +111,14 @@ impl BrokerProcess {
         }
     }
 
-    /// It serves with as many threads as on a machine with so many processors.
+    /// Uses as many threads as on a machine with this number of cores.
     #[must_use]
     pub fn with_threads(mut self, threads: usize) -> BrokerProcess {
         self.threads = Some(threads);
         self
     }
 
-    /// It may have so many files and sockets open, and cannot raise that.
+    /// Sets a limit on open files and sockets that the process cannot raise.
     #[must_use]
     pub fn with_open_files(mut self, limit: usize) -> BrokerProcess {
         self.open_files = Some(limit);
@@ -132,14 +132,14 @@ impl BrokerProcess {
         self
     }
 
-    /// What it logs goes into a file, for [`BrokerProcess::log`].
+    /// Writes the process's log to a file, for [`BrokerProcess::log`].
     #[must_use]
     pub fn keeping_log(mut self) -> BrokerProcess {
         self.keeps_log = true;
         self
     }
 
-    /// The same, with the data directory at a place that the test has prepared.
+    /// The same, with a data directory that the test has prepared.
     pub fn prepare_at(program: &Path, data: &Path, set: &[(&str, &str)]) -> BrokerProcess {
         let data = data.display().to_string();
         let mut all = vec![("log.dirs", data.as_str())];
@@ -161,36 +161,36 @@ impl BrokerProcess {
         self.directory.path().join("clock")
     }
 
-    /// Sets the process's clock ahead of the machine's by so many milliseconds, or behind it. Only a program with the feature `canaries` has a
-    /// clock that can be set.
+    /// Shifts the process's clock by this many milliseconds, ahead or back. The program needs the feature `canaries`
+    /// for that.
     pub fn set_clock(&self, ahead_ms: i64) {
-        // In one step: the process may look at any moment.
+        // Replace the file atomically, because the process may read it at any time.
         let new = self.directory.path().join("clock.new");
         std::fs::write(&new, ahead_ms.to_string()).expect("a file can be written");
         std::fs::rename(&new, self.clock()).expect("a file can be renamed");
     }
 
-    /// Where clients connect.
+    /// The address of the client listener.
     pub fn address(&self) -> SocketAddr {
         SocketAddr::from((self.address, self.listeners[0].1))
     }
 
-    /// Where the listener of this name is reached.
+    /// The address of the listener with this name.
     pub fn address_of(&self, listener: &str) -> SocketAddr {
         SocketAddr::from((self.address, port_of(&self.listeners, listener)))
     }
 
-    /// What it has logged so far.
+    /// The process's log so far.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
     }
 
-    /// Its memory that is in RAM, in bytes; `None` where the system does not tell.
+    /// The resident memory in bytes; `None` if the system does not report it.
     pub fn resident_bytes(&self) -> Option<u64> {
         self.memory("VmRSS:")
     }
 
-    /// The most that this has been since it started, without the pages of its code.
+    /// The peak resident memory since the start, without the code pages.
     pub fn most_resident_data_bytes(&self) -> Option<u64> {
         self.memory("VmHWM:")?.checked_sub(self.memory("RssFile:")?)
     }
@@ -211,7 +211,7 @@ impl BrokerProcess {
         assert!(status.expect("the program runs").success(), "formatting failed");
     }
 
-    /// Starts the process and returns when it takes connections.
+    /// Starts the process and returns when it accepts connections.
     pub async fn start(&mut self) {
         if self.keeps_log {
             let log = self.directory.path().join("log");
@@ -220,7 +220,7 @@ impl BrokerProcess {
         self.start_with("warn", Stdio::null(), Stdio::inherit()).await;
     }
 
-    /// The same where nobody reads what the process says: its standard output and standard error are pipes without a reader.
+    /// The same, but standard output and standard error are pipes without a reader.
     pub async fn start_unheard(&mut self) {
         self.start_with("info", Stdio::piped(), Stdio::piped()).await;
     }
@@ -262,7 +262,7 @@ impl BrokerProcess {
         assert!(is_listening, "nothing listens at {address}; the node has logged:\n{}", self.log());
     }
 
-    /// Stops the process as an operator does, with SIGTERM, and returns when it has ended well.
+    /// Stops the process with SIGTERM, and returns when it has exited successfully.
     pub fn stop(&mut self) {
         if let Some(mut child) = self.child.take() {
             assert!(send_signal("-TERM", child.id()));
@@ -270,7 +270,7 @@ impl BrokerProcess {
         }
     }
 
-    /// Starts the process, which is expected to give up: what it says.
+    /// Starts a process that is expected to fail, and returns its message.
     pub fn fail_to_start(&self) -> String {
         let output = Command::new(&self.program).args(["serve", "--log", "off"]).arg(self.configuration()).output();
         let output = output.expect("the program runs");
@@ -278,12 +278,12 @@ impl BrokerProcess {
         String::from_utf8_lossy(&output.stderr).into_owned()
     }
 
-    /// Stops the process where it is, as a virtual machine does that is moved, until [`BrokerProcess::go_on`].
+    /// Suspends the process until [`BrokerProcess::go_on`], like a virtual machine during a migration.
     pub fn pause(&self) {
         self.signal("-STOP");
     }
 
-    /// Lets a process go on that was paused.
+    /// Resumes a paused process.
     pub fn go_on(&self) {
         self.signal("-CONT");
     }
@@ -305,7 +305,7 @@ impl BrokerProcess {
 impl Drop for BrokerProcess {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // A process that has ended by itself needs no killing.
+            // The process may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -323,7 +323,7 @@ fn port_of(listeners: &[(String, u16)], name: &str) -> u16 {
     listeners.iter().find(|(known, _)| known == name).map(|(_, port)| *port).expect("such a listener")
 }
 
-/// A port below those that the system gives away by itself: it must still be free when a process comes back to it.
+/// A port below the ephemeral range, so that it is still free when a process restarts.
 pub fn free_port() -> u16 {
     if let Some(simulation) = simulation::Simulation::current() {
         return simulation.network.free_port();

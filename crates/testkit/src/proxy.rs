@@ -1,4 +1,4 @@
-//! Between clients and a broker: connections that can be cut.
+//! A proxy between clients and a broker, whose connections a test can cut.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use vltava_client::watch;
 
 use crate::{Listener, Socket, connect};
 
-/// Passes connections on to a broker until they are cut. A broker is told its address with `advertised.listeners`.
+/// Forwards connections to a broker. Set the broker's `advertised.listeners` to the proxy's address.
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
@@ -20,7 +20,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Listens on a free port; refuses everybody until it knows where to pass them on to.
+    /// Listens on a free port. Rejects all connections until it has a target.
     pub async fn start() -> Proxy {
         let mut listener = Listener::bind().await;
         let address = listener.address();
@@ -46,17 +46,17 @@ impl Proxy {
         Proxy { address, target, cuts, is_paused, accepting }
     }
 
-    /// Where clients connect.
+    /// The address that clients connect to.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Passes on to this address from now on.
+    /// Sets the target of new connections.
     pub fn pass_to(&self, target: SocketAddr) {
         *self.target.lock() = Some(target);
     }
 
-    /// Cuts all connections, in the middle of whatever they carry. New ones are taken.
+    /// Closes all connections, even in the middle of a frame. New ones are still accepted.
     pub fn cut(&self) {
         self.cuts.send_modify(|cuts| *cuts += 1);
     }
@@ -92,7 +92,7 @@ async fn pausable(work: impl Future<Output = ()>, mut is_paused: watch::Receiver
 
 async fn pass_on(mut client: Socket, target: SocketAddr) {
     if let Ok(mut broker) = connect(target).await {
-        // Either side may go at any time.
+        // Either side may disconnect at any time.
         let _ = tokio::io::copy_bidirectional(&mut client, &mut broker).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Records in and out of requests.
+//! Builds Produce requests and reads the records of Fetch responses.
 
 use std::collections::BTreeSet;
 
@@ -42,8 +42,8 @@ pub fn values_of(batches: &Bytes) -> Vec<String> {
     records.map(|record| String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned()).collect()
 }
 
-/// The values that a reader of committed records sees of a partition, from its beginning to the last stable offset. Fetches like
-/// a client, in version 11, and leaves out what the answer says is aborted.
+/// The values that a `read_committed` consumer sees in a partition, from the start to the last stable offset. Fetches
+/// in version 11, and skips the aborted transactions that the response lists.
 pub async fn committed_values(client: &mut Client, topic: &str, partition: i32) -> Vec<String> {
     let mut values = Vec::new();
     let mut offset = 0;

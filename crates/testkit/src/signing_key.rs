@@ -1,4 +1,4 @@
-//! `SigningKey`: signs tokens as identity providers do, right ones and wrong ones.
+//! `SigningKey`: signs valid and invalid tokens for an identity provider.
 
 use aws_lc_rs::hmac;
 use aws_lc_rs::rand::SystemRandom;
@@ -40,7 +40,7 @@ impl SigningKey {
         }
     }
 
-    /// The public key, as servers keep it: for RSA as RFC 8017 writes it.
+    /// The public key in the form that servers store. For RSA, this is the encoding of RFC 8017.
     pub fn public_key(&self) -> &[u8] {
         match &self.pair {
             Pair::Rsa(pair) => pair.public_key().as_ref(),
@@ -57,7 +57,7 @@ impl SigningKey {
                 let modulus = encode(&pair.public_key().as_ref()[9..265]);
                 format!(r#"{{"kty":"RSA","use":"sig","kid":"{id}","n":"{modulus}","e":"AQAB"}}"#)
             }
-            // A byte for the form, then both coordinates.
+            // A format byte, then both coordinates.
             Pair::Ec(pair) => {
                 let (x, y) = pair.public_key().as_ref()[1..].split_at(32);
                 let (x, y) = (encode(x), encode(y));
@@ -72,7 +72,7 @@ impl SigningKey {
         self.sign_with(&header, claims)
     }
 
-    /// A token with this header, whatever it says.
+    /// A token with this header, which is not validated.
     pub fn sign_with(&self, header: &str, claims: &str) -> String {
         let signed = format!("{}.{}", encode(header.as_bytes()), encode(claims.as_bytes()));
         let random = SystemRandom::new();
@@ -87,7 +87,7 @@ impl SigningKey {
         format!("{signed}.{}", encode(&signature))
     }
 
-    /// A token that anybody can make: its signature is an HMAC, and the secret of that is the public key.
+    /// A forged token: its signature is an HMAC with the public key as the secret.
     pub fn sign_publicly(&self, claims: &str) -> String {
         let header = format!(r#"{{"alg":"HS256","kid":"{}","typ":"JWT"}}"#, self.id);
         let signed = format!("{}.{}", encode(header.as_bytes()), encode(claims.as_bytes()));
@@ -96,7 +96,7 @@ impl SigningKey {
     }
 }
 
-/// The public keys of these as a provider answers them (JWK Set).
+/// The public keys as a JWK Set, the form in which a provider serves them.
 pub fn jwk_set(keys: &[&SigningKey]) -> String {
     let keys: Vec<String> = keys.iter().map(|key| key.jwk()).collect();
     format!(r#"{{"keys":[{}]}}"#, keys.join(","))

@@ -1,10 +1,11 @@
-//! What a machine does not let a test do is named where somebody sees it.
+//! Reports tests that cannot run on this machine.
 
 use std::fs::OpenOptions;
 use std::io::Write;
 
-/// Says that this test, or a part of it, is not possible here. What a passed test prints is not shown, so a line goes into the file that
-/// `VLTAVA_SKIPPED` names: `./test` ends with it, and counts it as a failure where CI is true.
+/// Reports that this test, or a part of it, cannot run here. The output of a passed test is hidden, so this appends a
+/// line to the file that `VLTAVA_SKIPPED` names. `./test` prints that file last, and counts a skip as a failure if CI
+/// is true.
 pub fn skipped(reason: &str) {
     // Each test has a thread with its name.
     let thread = std::thread::current();

@@ -14,7 +14,7 @@ use crate::skipped;
 pub struct SmallDisk(TempDir);
 
 impl SmallDisk {
-    /// Mounts one of so many MiB; `None` where this user may not, which is told as a skip.
+    /// Mounts a file system of this size. If the user lacks the permission, reports a skip and returns `None`.
     pub fn mount(mebibytes: u32) -> Option<SmallDisk> {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
         let mounted = Command::new("mount")
@@ -28,12 +28,12 @@ impl SmallDisk {
         mounted.then_some(SmallDisk(directory))
     }
 
-    /// Where it is.
+    /// The mount point.
     pub fn path(&self) -> &Path {
         self.0.path()
     }
 
-    /// Takes all the room that is left.
+    /// Uses up all free space.
     pub fn fill(&self) {
         let mut file = File::create(self.path().join("filler")).expect("a file can be made");
         for size in [1 << 16, 4096, 1] {
@@ -41,7 +41,7 @@ impl SmallDisk {
         }
     }
 
-    /// Gives it back.
+    /// Frees that space again.
     pub fn make_room(&self) {
         std::fs::remove_file(self.path().join("filler")).expect("it can be removed");
     }

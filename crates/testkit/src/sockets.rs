@@ -43,7 +43,7 @@ impl Listener {
         })
     }
 
-    /// Where clients connect.
+    /// The address that clients connect to.
     pub fn address(&self) -> SocketAddr {
         match &self.0 {
             Kind::Tcp(listener) => listener.local_addr().expect("a bound socket"),

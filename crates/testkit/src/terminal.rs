@@ -1,4 +1,4 @@
-//! A terminal for programs that show more where somebody looks.
+//! A pseudo-terminal for programs whose output differs on a terminal.
 
 use std::fs::File;
 use std::io::Read;
@@ -8,7 +8,7 @@ use rustix::fs::{Mode, OFlags, open};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 
-/// Runs a command to its end on a terminal with so many columns; what stands there afterwards, with everything that commands the terminal.
+/// Runs a command on a terminal of this width. Returns its output, including the escape sequences.
 pub fn on_terminal(mut command: Command, columns: u16) -> String {
     let screen = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("the system has terminals");
     grantpt(&screen).and_then(|()| unlockpt(&screen)).expect("it may be used");
@@ -18,10 +18,10 @@ pub fn on_terminal(mut command: Command, columns: u16) -> String {
     let line = open(name, OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC, Mode::empty()).expect("it can be opened");
     let errors = line.try_clone().expect("it can be opened twice");
     let mut child = command.stdin(Stdio::null()).stdout(line).stderr(errors).spawn().expect("the program runs");
-    // The command holds the line open: without it the screen hears that nobody writes any more.
+    // The command holds the terminal open, so the read below would never end.
     drop(command);
     let mut printed = Vec::new();
-    // Linux calls it an error when the last one has gone.
+    // Linux returns an error once the last writer has closed the terminal.
     let _ = File::from(screen).read_to_end(&mut printed);
     child.wait().expect("the program ends");
     String::from_utf8_lossy(&printed).replace("\r\n", "\n")

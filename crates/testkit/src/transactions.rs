@@ -1,4 +1,4 @@
-//! A transactional producer as a client library has it, in either version of the protocol, one request at a time.
+//! A transactional producer for both versions of the transaction protocol. It sends one request at a time.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -21,12 +21,12 @@ const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// may it return CONCURRENT_TRANSACTIONS.
 pub const MARKER_WAIT: Duration = Duration::from_millis(90);
 
-/// Why something did not work.
+/// Why a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trouble {
-    /// The connection is gone: nobody knows whether it worked.
+    /// The connection was lost, so the outcome is unknown.
     Lost,
-    /// The broker said no.
+    /// The broker returned an error.
     Refused(ErrorCode),
 }
 
@@ -44,22 +44,22 @@ impl Trouble {
 pub struct Versions {
     /// InitProducerId.
     pub init: i16,
-    /// AddPartitionsToTxn, where the client adds by itself.
+    /// AddPartitionsToTxn, if the client adds partitions explicitly.
     pub add: i16,
-    /// AddOffsetsToTxn, where the client adds by itself.
+    /// AddOffsetsToTxn, if the client adds offsets explicitly.
     pub add_offsets: i16,
     /// Produce; from 12 on it adds partitions.
     pub produce: i16,
     /// TxnOffsetCommit; from 5 on it adds the group's partition.
     pub commit_offsets: i16,
-    /// EndTxn; from 5 on the epoch goes up.
+    /// EndTxn; from 5 on it bumps the epoch.
     pub end: i16,
 }
 
 impl Versions {
-    /// The newest of a client that does not know version 2 of transactions.
+    /// The newest versions for a client without transaction version 2.
     pub const ONE: Versions = Versions { init: 5, add: 3, add_offsets: 4, produce: 11, commit_offsets: 4, end: 4 };
-    /// The newest of a client that speaks version 2 of transactions.
+    /// The newest versions for a client with transaction version 2.
     pub const TWO: Versions = Versions { produce: 12, commit_offsets: 5, end: 5, ..Versions::ONE };
 }
 
@@ -79,7 +79,7 @@ pub struct TransactionalProducer {
 }
 
 impl TransactionalProducer {
-    /// Connects; the coordinator must be looked for next.
+    /// Connects. The caller must find the coordinator next.
     pub async fn connect(address: SocketAddr, id: &str, versions: Versions) -> TransactionalProducer {
         TransactionalProducer {
             address,
@@ -92,7 +92,7 @@ impl TransactionalProducer {
         }
     }
 
-    /// Looks for the coordinator, and becomes the producer of the id.
+    /// Finds the coordinator and initializes the transactional id.
     pub async fn start(address: SocketAddr, id: &str, versions: Versions) -> TransactionalProducer {
         let mut producer = TransactionalProducer::connect(address, id, versions).await;
         producer.find().await.expect("a coordinator");
@@ -112,13 +112,13 @@ impl TransactionalProducer {
         producer
     }
 
-    /// Goes on where another connection of the same producer was.
+    /// Takes over the state of another connection of the same producer.
     pub fn take_from(&mut self, other: &TransactionalProducer) {
         self.producer = other.producer;
         self.sequences = other.sequences.clone();
     }
 
-    /// Connects again if somebody listens.
+    /// Connects again. Returns false if that fails.
     pub async fn reconnect(&mut self) -> bool {
         match Client::try_connect(self.address).await {
             Some(client) => {
@@ -152,18 +152,18 @@ impl TransactionalProducer {
         }
     }
 
-    /// Looks for the coordinator.
+    /// Sends FindCoordinator.
     pub async fn find(&mut self) -> Result<(), Trouble> {
         let request = FindCoordinatorRequest { key: self.id.as_str().into(), key_type: 1, ..Default::default() };
         Trouble::of(self.ask(3, &request).await?.error_code)
     }
 
-    /// Becomes the producer of its id, as one that starts.
+    /// Sends InitProducerId as a new producer.
     pub async fn init(&mut self) -> Result<(), Trouble> {
         self.init_as((-1, -1)).await
     }
 
-    /// The same, saying who it is (version 3 and later).
+    /// The same with the current producer id and epoch (version 3 and later).
     pub async fn init_as(&mut self, (producer_id, producer_epoch): (i64, i16)) -> Result<(), Trouble> {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.id.as_str().into()),
@@ -204,12 +204,12 @@ impl TransactionalProducer {
         .map(drop)
     }
 
-    /// Writes values to a partition in the open transaction; says where they begin.
+    /// Writes values to a partition in the open transaction, and returns the base offset.
     pub async fn write(&mut self, topic: &str, partition: i32, values: &[&str]) -> Result<i64, Trouble> {
         let sequence = self.sequences.get(&(topic.to_owned(), partition)).copied().unwrap_or(0);
         let (id, epoch) = self.producer;
         let mut builder = BatchBuilder::new(0).producer(id, epoch, sequence).transactional();
-        // The present: a producer whose records are old counts as expired.
+        // Use the current time, because a producer with old records counts as expired.
         let now_ms = crate::now_ms();
         for value in values {
             builder.append(now_ms, None, Some(value.as_bytes()), &[]);
@@ -232,7 +232,7 @@ impl TransactionalProducer {
         Ok(told.base_offset)
     }
 
-    /// Adds the partition first where the version asks for it, and writes.
+    /// Adds the partition if the version requires that, and writes.
     pub async fn send(&mut self, topic: &str, partition: i32, values: &[&str]) -> Result<i64, Trouble> {
         if self.versions.produce < 12 {
             self.add(topic, partition).await?;
@@ -282,7 +282,7 @@ impl TransactionalProducer {
             .map(drop)
     }
 
-    /// Adds the group first where the version asks for it, and commits.
+    /// Adds the group if the version requires that, and commits.
     pub async fn send_offset(&mut self, group: &str, place: (&str, i32), offset: i64) -> Result<(), Trouble> {
         if self.versions.commit_offsets < 5 {
             self.add_offsets(group).await?;

@@ -1,4 +1,4 @@
-//! Access control entries over the wire: created, described, enforced at once, deleted, still there after a restart.
+//! ACLs over the wire: they are created, described, enforced at once, deleted, and kept across a restart.
 
 use testkit::{Client, TestBroker, produce_request};
 use types::ErrorCode;
@@ -74,7 +74,7 @@ async fn topics(client: &mut Client, names: &[&str]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn entries_decide_from_the_moment_they_are_answered_and_after_a_restart() {
+async fn acls_apply_from_their_response_on_and_after_a_restart() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
@@ -132,7 +132,7 @@ async fn entries_decide_from_the_moment_they_are_answered_and_after_a_restart() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_goes_by_changed_entries_from_its_next_request_on() {
+async fn changed_acls_apply_to_the_next_request_of_a_connection() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
@@ -155,14 +155,14 @@ async fn a_connection_goes_by_changed_entries_from_its_next_request_on() {
         assert_eq!(write(&mut alice, "orders").await, ErrorCode::TopicAuthorizationFailed);
         assert_eq!(create(&mut admin, vec![allowed.clone()]).await, [ErrorCode::None]);
         assert_eq!(write(&mut alice, "orders").await, ErrorCode::None);
-        // The second time the connection remembers.
+        // The second request uses the connection's cached decision.
         assert_eq!(write(&mut alice, "orders").await, ErrorCode::None);
         assert_eq!(admin.ask(3, &delete).await.filter_results[0].matching_acls.len(), 1);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn ranges_of_addresses_allow_and_deny_who_comes_from_them() {
+async fn address_ranges_allow_and_deny_their_clients() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
@@ -182,7 +182,7 @@ async fn ranges_of_addresses_allow_and_deny_who_comes_from_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn entries_that_do_not_fit_are_refused_one_by_one() {
+async fn invalid_acls_are_rejected_individually() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
@@ -204,7 +204,7 @@ async fn entries_that_do_not_fit_are_refused_one_by_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_may_not_alter_the_cluster_neither_sees_nor_changes_entries() {
+async fn user_without_alter_on_the_cluster_neither_sees_nor_changes_acls() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut alice = Client::login(broker.sasl_address(), "alice").await;
@@ -216,7 +216,7 @@ async fn who_may_not_alter_the_cluster_neither_sees_nor_changes_entries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_an_authorizer_there_are_no_entries() {
+async fn without_an_authorizer_there_are_no_acls() {
     testkit::simulate();
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;

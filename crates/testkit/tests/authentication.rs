@@ -1,4 +1,5 @@
-//! SASL over the wire: right and wrong credentials by every mechanism, what may be asked before, sessions that end.
+//! SASL over the wire: valid and invalid credentials for each mechanism, requests before authentication, and session
+//! expiry.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use wire::{
     SaslHandshakeRequest, SaslHandshakeResponse,
 };
 
-/// No delay behind failures: nothing here measures it.
+/// No delay after a failed authentication, because no test here measures it.
 const QUICK: (&str, &str) = ("connection.failed.authentication.delay.ms", "0");
 /// Beyond the deadline, so that this timeout is never what closes a connection.
 const NO_LOGIN_TIMEOUT: (&str, &str) = ("vltava.unauthenticated.timeout.ms", "3600000");
@@ -52,7 +53,7 @@ fn upsertion(user: &str, hash: ScramHash, password: &str) -> Upsertion {
     }
 }
 
-/// A SCRAM exchange; the last answer.
+/// Runs a SCRAM exchange and returns the last response.
 async fn scram(client: &mut Client, mechanism: &str, user: &str, password: &str) -> SaslAuthenticateResponse {
     let hash = if mechanism == "SCRAM-SHA-256" { ScramHash::Sha256 } else { ScramHash::Sha512 };
     assert_eq!(handshake(client, mechanism).await.error_code, 0);
@@ -67,7 +68,7 @@ async fn scram(client: &mut Client, mechanism: &str, user: &str, password: &str)
 }
 
 #[tokio::test(start_paused = true)]
-async fn plain_opens_with_the_right_password_only() {
+async fn plain_accepts_only_the_correct_password() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT]).await;
     assert!(can_ask(&mut Client::login(broker.sasl_address(), "alice").await).await);
@@ -83,7 +84,7 @@ async fn plain_opens_with_the_right_password_only() {
     }
 }
 
-/// Does the user get in with PLAIN and his own password?
+/// Whether the user can authenticate with PLAIN and its own password.
 async fn gets_in(broker: &TestBroker, user: &str) -> bool {
     let mut client = Client::connect(broker.sasl_address()).await;
     handshake(&mut client, "PLAIN").await;
@@ -91,7 +92,7 @@ async fn gets_in(broker: &TestBroker, user: &str) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn users_of_plain_come_and_go_at_run_time() {
+async fn plain_users_are_added_and_removed_at_run_time() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT]).await;
     let mut alice = Client::login(broker.sasl_address(), "alice").await;
@@ -113,7 +114,7 @@ async fn users_of_plain_come_and_go_at_run_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn scram_credentials_come_work_and_go() {
+async fn scram_credentials_are_created_used_and_deleted() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
@@ -149,7 +150,7 @@ async fn scram_credentials_come_work_and_go() {
     assert_ne!(scram(&mut client, "SCRAM-SHA-256", "sam", "one").await.error_code, 0);
 }
 
-/// What the broker says of a user's credential.
+/// The salt and the iterations that the broker returns for a user.
 async fn salt_and_iterations(broker: &TestBroker, user: &str) -> String {
     let mut client = Client::connect(broker.sasl_address()).await;
     assert_eq!(handshake(&mut client, "SCRAM-SHA-256").await.error_code, 0);
@@ -160,7 +161,7 @@ async fn salt_and_iterations(broker: &TestBroker, user: &str) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restart_does_not_show_which_users_there_are() {
+async fn a_restart_does_not_reveal_which_users_exist() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
@@ -177,7 +178,7 @@ async fn a_restart_does_not_show_which_users_there_are() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn credentials_that_do_not_fit_are_refused_one_by_one() {
+async fn invalid_credentials_are_rejected_individually() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
@@ -212,7 +213,7 @@ async fn credentials_that_do_not_fit_are_refused_one_by_one() {
         ("twice", ErrorCode::DuplicateResource),
     ];
     assert_eq!(told, expected);
-    // Whoever may not alter the cluster changes nothing and sees nothing.
+    // A user without Alter on the cluster can neither change nor see credentials.
     let mut alice = Client::login(broker.sasl_address(), "alice").await;
     let answer = alice.ask(0, &request).await;
     assert!(answer.results.iter().all(|result| code(result.error_code) == ErrorCode::ClusterAuthorizationFailed));
@@ -233,7 +234,7 @@ async fn nothing_but_authentication_is_served_before_it() {
     let keys = client.ask(3, &name).await.api_keys;
     for key in keys.iter().filter(|key| ![17, 18, 36].contains(&key.api_key)) {
         let mut client = Client::connect(broker.sasl_address()).await;
-        // A header of version 1 is enough: the API is refused before anything else is read.
+        // A header of version 1 is enough, because the broker rejects the API before it reads more.
         let mut frame = vec![0, 0, 0, 10];
         frame.extend_from_slice(&key.api_key.to_be_bytes());
         frame.extend_from_slice(&key.min_version.to_be_bytes());
@@ -241,7 +242,7 @@ async fn nothing_but_authentication_is_served_before_it() {
         client.send_raw(&frame).await;
         assert!(is_closed(&mut client).await, "api {}", key.api_key);
     }
-    // In the middle of an exchange just as little, and a token without a handshake is no request either.
+    // Nor is a request served during an exchange, and a token without a handshake is no valid request.
     let mut client = Client::connect(broker.sasl_address()).await;
     handshake(&mut client, "PLAIN").await;
     assert!(!can_ask(&mut client).await);
@@ -269,7 +270,7 @@ async fn requests_sent_along_with_a_failing_token_are_not_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_mechanism_that_is_not_enabled_is_answered_with_those_that_are() {
+async fn handshake_for_a_disabled_mechanism_lists_the_enabled_ones() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT]).await;
     for name in ["GSSAPI", "plain", ""] {
@@ -313,7 +314,7 @@ async fn a_session_ends_unless_it_is_renewed_by_the_same_user() {
     let is_rejected = code(handshake(&mut early, "PLAIN").await.error_code) == ErrorCode::IllegalSaslState;
     assert!(is_rejected && can_ask(&mut early).await || began.elapsed() >= Duration::from_secs(1), "too soon");
 
-    // Asked until the session has ended; what is asked then ends the connection.
+    // Send requests until the session has expired. The next one closes the connection.
     let mut idle = Client::login(broker.sasl_address(), "alice").await;
     while can_ask(&mut idle).await {
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -337,12 +338,12 @@ async fn a_session_ends_unless_it_is_renewed_by_the_same_user() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_may_not_announce_much() {
+async fn unauthenticated_connections_cannot_announce_large_frames() {
     let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT, ("sasl.server.max.receive.size", "1000")]).await;
     let mut client = Client::connect(broker.sasl_address()).await;
     client.send_raw(&1001u32.to_be_bytes()).await;
     assert!(is_closed(&mut client).await);
-    // Whoever is known may.
+    // An authenticated client may.
     let mut client = Client::login(broker.sasl_address(), "alice").await;
     let topics = (0..400)
         .map(|number| wire::metadata_request::Topic { name: Some(format!("t{number}").into()), ..Default::default() });
@@ -351,7 +352,7 @@ async fn strangers_may_not_announce_much() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_take_no_memory_from_those_who_are_known() {
+async fn unauthenticated_connections_take_no_memory_from_authenticated_ones() {
     let broker = TestBroker::secured_with(&[]).await;
     let used =
         |kind: &str| broker.metric(&format!("vltava_memory_used_bytes{{for=\"{kind}\"}}")).expect("it is printed");

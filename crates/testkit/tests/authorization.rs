@@ -1,4 +1,4 @@
-//! Without a rule nothing is allowed: every API says so with its own code, and nothing shows what exists.
+//! Without an ACL nothing is allowed: every API fails with its own error code, and no response reveals what exists.
 
 use security::{Operation, ResourceType};
 use testkit::{Client, TestBroker, eventually_eq, produce_request};
@@ -9,7 +9,7 @@ fn code(number: i16) -> ErrorCode {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_may_do_nothing_sees_nothing() {
+async fn user_without_acls_sees_nothing() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut client = Client::connect(broker.address()).await;
@@ -64,7 +64,7 @@ async fn whoever_may_do_nothing_sees_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rule_opens_one_door() {
+async fn an_acl_grants_only_its_own_permission() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     broker.allow("ANONYMOUS", Operation::Create, ResourceType::Cluster, "kafka-cluster").await;
@@ -89,7 +89,7 @@ async fn a_rule_opens_one_door() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_has_no_rule_can_be_open_to_everybody() {
+async fn resource_without_acls_can_be_open_to_all_users() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[("allow.everyone.if.no.acl.found", "true")]).await;
     broker.allow("alice", Operation::Write, ResourceType::Topic, "hers").await;
@@ -102,7 +102,7 @@ async fn what_has_no_rule_can_be_open_to_everybody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_is_not_described_to_who_may_not_see_what_it_reads() {
+async fn describing_a_group_needs_describe_on_its_topics() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut admin = Client::login(broker.sasl_address(), "admin").await;
@@ -126,9 +126,9 @@ async fn a_group_is_not_described_to_who_may_not_see_what_it_reads() {
     assert_eq!(client.ask(1, &asked).await.groups[0].members.len(), 1);
 }
 
-/// CVE-2018-1288: whoever said that he was a replica got records, and could make a broker lose some.
+/// CVE-2018-1288: any client that claimed to be a replica got records, and could make a broker lose some.
 #[tokio::test(start_paused = true)]
-async fn nobody_reads_as_a_replica_who_may_not_act_for_the_cluster() {
+async fn replica_fetch_needs_cluster_action() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     broker.allow("ANONYMOUS", Operation::Create, ResourceType::Cluster, "kafka-cluster").await;
@@ -163,7 +163,7 @@ async fn nobody_reads_as_a_replica_who_may_not_act_for_the_cluster() {
     }
 }
 
-/// Asks everything that a producer of transactional id "x" asks, and what each was answered.
+/// Sends every request of a producer with the transactional id "x", and returns the error code of each.
 async fn transaction_codes(client: &mut Client) -> Vec<(&'static str, ErrorCode)> {
     let (id, group) = ("x", "g");
     let find = wire::FindCoordinatorRequest { key: id.into(), key_type: 1, ..Default::default() };
@@ -248,7 +248,7 @@ async fn transaction_codes(client: &mut Client) -> Vec<(&'static str, ErrorCode)
 }
 
 #[tokio::test(start_paused = true)]
-async fn transactions_need_rules_for_ids_topics_and_groups() {
+async fn transactions_need_acls_for_ids_topics_and_groups() {
     testkit::simulate();
     use ErrorCode::*;
     let nothing = TestBroker::secured_with(&[]).await;
@@ -270,7 +270,8 @@ async fn transactions_need_rules_for_ids_topics_and_groups() {
             ("AddPartitionsToTxn 4", ClusterAuthorizationFailed),
         ]
     );
-    // The id alone: neither topics nor groups. Producers may create the topic first, so that it is there.
+    // An ACL for the transactional id only, and none for topics or groups. The topic is created first, so that it
+    // exists.
     let only_id = TestBroker::secured_with(&[]).await;
     only_id.allow("ANONYMOUS", Operation::Create, ResourceType::Cluster, "kafka-cluster").await;
     only_id.allow("ANONYMOUS", Operation::Write, ResourceType::TransactionalId, "x").await;
@@ -292,7 +293,7 @@ async fn transactions_need_rules_for_ids_topics_and_groups() {
             ("AddPartitionsToTxn 4", ClusterAuthorizationFailed),
         ]
     );
-    // Everything but Read on the topic, which committing its offsets takes.
+    // Every ACL except Read on the topic, which an offset commit needs.
     let almost = TestBroker::secured_with(&[]).await;
     for (operation, kind, name) in [
         (Operation::Create, ResourceType::Cluster, "kafka-cluster"),

@@ -1,4 +1,4 @@
-//! OAUTHBEARER over the wire: tokens of an identity provider open connections, for as long as they are valid.
+//! OAUTHBEARER over the wire: an identity provider's tokens authenticate connections until they expire.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ async fn show(client: &mut Client, token: &str) -> SaslAuthenticateResponse {
     say(client, &bearer_token(token, &[("traceId".to_owned(), "1".to_owned())].into()).expect("it can be sent")).await
 }
 
-/// Shows a token on a new connection.
+/// Presents a token on a new connection.
 async fn login(broker: &TestBroker, token: &str) -> (Client, SaslAuthenticateResponse) {
     let mut client = Client::connect(broker.sasl_address()).await;
     let answer = show(&mut client, token).await;
@@ -81,7 +81,7 @@ async fn token_is_not_rejected_for_a_key_that_cannot_be_loaded() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_opens_a_connection_for_as_long_as_it_is_valid() {
+async fn a_token_authenticates_until_it_expires() {
     let provider = IdentityProvider::start().await;
     let broker = provider.broker(&[]).await;
     let (mut client, answer) = login(&broker, &provider.token("alice")).await;
@@ -121,7 +121,7 @@ async fn session_ends_with_its_token_unless_the_same_user_renews_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn other_tokens_are_refused_in_the_mechanisms_words() {
+async fn invalid_tokens_are_rejected_with_the_mechanisms_error() {
     let provider = IdentityProvider::start().await;
     let broker = provider.broker(&[]).await;
     let good = provider.token("alice");
@@ -130,7 +130,7 @@ async fn other_tokens_are_refused_in_the_mechanisms_words() {
     for wrong in [SigningKey::rsa("first").sign("{}"), unsigned, "nonsense".to_owned(), good.replace('.', "..")] {
         is_refused(&broker, &wrong).await;
     }
-    // Whoever does not follow the mechanism hears nothing of it.
+    // A message that violates the mechanism does not get the mechanism's error.
     for message in [&b""[..], BEARER_NOTED, b"\0alice\0alice-secret", b"n,a=bob,\x01auth=Bearer x\x01\x01 "] {
         let mut client = Client::connect(broker.sasl_address()).await;
         handshake(&mut client).await;
@@ -138,7 +138,7 @@ async fn other_tokens_are_refused_in_the_mechanisms_words() {
         assert_eq!(ErrorCode::from_code(answer.error_code), ErrorCode::SaslAuthenticationFailed, "{message:?}");
         assert_eq!(client.receive_raw().await, None);
     }
-    // A refusal must be taken note of: another attempt is none.
+    // The client must acknowledge a rejection. Another attempt is no acknowledgement.
     let (mut client, _) = login(&broker, "nonsense").await;
     let answer = say(&mut client, &bearer_token(&good, &[].into()).expect("it can be sent")).await;
     assert_eq!(ErrorCode::from_code(answer.error_code), ErrorCode::SaslAuthenticationFailed);
@@ -146,7 +146,7 @@ async fn other_tokens_are_refused_in_the_mechanisms_words() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_provider_that_changes_its_key_keeps_nobody_out() {
+async fn key_rotation_at_the_provider_locks_no_client_out() {
     let provider = IdentityProvider::start().await;
     let broker = provider.broker(&[]).await;
     assert!(can_ask(&mut login(&broker, &provider.token("alice")).await.0).await);
@@ -156,7 +156,7 @@ async fn a_provider_that_changes_its_key_keeps_nobody_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unsigned_tokens_open_where_they_are_asked_for_by_name() {
+async fn unsigned_tokens_are_accepted_only_if_configured_explicitly() {
     let broker = TestBroker::secured_with(&[
         ("sasl.enabled.mechanisms", "PLAIN,OAUTHBEARER"),
         ("listener.name.sasl_plaintext.oauthbearer.sasl.server.callback.handler.class", UNSECURED),

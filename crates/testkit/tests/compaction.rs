@@ -1,5 +1,5 @@
-//! Compaction through the wire: the offsets topic stays small, a compacted topic keeps the last value of every key, and nothing of either
-//! is lost, also after a restart.
+//! Compaction over the wire: the offsets topic stays small, and a compacted topic keeps the last value of every key.
+//! Neither loses anything in a restart.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,9 +23,9 @@ const SETTINGS: [(&str, &str); 5] = [
     ("log.cleaner.backoff.ms", "20"),
     ("log.cleaner.min.cleanable.ratio", "0.3"),
 ];
-const PATIENCE: Duration = testkit::DEADLINE;
+const TIMEOUT: Duration = testkit::DEADLINE;
 
-/// Bytes of a partition's segments, those that wait for their removal left out.
+/// The size of a partition's segments, without those that await deletion.
 fn size(broker: &TestBroker, partition: &str) -> u64 {
     let entries = broker.disk().list(&broker.data().join(partition)).expect("the partition has a directory");
     entries.iter().filter(|entry| entry.name.ends_with(".log")).map(|entry| entry.length).sum()
@@ -52,10 +52,10 @@ async fn commit(client: &mut Client, group: &str, offset: i64) {
 async fn committed(client: &mut Client, group: &str) -> i64 {
     let topic = OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![0], ..Default::default() };
     let request = OffsetFetchRequest { group_id: group.into(), topics: Some(vec![topic]), ..Default::default() };
-    let asked = tokio::time::timeout(PATIENCE, async {
+    let asked = tokio::time::timeout(TIMEOUT, async {
         loop {
             let answer = client.ask(5, &request).await;
-            // After a start the coordinator reads its log first.
+            // After a start, the coordinator loads its log first.
             if answer.error_code == 0 {
                 return answer.topics[0].partitions[0].committed_offset;
             }
@@ -112,7 +112,7 @@ async fn put(client: &mut Client, key: usize, value: &str) {
     assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
 }
 
-/// Key to value, as a consumer that reads from the start has it in the end; and how many records it read.
+/// Reads from the start. Returns the last value of each key, and the number of records read.
 async fn read(client: &mut Client) -> (BTreeMap<String, String>, usize) {
     let (mut values, mut offset, mut count) = (BTreeMap::new(), 0, 0);
     loop {

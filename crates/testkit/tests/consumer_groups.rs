@@ -1,4 +1,4 @@
-//! Groups of the consumer protocol over sockets: what a client must be able to ask before and while it is a member.
+//! Groups of the consumer protocol over sockets: the requests that a client sends before and while it is a member.
 
 use testkit::{Client, TestBroker};
 use types::{ErrorCode, Str, Uuid};

@@ -1,5 +1,5 @@
-//! Bits that have rotted: who reads there is told, the metrics say so, everything else goes on, and the files stay as they are. And disks that
-//! fail or are full.
+//! Corrupt data: the reader gets an error, the metrics report it, other partitions continue, and the files stay
+//! unchanged. Also covers failed and full disks.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -19,7 +19,7 @@ const CHECKPOINTS: [(&str, &str); 1] = [("log.flush.offset.checkpoint.interval.m
 const TWO_DIRECTORIES: [(&str, &str); 2] =
     [("log.dirs", "/vltava-data/a,/vltava-data/b"), ("metadata.log.dir", "/vltava-data/metadata")];
 const FIRST_SEGMENT: &str = "t-0/00000000000000000000.log";
-/// Where a batch says in which format it is.
+/// The position of a batch's magic byte.
 const MAGIC: usize = 16;
 const CRC: usize = MAGIC + 1;
 
@@ -58,7 +58,7 @@ fn rot(disk: &Disk, path: &Path) -> Vec<u8> {
     content
 }
 
-/// Damages the first partition in a directory that nobody uses, and lets the next start read all of it.
+/// Corrupts the first partition in a directory that is not in use, and makes the next start read all of it.
 fn ruin(disk: &Disk, directory: &Path) {
     rot(disk, &directory.join(FIRST_SEGMENT));
     disk.remove_file(&directory.join(".kafka_cleanshutdown")).expect("the stop was clean");
@@ -85,7 +85,7 @@ async fn read(client: &mut Client, partition: i32, offset: i64) -> (ErrorCode, V
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reader_of_a_damaged_batch_is_told_and_others_go_on() {
+async fn reader_of_a_corrupt_batch_gets_an_error_and_others_continue() {
     // The background scan must not find the corruption before the reader does.
     let set = [CHECKPOINTS[0], ("vltava.log.scan.bytes.per.second", "0")];
     let broker = broker_set_to(Disk::memory(), &set).await.restart().await;
@@ -99,7 +99,7 @@ async fn reader_of_a_damaged_batch_is_told_and_others_go_on() {
     assert_eq!(broker.disk().read(&path).expect("it is there"), damaged);
 }
 
-/// Commits an offset of the group `g`: the code.
+/// Commits an offset of the group `g`, and returns the error code.
 async fn commit(client: &mut Client, offset: i64) -> ErrorCode {
     let partition = offset_commit_request::Partition { committed_offset: offset, ..Default::default() };
     let topic = offset_commit_request::Topic { name: "t".into(), partitions: vec![partition], ..Default::default() };
@@ -112,7 +112,7 @@ async fn commit(client: &mut Client, offset: i64) -> ErrorCode {
     ErrorCode::from_code(client.ask(8, &request).await.topics[0].partitions[0].error_code)
 }
 
-/// What the group `g` has committed, or why that cannot be told.
+/// The committed offset of the group `g`, or the error code.
 async fn committed(client: &mut Client) -> Result<i64, ErrorCode> {
     let topic = OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![0], ..Default::default() };
     let request = OffsetFetchRequest { group_id: "g".into(), topics: Some(vec![topic]), ..Default::default() };
@@ -124,7 +124,7 @@ async fn committed(client: &mut Client) -> Result<i64, ErrorCode> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commit_that_finds_no_room_does_not_keep_the_group_from_anything_else() {
+async fn commit_on_a_full_disk_blocks_no_other_request_of_the_group() {
     let simulated = SimulatedDisk::new(1);
     let broker = broker_with_records(simulated.disk()).await;
     let mut client = Client::connect(broker.address()).await;
@@ -141,12 +141,13 @@ async fn commit_that_finds_no_room_does_not_keep_the_group_from_anything_else() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn groups_are_there_again_when_their_log_has_been_set_right() {
+async fn groups_return_when_their_log_is_repaired() {
     let broker = broker_with_records(Disk::memory()).await;
     let mut client = Client::connect(broker.address()).await;
     let find = FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
     let mut committed = 0;
-    // Several batches: after a clean stop the last ones are looked at, and the damage is in the second, where only its checksum shows it.
+    // Write several batches, because a start after a clean stop checks the last ones. The corruption is in the second
+    // batch, where only the CRC reveals it.
     while committed < 3 {
         client.ask(4, &find).await;
         committed += i64::from(commit(&mut client, committed).await.is_none());
@@ -155,7 +156,7 @@ async fn groups_are_there_again_when_their_log_has_been_set_right() {
     let logs = (0..3).map(|number| data.join(format!("__consumer_offsets-{number}/00000000000000000000.log")));
     let log = logs.into_iter().find(|log| disk.exists(log)).expect("the group's log is there");
     broker.stop().await;
-    // In its place, so that who has the file open sees it.
+    // Write in place, so that open handles of the file see the change.
     let turn_over = || {
         let file = disk.open(&log, Open::ReadWrite).expect("the file is there");
         let (mut byte, place) = ([0], file.len().expect("it has a length") / 3 + MAGIC as u64 + 1);
@@ -174,7 +175,7 @@ async fn groups_are_there_again_when_their_log_has_been_set_right() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn power_cut_does_not_cut_off_what_was_synced_and_has_rotted() {
+async fn power_cut_does_not_truncate_fsynced_batches_that_are_corrupt() {
     let simulated = SimulatedDisk::new(1);
     let broker = broker_with_records(simulated.disk()).await;
     let (disk, path) = (broker.disk().clone(), broker.data().join(FIRST_SEGMENT));
@@ -188,7 +189,7 @@ async fn power_cut_does_not_cut_off_what_was_synced_and_has_rotted() {
     drop(broker);
     simulated.restore_power();
     let damaged = rot(&disk, &path);
-    // Without what the checkpoint wrote beside the batches all of them are read again.
+    // Without the files that the checkpoint wrote beside the segment, recovery reads all batches again.
     let directory = path.parent().expect("the partition's directory");
     for entry in disk.list(directory).expect("it can be listed") {
         if entry.name.ends_with(".snapshot") {
@@ -236,17 +237,17 @@ async fn strays_after_recreation(id_on_disk: Option<Uuid>) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damaged_log_is_deleted_with_its_topic() {
+async fn corrupt_log_is_deleted_with_its_topic() {
     assert_eq!(strays_after_recreation(None).await, 0);
 }
 
 /// The log belongs to a topic whose deletion the broker has not seen, so it is kept.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damaged_log_makes_way_for_another_topic_of_its_name() {
+async fn corrupt_log_is_set_aside_for_another_topic_of_its_name() {
     assert_eq!(strays_after_recreation(Some(Uuid::from_bytes([7; 16]))).await, 1);
 }
 
-/// Somebody has restored the metadata log from a copy that is older than a topic, or named that of another cluster.
+/// An operator has restored the metadata log from a copy that is older than a topic, or configured another cluster's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_outlive_a_metadata_log_that_does_not_know_their_topic() {
     let broker = TestBroker::on(Disk::memory(), &[]).await;
@@ -275,9 +276,9 @@ async fn records_outlive_a_metadata_log_that_does_not_know_their_topic() {
     broker.stop().await;
 }
 
-/// Somebody has put a copy into another directory, or a move was cut off between its last two steps.
+/// An operator has put a copy into another directory, or a move was interrupted between its last two steps.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whole_copy_of_a_damaged_log_is_not_removed() {
+async fn intact_copy_of_a_corrupt_log_is_not_removed() {
     let broker = broker_set_to(Disk::memory(), &TWO_DIRECTORIES).await;
     let (disk, data) = (broker.disk().clone(), broker.data().to_owned());
     let (damaged, whole) = (data.join("a"), data.join("b"));

@@ -1,4 +1,4 @@
-//! Delegation tokens over the wire: made by who has shown who he is, used to log in, renewed, described, ended.
+//! Delegation tokens over the wire: an authenticated user creates, uses, renews, describes and expires them.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ async fn described(client: &mut Client) -> Vec<(String, String)> {
     answer.tokens.iter().map(|token| (token.token_id.to_string(), token.principal_name.to_string())).collect()
 }
 
-/// Logs in with a token's id and secret.
+/// Authenticates with a token's id and secret.
 async fn login(broker: &TestBroker, id: &str, hmac: &[u8]) -> (Client, SaslAuthenticateResponse) {
     let mut client = Client::connect(broker.sasl_address()).await;
     client.ask(1, &SaslHandshakeRequest { mechanism: "SCRAM-SHA-256".into() }).await;
@@ -54,7 +54,7 @@ async fn login(broker: &TestBroker, id: &str, hmac: &[u8]) -> (Client, SaslAuthe
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_stands_for_its_owner_until_it_ends() {
+async fn a_token_authenticates_as_its_owner_until_it_expires() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[KEY]).await;
     let mut alice = Client::login(broker.sasl_address(), "alice").await;
@@ -84,7 +84,7 @@ async fn a_token_stands_for_its_owner_until_it_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tokens_for_others_need_a_right_and_are_seen_with_one() {
+async fn creating_and_describing_tokens_of_others_need_acls() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[KEY]).await;
     let mut alice = Client::login(broker.sasl_address(), "alice").await;
@@ -103,7 +103,7 @@ async fn tokens_for_others_need_a_right_and_are_seen_with_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_not_shown_who_he_is_gets_no_token_and_a_node_without_key_has_none() {
+async fn tokens_need_an_authenticated_user_and_a_secret_key() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let refused = create(&mut Client::connect(broker.address()).await, None).await;

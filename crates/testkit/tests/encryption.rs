@@ -1,4 +1,4 @@
-//! TLS listeners: who is let in, who that is, large answers from files, certificates that change under way.
+//! TLS listeners: client authentication, principals, large responses from files, and certificate changes at run time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ async fn broker(authority: &Authority, set: &[(&str, &str)]) -> TestBroker {
 
 async fn ssl(broker: &TestBroker, config: Arc<ClientConfig>) -> Option<Client> {
     let mut client = Client::connect_tls(broker.address_of("SSL"), config).await.ok()?;
-    // In TLS 1.3 a server refuses a certificate after the client believes that all is well.
+    // In TLS 1.3, the server rejects a certificate after the client has finished its handshake.
     client.try_ask(9, &MetadataRequest { topics: Some(Vec::new()), ..Default::default() }).await.ok()?;
     Some(client)
 }
@@ -42,7 +42,7 @@ async fn ssl(broker: &TestBroker, config: Arc<ClientConfig>) -> Option<Client> {
 const SET: i8 = 0;
 const SUBTRACT: i8 = 3;
 
-/// Changes a key of the node: the code and the words of the answer.
+/// Changes a broker config. Returns the error code and the message.
 async fn alter(admin: &mut Client, name: &str, config_operation: i8, value: &str) -> (ErrorCode, String) {
     use wire::incremental_alter_configs_request::{Config, Resource};
     let configs = vec![Config { name: name.into(), config_operation, value: Some(value.into()), ..Default::default() }];
@@ -86,7 +86,7 @@ async fn write(client: &mut Client, topic: &str, value: &str) -> ErrorCode {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_is_a_principal_and_nobody_else_gets_in() {
+async fn a_certificate_gives_the_principal_and_other_clients_are_rejected() {
     let authority = Authority::default();
     let broker = broker(&authority, &[("ssl.client.auth", "required")]).await;
     topic(&broker, "t").await;
@@ -97,7 +97,7 @@ async fn a_certificate_is_a_principal_and_nobody_else_gets_in() {
     assert_eq!(write(&mut bob, "t", "x").await, ErrorCode::TopicAuthorizationFailed);
     assert!(ssl(&broker, authority.client(None)).await.is_none(), "a certificate is required");
     assert!(ssl(&broker, Authority::default().client(Some("alice"))).await.is_none(), "another authority");
-    // On SASL_SSL the global key does not count, and the password says who it is.
+    // On SASL_SSL the global key does not apply, and the password determines the principal.
     let client = Client::connect_tls(broker.address_of("SASL_SSL"), authority.client(None))
         .await
         .expect("no certificate needed");
@@ -124,7 +124,7 @@ async fn rules_turn_certificates_into_names() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_answers_arrive_whole() {
+async fn large_responses_arrive_complete() {
     let authority = Authority::default();
     let broker = broker(&authority, &[("super.users", "User:admin;User:ANONYMOUS")]).await;
     topic(&broker, "t").await;
@@ -139,7 +139,7 @@ async fn large_answers_arrive_whole() {
     let answer = client.ask(11, &request).await;
     let records = answer.responses[0].partitions[0].records.as_ref().and_then(|records| records.as_bytes());
     assert_eq!(values_of(records.expect("records")), values);
-    // Small requests behind it are served as well.
+    // Later small requests are served too.
     assert_eq!(write(&mut client, "t", "small").await, ErrorCode::None);
 }
 
@@ -192,7 +192,7 @@ async fn open_connection_reauthenticates_after_a_new_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn settings_that_cannot_be_put_in_force_are_refused() {
+async fn settings_that_cannot_be_applied_are_rejected() {
     let authority = Authority::default();
     let broker = broker(&authority, &[("listener.name.ssl.ssl.cipher.suites", "TLS_AES_256_GCM_SHA384,NONE")]).await;
     let mut admin = Client::login(broker.address_of("SASL_PLAINTEXT"), "admin").await;
@@ -210,7 +210,7 @@ async fn settings_that_cannot_be_put_in_force_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broken_file_is_told_to_who_names_it_again_and_hinders_nothing_else() {
+async fn a_broken_file_fails_only_the_request_that_names_it_again() {
     let (authority, files) = (Authority::default(), tempfile::tempdir().expect("a directory"));
     let [path, pipe] = ["node.pem", "pipe"].map(|name| files.path().join(name).display().to_string());
     let write = |text: &str| runtime::Disk::os().write_replacing(path.as_ref(), text.as_bytes()).expect("a file");
@@ -232,9 +232,9 @@ async fn a_broken_file_is_told_to_who_names_it_again_and_hinders_nothing_else() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_listener_with_passwords_asks_for_certificates_from_when_it_is_told_to() {
+async fn a_sasl_listener_requests_certificates_once_it_is_configured_to() {
     let authority = Authority::default();
-    // Without the listener in front the key says nothing to it.
+    // Without the listener prefix, the key does not apply to this listener.
     let broker = broker(&authority, &[("ssl.client.auth", "required")]).await;
     let gets_in = async |name| {
         let connected = Client::connect_tls(broker.address_of("SASL_SSL"), authority.client(name)).await;
@@ -248,7 +248,7 @@ async fn a_listener_with_passwords_asks_for_certificates_from_when_it_is_told_to
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_file_that_changes_is_noticed_without_anybody_saying_so() {
+async fn a_changed_file_is_reloaded_without_a_request() {
     let (old, new, files) = (Authority::default(), Authority::default(), tempfile::tempdir().expect("a directory"));
     let path = files.path().join("node.pem").display().to_string();
     let issue = |authority: &Authority| {
@@ -265,7 +265,7 @@ async fn a_file_that_changes_is_noticed_without_anybody_saying_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_the_cipher_suites_that_are_named_are_spoken() {
+async fn only_the_configured_cipher_suites_are_used() {
     let authority = Authority::default();
     let broker = broker(&authority, &[("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384")]).await;
     for (suite, is_spoken) in [("TLS_AES_256_GCM_SHA384", true), ("TLS_AES_128_GCM_SHA256", false)] {
@@ -277,7 +277,7 @@ async fn only_the_cipher_suites_that_are_named_are_spoken() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_stays_silent_is_sent_away() {
+async fn silent_connection_is_closed() {
     let (login, idle) = ("vltava.unauthenticated.timeout.ms", "connections.max.idle.ms");
     for (key, other, listeners) in
         [(login, idle, &["SSL", "SASL_SSL", "SASL_PLAINTEXT"][..]), (idle, login, &["PLAINTEXT"])]
@@ -295,7 +295,7 @@ async fn who_stays_silent_is_sent_away() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_no_handshake_ends_and_disturbs_nobody() {
+async fn invalid_handshake_closes_only_its_own_connection() {
     let authority = Authority::default();
     // The timeout must not be what ends the connections.
     let broker = broker(&authority, &[("vltava.unauthenticated.timeout.ms", "3600000")]).await;
@@ -316,7 +316,7 @@ async fn what_is_no_handshake_ends_and_disturbs_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_that_ends_says_so() {
+async fn closing_a_connection_sends_close_notify() {
     let authority = Authority::default();
     let broker = broker(&authority, &[]).await;
     let stream = tokio::net::TcpStream::connect(broker.address_of("SASL_SSL")).await.expect("it listens");

@@ -1,5 +1,5 @@
-//! Every served API in every version: an answer that can be read, or a closed connection where Kafka closes it; and the node
-//! goes on serving.
+//! Every supported API in every version gets a valid response, or a closed connection where Kafka closes it. The node
+//! continues to serve.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use testkit::{Client, TestBroker};
 use wire::{ApiKey, ApiVersionsRequest, Request, Sample, Sampler};
 
-/// The page that says what is served.
+/// The page that lists the supported APIs.
 const PAGE: &str = include_str!("../../../docs/reference/compatibility.md");
 /// Samples of one version of one API.
 const SAMPLES: u64 = 6;
@@ -28,7 +28,7 @@ async fn exercise<R: Request + Sample>(address: SocketAddr, served: &[(i16, Rang
     exercise_tamed::<R>(address, served, |_| {}).await;
 }
 
-/// The same with requests that are changed first, so that they do not wait.
+/// The same, but modifies the requests first so that they do not wait.
 async fn exercise_tamed<R: Request + Sample>(
     address: SocketAddr,
     served: &[(i16, RangeInclusive<i16>)],
@@ -43,7 +43,7 @@ async fn exercise_tamed<R: Request + Sample>(
             let mut client = Client::connect(address).await;
             let asked = tokio::time::timeout(Duration::from_secs(2), client.try_ask(version, &request)).await;
             match asked {
-                // Random waits can be long; that nothing broke shows when the broker still answers others.
+                // Random timeouts can be long. It is enough that the broker still responds to other clients.
                 Err(_) | Ok(Ok(_)) => {}
                 Ok(Err(testkit::ClientError::Closed)) => {
                     assert!(
@@ -58,7 +58,7 @@ async fn exercise_tamed<R: Request + Sample>(
     }
 }
 
-/// A produce request without acknowledgement that fails, and what waits for others, may end with the connection.
+/// The broker may close the connection after a failed Produce with `acks=0`, or a request that waits for other clients.
 fn may_close(api: ApiKey) -> bool {
     matches!(api, ApiKey::Produce)
 }
@@ -70,7 +70,7 @@ macro_rules! exercise_all {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_version_of_every_api_is_answered() {
+async fn every_version_of_every_api_gets_a_response() {
     let broker = TestBroker::in_memory_with(&[("auto.create.topics.enable", "false")]).await;
     let served = versions(&mut Client::connect(broker.address()).await).await;
     assert_eq!(served.len(), 77, "{served:?}");
@@ -192,13 +192,13 @@ async fn every_version_of_every_api_between_nodes_gets_a_response() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_advertised_is_what_the_page_on_compatibility_lists() {
+async fn advertised_apis_match_the_compatibility_page() {
     let broker = TestBroker::in_memory().await;
     let advertised = versions(&mut Client::connect(broker.address()).await).await;
     let by_controllers = versions(&mut Client::connect(broker.controller_address()).await).await;
     let served = advertised.iter().chain(&by_controllers).map(|(key, range)| {
         let api = ApiKey::of_request(*key).expect("an API of Kafka");
-        // Produce is advertised from 0 on, and served from its first version.
+        // Produce is advertised from version 0, but supported only from its first stable version.
         let (first, last) = (*api.stable_versions().start(), *range.end());
         let versions = if first == last { first.to_string() } else { format!("{first}–{last}") };
         let is_in = |list: &[(i16, RangeInclusive<i16>)]| list.iter().any(|(other, _)| other == key);
@@ -219,10 +219,10 @@ async fn what_is_advertised_is_what_the_page_on_compatibility_lists() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_version_from_the_future_learns_what_is_spoken() {
+async fn unknown_api_versions_version_gets_the_supported_ones() {
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
-    // Key 18, version 99, correlation 7, null client id, and a body nobody knows.
+    // Key 18, version 99, correlation id 7, a null client id, and an unknown body.
     client.send_raw(&[0, 0, 0, 12, 0, 18, 0, 99, 0, 0, 0, 7, 0xff, 0xff, 0, 0]).await;
     let frame = client.receive_raw().await.expect("an answer");
     let (correlation, answer) =

@@ -1,4 +1,5 @@
-//! Whatever a request names has its entry in the answer, with Kafka's code for it: what is there, what is not, and what is no name at all.
+//! Each resource in a request has an entry in the response, with Kafka's error code, whether it exists, is missing or
+//! has an invalid name.
 
 use testkit::{Client, TestBroker, eventually, produce_request};
 use types::ErrorCode::{
@@ -19,12 +20,12 @@ const NOBODY: Str = Str::from_static("nobody");
 const OF_TOPIC: i8 = 2;
 const TWO_UNKNOWN: [ErrorCode; 2] = [UnknownTopicOrPartition; 2];
 
-/// A request, and what must be in its answer.
+/// A request, and the expected content of its response.
 struct Row {
     question: Question,
-    /// Places for error codes: one for each thing, and what the answer has besides.
+    /// The number of error code fields: one for each resource, and any others of the response.
     places: usize,
-    /// What stands in them in their order, apart from `NONE`.
+    /// Their codes in order, without `NONE`.
     codes: Vec<ErrorCode>,
 }
 
@@ -32,7 +33,7 @@ fn row(question: Question, places: usize, codes: &[ErrorCode]) -> Row {
     Row { question, places, codes: codes.to_vec() }
 }
 
-/// The topic that is there with a partition that it has and one that it has not, and a topic that is not there: three partitions.
+/// Three partitions: an existing and a missing one of the existing topic, and one of a missing topic.
 fn named<T>(topic: impl Fn(Str, Vec<i32>) -> T) -> Vec<T> {
     vec![topic(THERE, vec![0, 7]), topic(NOWHERE, vec![0])]
 }
@@ -177,7 +178,7 @@ fn about_topics() -> Vec<Row> {
             4,
             &[InvalidTopicException, UnknownTopicOrPartition],
         ),
-        // Each has a second place, for its configuration.
+        // Each has a second error code, for its configuration.
         row(
             in_version(7, CreateTopicsRequest { topics: created.into(), validate_only: true, ..Default::default() }),
             6,
@@ -266,7 +267,7 @@ fn about_replicas(directory: &str) -> Vec<Row> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_a_request_names_has_an_entry_in_the_answer() {
+async fn each_resource_of_a_request_has_an_entry_in_the_response() {
     let broker = TestBroker::in_memory_with(&[("auto.create.topics.enable", "false")]).await;
     let mut client = Client::connect(broker.address()).await;
     let topic =

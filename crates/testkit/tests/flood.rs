@@ -1,5 +1,5 @@
-//! A flood of strangers: some say nothing, some dawdle, some leave handshakes of TLS half done, some send frames that are too long or never end. Who
-//! has logged in is served in the middle of it, and the node keeps to the memory that strangers may take.
+//! A flood of unauthenticated connections: silent ones, slow ones, unfinished TLS handshakes, and oversized or endless
+//! frames. Authenticated clients are still served, and the node keeps its memory limit for unauthenticated connections.
 
 use std::net::SocketAddr;
 
@@ -11,15 +11,15 @@ use tokio::task::JoinSet;
 const LISTENERS: &str =
     "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
 
-/// How many send a frame that never ends, and how many there are of each other kind.
+/// The number of connections that send an endless frame, and the number of each other kind.
 const ENDLESS: usize = 100;
 const OTHERS: usize = 50;
 /// `sasl.server.max.receive.size`, far more than is usual.
 const LONGEST_FRAME: usize = 8 << 20;
 /// `vltava.unauthenticated.memory.bytes`.
-const STRANGER_MEMORY: usize = 4 << 20;
-/// The process may grow by so much, of which most is room for the rest of the node. If each who waits for memory kept what he has sent so far, it
-/// would be twice as much.
+const UNAUTHENTICATED_MEMORY: usize = 4 << 20;
+/// The allowed growth of the process, mostly a margin for the rest of the node. It would grow twice as much if each
+/// connection that waits for memory kept the bytes received so far.
 const GROWTH: u64 = 128 << 20;
 
 const ROUNDS: usize = 50;
@@ -45,7 +45,7 @@ fn hello(authority: &Authority) -> Vec<u8> {
     hello
 }
 
-/// So many connections on which this was sent.
+/// Opens many connections and sends these bytes on each.
 async fn crowd(address: SocketAddr, first: &[u8]) -> Vec<Client> {
     let mut crowd = Vec::new();
     for _ in 0..OTHERS {
@@ -57,7 +57,7 @@ async fn crowd(address: SocketAddr, first: &[u8]) -> Vec<Client> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_has_logged_in_is_served_in_the_middle_of_a_flood_and_memory_keeps_its_limit() {
+async fn authenticated_client_is_served_during_a_flood_within_the_memory_limit() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -69,7 +69,7 @@ async fn who_has_logged_in_is_served_in_the_middle_of_a_flood_and_memory_keeps_i
         ("ssl.keystore.key", &key),
         ("ssl.keystore.certificate.chain", &chain),
         ("sasl.server.max.receive.size", &LONGEST_FRAME.to_string()),
-        ("vltava.unauthenticated.memory.bytes", &STRANGER_MEMORY.to_string()),
+        ("vltava.unauthenticated.memory.bytes", &UNAUTHENTICATED_MEMORY.to_string()),
     ])
     .await;
     let door = broker.sasl_address();
@@ -91,7 +91,8 @@ async fn who_has_logged_in_is_served_in_the_middle_of_a_flood_and_memory_keeps_i
         endless.spawn(never_ends(door));
     }
     let held = || broker.metric("vltava_memory_used_bytes{for=\"unauthenticated\"}").expect("it is printed");
-    wait_until("strangers have taken what they may", async || held(), |it| *it > STRANGER_MEMORY as f64 / 4.0).await;
+    wait_until("strangers have taken what they may", async || held(), |it| *it > UNAUTHENTICATED_MEMORY as f64 / 4.0)
+        .await;
 
     let mut client = Client::login(door, "admin").await;
     let mut written = Vec::new();
@@ -106,7 +107,7 @@ async fn who_has_logged_in_is_served_in_the_middle_of_a_flood_and_memory_keeps_i
         let answer = client.ask(9, &produce_request("t", 0, &[&written[round]])).await;
         assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
         // One frame at a time may go beyond the limit, or none could be finished.
-        assert!(held() <= (STRANGER_MEMORY + LONGEST_FRAME) as f64, "strangers hold {} bytes", held());
+        assert!(held() <= (UNAUTHENTICATED_MEMORY + LONGEST_FRAME) as f64, "strangers hold {} bytes", held());
         let grown = runtime::resident_bytes().unwrap_or(0).saturating_sub(before);
         assert!(grown <= GROWTH, "round {round}: the process has grown by {} MiB", grown >> 20);
     }

@@ -1,4 +1,4 @@
-//! Bytes from nowhere: the connection that sends them ends, everybody else is served.
+//! Invalid bytes close the connection that sends them, and all other clients are still served.
 
 use testkit::{Client, ClientError, TestBroker, eventually_eq, in_time, produce_request, wait_until};
 use wire::fetch_request::{Partition, Topic};
@@ -18,7 +18,7 @@ async fn closes(broker: &TestBroker, name: &str, bytes: &[u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_no_request_ends_the_connection_and_nothing_else() {
+async fn invalid_request_closes_only_its_connection() {
     let broker = TestBroker::in_memory().await;
     let frames: &[(&str, &[u8])] = &[
         ("size -1", &[0xff, 0xff, 0xff, 0xff]),
@@ -48,7 +48,7 @@ async fn what_is_no_request_ends_the_connection_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_who_announce_much_and_send_nothing_cost_nothing() {
+async fn large_frames_that_are_only_announced_cost_nothing() {
     if testkit::ran_in_own_process() {
         return;
     }
@@ -84,7 +84,7 @@ async fn send_fetches_without_reading(limit: &str) -> (TestBroker, Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_who_asks_and_never_reads_stops_itself() {
+async fn client_that_never_reads_blocks_only_itself() {
     let all = Some(f64::from(UNREAD_FETCHES));
     let (limited, mut client) = send_fetches_without_reading("1048576").await;
     // A broker with a high limit starts later and handles them all, so the first one has had the time too.
@@ -101,10 +101,10 @@ async fn one_who_asks_and_never_reads_stops_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_that_nobody_reads_are_counted() {
+async fn unread_responses_are_counted() {
     let broker = TestBroker::in_memory_with(&[("vltava.answer.memory.bytes", "1048576")]).await;
     let mut deaf = Client::connect(broker.address()).await;
-    // The answer is longer than the question, and nothing of it stands in a file.
+    // The response is larger than the request, and none of it is sent from a file.
     let partitions = (0..50_000).map(|partition| Partition { partition, ..Partition::default() });
     let topic = Topic { topic: "nobody".into(), partitions: partitions.collect(), ..Topic::default() };
     let request = FetchRequest { topics: vec![topic], session_epoch: -1, ..FetchRequest::default() };
@@ -120,12 +120,13 @@ async fn answers_that_nobody_reads_are_counted() {
     eventually_eq("they go with the connection", async || waiting(), 0.0).await;
 }
 
-/// Fetches that were answered.
+/// The number of completed fetches.
 const FETCHED: &str = "kafka_network_requestmetrics_requests_total{request=\"Fetch\",version=\"11\"}";
-/// Nearly all memory that there is for the requests of the next two tests.
-const MOST: usize = 1_000_000;
+/// Nearly all of the request memory in the next two tests.
+const LARGE_REQUEST_BYTES: usize = 1_000_000;
 
-/// A broker with little memory for requests. The answer with all records of `t` is longer than what it sends to somebody who does not read.
+/// A broker with little request memory. A response with all records of `t` is larger than the broker can send to a
+/// client that does not read.
 async fn broker_with_little_memory() -> (TestBroker, Client) {
     let memory = (1 << 20).to_string();
     let set = [
@@ -154,29 +155,31 @@ async fn write_much(client: &mut Client) -> i16 {
     client.ask(9, &much()).await.responses[0].partition_responses[0].error_code
 }
 
-/// Everything in `t`, as soon as it is so much.
+/// Fetches all of `t` as soon as it has `min_bytes`.
 fn all_records(min_bytes: i32, max_wait_ms: i32) -> FetchRequest {
     let wanted = Partition { partition_max_bytes: 1 << 30, ..Partition::default() };
     let topics = vec![Topic { topic: "t".into(), partitions: vec![wanted], ..Topic::default() }];
     FetchRequest { min_bytes, max_bytes: 1 << 30, max_wait_ms, session_epoch: -1, topics, ..FetchRequest::default() }
 }
 
-/// Sends all but the end of a request that takes most of the memory, and returns when it has it.
+/// Sends all but the end of a request that needs most of the memory. Returns when the request has that memory.
 async fn hold_most(broker: &TestBroker, client: &mut Client) {
-    client.send_raw(&[&(MOST as i32).to_be_bytes()[..], &vec![0; MOST - 1]].concat()).await;
+    client
+        .send_raw(&[&(LARGE_REQUEST_BYTES as i32).to_be_bytes()[..], &vec![0; LARGE_REQUEST_BYTES - 1]].concat())
+        .await;
     let held = || broker.metric("vltava_memory_used_bytes{for=\"requests\"}").expect("it is printed");
-    wait_until("somebody has the memory", async || held(), |it| *it >= MOST as f64).await;
+    wait_until("somebody has the memory", async || held(), |it| *it >= LARGE_REQUEST_BYTES as f64).await;
 }
 
-/// A connection that has a place among those who wait for memory, and stops itself, must give it up.
+/// A connection that waits for memory must leave the queue when its unread responses block it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_does_not_read_its_answers_keeps_nobody_from_memory() {
+async fn client_that_does_not_read_leaves_the_memory_queue() {
     let (broker, mut client) = broker_with_little_memory().await;
     let mut holder = Client::connect(broker.address()).await;
     hold_most(&broker, &mut holder).await;
     let mut deaf = Client::connect(broker.address()).await;
     let deaf = tokio::spawn(async move {
-        // The answer comes when the next request waits for its memory.
+        // The response is ready while the next request waits for memory.
         deaf.send(11, &all_records(1 << 30, 2_000)).await;
         deaf.send(9, &much()).await;
         std::future::pending::<()>().await;
@@ -188,7 +191,7 @@ async fn who_does_not_read_its_answers_keeps_nobody_from_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_holds_memory_and_does_not_read_its_answers_is_cut() {
+async fn client_that_holds_memory_and_does_not_read_is_disconnected() {
     let (broker, mut client) = broker_with_little_memory().await;
     let mut deaf = Client::connect(broker.address()).await;
     // A few small records are missing.
@@ -219,7 +222,7 @@ async fn more_partitions_than_there_are_cannot_be_fetched() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn more_things_than_a_request_may_name_end_its_connection() {
+async fn request_with_too_many_entries_closes_its_connection() {
     let broker = TestBroker::in_memory().await;
     let ask = async |count: i32| {
         let (name, partition_indexes) = ("nobody".into(), (0..count).collect());
@@ -233,7 +236,7 @@ async fn more_things_than_a_request_may_name_end_its_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bytes_behind_a_body_are_passed_over() {
+async fn bytes_after_a_body_are_ignored() {
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
     // ApiVersions 0 with two bytes too many, as some clients send; then an ordinary request on the same connection.

@@ -1,4 +1,5 @@
-//! What Apache Kafka's brokers and controllers tell by JMX is served under its names for Prometheus, or there is a reason why not.
+//! Each JMX metric of Apache Kafka's brokers and controllers is served under its Prometheus name, or has a reason for
+//! its absence.
 //!
 //! The table is `kafka_beans/beans.txt`.
 
@@ -14,9 +15,9 @@ const TABLE: &str = include_str!("kafka_beans/beans.txt");
 /// A line of the table.
 struct Number {
     bean: String,
-    /// Its name for Prometheus. One that ends in `*` stands for several, and is never that of a line of the page.
+    /// The Prometheus name. A name that ends in `*` stands for several, and never matches a line of the page exactly.
     name: String,
-    /// As they are printed; where any value will do, up to its quotation mark.
+    /// The labels as they are printed. If any value is accepted, the text ends at the opening quotation mark.
     labels: Vec<String>,
     /// Why it is not served.
     absent: Option<&'static str>,
@@ -56,7 +57,7 @@ fn table() -> Vec<Number> {
     numbers
 }
 
-/// A broker that has been asked for whatever makes it speak of more, and the client that is still there.
+/// A broker that has handled the requests which create further metrics, and its connected client.
 async fn busy_broker() -> (TestBroker, Client) {
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
@@ -66,14 +67,14 @@ async fn busy_broker() -> (TestBroker, Client) {
         ..Default::default()
     };
     client.ask(3, &hello).await;
-    // What clients use up is told of those who have a quota.
+    // Client usage is reported only for clients with a quota.
     let keys = ["producer_byte_rate", "consumer_byte_rate", "request_percentage", "controller_mutation_rate"];
     let ops = keys.map(|key| Op { key: key.into(), value: 1_000_000.0, ..Default::default() });
     let entity = Entity { entity_type: "user".into(), entity_name: Some("ANONYMOUS".into()), ..Default::default() };
     let entry = Entry { entity: vec![entity], ops: ops.into(), ..Default::default() };
     let answer = client.ask(1, &AlterClientQuotasRequest { entries: vec![entry], ..Default::default() }).await;
     assert_eq!(answer.entries[0].error_code, 0);
-    // How full a partition is shows where it has a limit.
+    // A partition's fill level is reported only if it has a size limit.
     let limit = Config { name: "retention.bytes".into(), value: Some("1000000".into()), ..Default::default() };
     let topic = Topic {
         name: "t".into(),
@@ -94,7 +95,7 @@ async fn busy_broker() -> (TestBroker, Client) {
 async fn every_bean_is_served_or_has_a_reason_not_to_be() {
     let (broker, _client) = busy_broker().await;
     let (page, mut numbers) = (broker.server().metrics(), table());
-    // Other systems do not tell what a process reads and writes.
+    // Other systems do not report a process's I/O.
     numbers.retain(|number| cfg!(target_os = "linux") || !number.name.contains("linux_disk"));
     let mut wrong = Vec::new();
     for Number { bean, name, absent, .. } in numbers.iter().filter(|it| it.is_on(&page) == it.absent.is_some()) {

@@ -1,4 +1,4 @@
-//! Offsets by time: the timestamps that stand for a place in the log, and the versions that know them.
+//! ListOffsets by time: the special timestamps, and the versions that support them.
 
 mod removed_records;
 
@@ -49,7 +49,7 @@ async fn look_up(client: &mut Client, version: i16, timestamp: i64) -> (ErrorCod
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_special_timestamp_has_its_place_from_its_version_on() {
+async fn every_special_timestamp_is_supported_from_its_version_on() {
     testkit::simulate();
     let (_broker, mut client) = broker_with_records(&[TIME, TIME + 1, TIME + 10, TIME + 5]).await;
     for (timestamp, since, offset, time) in [

@@ -1,4 +1,5 @@
-//! What is set while the node runs counts at once: for all brokers, for this one, for a topic; the nearest wins, also after a restart.
+//! Dynamic configs for all brokers, one broker or a topic apply at once. The most specific one wins, also after a
+//! restart.
 
 use testkit::{Client, TestBroker, produce_request};
 use types::ErrorCode;
@@ -23,14 +24,14 @@ async fn alter(client: &mut Client, (resource_type, resource_name): (i8, &str), 
     assert_eq!(told.error_code, 0, "{told:?}");
 }
 
-/// What becomes of a record of 5,000 bytes.
+/// Writes a record of 5,000 bytes, and returns the error code.
 async fn write(client: &mut Client) -> ErrorCode {
     let answer = client.ask(9, &produce_request("t", 0, &[&"x".repeat(5_000)])).await;
     ErrorCode::from_code(answer.responses[0].partition_responses[0].error_code)
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_nearest_setting_counts_from_its_answer_on() {
+async fn the_most_specific_setting_applies_from_its_response_on() {
     testkit::simulate();
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
@@ -57,7 +58,7 @@ async fn the_nearest_setting_counts_from_its_answer_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_creates_a_topic_is_told_what_holds_for_it() {
+async fn create_topics_returns_the_effective_configs() {
     testkit::simulate();
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;

@@ -54,7 +54,7 @@ async fn levels_are_changed_while_the_node_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wrong_changes_are_refused_as_kafka_refuses_them() {
+async fn invalid_changes_are_rejected_as_in_kafka() {
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
     for (node, logger, operation, value, expected) in [

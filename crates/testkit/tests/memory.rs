@@ -1,4 +1,5 @@
-//! What a node does where a part of its memory is used up. That the parts add up is shown with the program, in `cli/tests/memory`.
+//! A node's behaviour when one part of its memory budget is used up. `cli/tests/memory` checks the total with a real
+//! process.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ async fn with_topic(set: &[(&str, &str)]) -> (TestBroker, Client) {
     (broker, client)
 }
 
-/// A request with each of these batches for the one partition that there is.
+/// A request with all these batches for the only partition.
 fn request(batches: impl IntoIterator<Item = BatchBuilder>) -> ProduceRequest {
     let mut request = produce_request("t", 0, &[""]);
     let data = request.topic_data[0].partition_data.remove(0);
@@ -49,7 +50,7 @@ fn used(broker: &TestBroker, kind: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_producers_are_refused_and_known_ones_are_not_forgotten() {
+async fn new_producers_are_rejected_and_known_ones_are_kept() {
     let (broker, mut client) = with_topic(&[("vltava.producer.memory.bytes", MIB)]).await;
     let of = |id, sequence| with_record(BatchBuilder::new(0).producer(id, 0, sequence), b"");
     assert_eq!(write(&mut client, (0..5_000).map(|id| of(id, 0))).await, (ErrorCode::None, 0));
@@ -74,7 +75,7 @@ async fn large_indexes_leave_memory_without_a_roll() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_batch_that_unpacks_to_much_is_taken_and_searched_in_turn_and_a_larger_one_is_refused() {
+async fn highly_compressed_batch_is_accepted_and_searched_and_a_larger_one_is_rejected() {
     let (broker, mut client) = with_topic(&[("vltava.work.memory.bytes", "50331648")]).await;
     let zeros = |count| with_record(BatchBuilder::new(0).compression(Compression::new(Codec::Zstd)), &vec![0; count]);
     let turns = || broker.metric("vltava_memory_large_work_total");
@@ -90,7 +91,7 @@ async fn a_batch_that_unpacks_to_much_is_taken_and_searched_in_turn_and_a_larger
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_keep_their_order_when_large_ones_wait_for_their_turn() {
-    /// More batches than a thread's part has room for.
+    /// More batches than fit into one thread's part of the budget.
     const LARGE: usize = 5_000;
     let (broker, _) = with_topic(&[("vltava.work.memory.bytes", "16777216")]).await;
     let requests =
@@ -122,7 +123,7 @@ async fn groups_get_their_topic_in_a_cluster_that_is_full() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn silent_connections_to_the_metrics_are_few_and_keep_nobody_out() {
+async fn silent_metrics_connections_are_limited_and_block_no_scrape() {
     let broker = TestBroker::in_memory_with(&[("vltava.metrics.listener", "127.0.0.1:0")]).await;
     let address = broker.server().metrics_address().expect("they are served");
     let mut silent = Vec::new();

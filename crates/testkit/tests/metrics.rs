@@ -1,4 +1,4 @@
-//! The metrics page after some traffic: the names that dashboards and alerts for Kafka ask for, and what the numbers say.
+//! The metrics page after some traffic: the names that Kafka dashboards and alerts query, and their values.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use wire::{
     ProduceRequest, create_topics_request, offset_commit_request,
 };
 
-/// What must be there: a name, or a name with its labels.
+/// The required series: a name, or a name with its labels.
 const THERE: &[&str] = &[
     "kafka_cluster_partition_underminisr{topic=\"t\",partition=\"0\"}",
     "kafka_controller_controllereventmanager_avgidleratio",
@@ -82,7 +82,7 @@ const THERE: &[&str] = &[
     "vltava_transactions_in_state{state=\"Ongoing\"}",
 ];
 
-/// The number behind a name with its labels.
+/// The value of a series.
 fn number(page: &str, name: &str) -> Option<f64> {
     page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
@@ -105,7 +105,7 @@ async fn produce(client: &mut Client, request: &ProduceRequest) -> ErrorCode {
     ErrorCode::from_code(client.ask(9, request).await.responses[0].partition_responses[0].error_code)
 }
 
-/// The same request with a bit of its records turned.
+/// The same request with one bit of its records flipped.
 fn damaged(mut request: ProduceRequest) -> ProduceRequest {
     let data = &mut request.topic_data[0].partition_data[0];
     let mut records = data.records.as_ref().and_then(|records| records.as_bytes()).expect("records").to_vec();
@@ -115,7 +115,7 @@ fn damaged(mut request: ProduceRequest) -> ProduceRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dashboards_for_kafka_find_what_they_ask_for() {
+async fn dashboards_for_kafka_find_their_metrics() {
     let (broker, mut client) = broker_with_topic().await;
     let hello = ApiVersionsRequest {
         client_software_name: "test.client".into(),
@@ -178,7 +178,7 @@ async fn dashboards_for_kafka_find_what_they_ask_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_it_costs_to_pack_records_anew_is_counted() {
+async fn cost_of_recompression_is_counted() {
     let (broker, mut client) = broker_with_topic().await;
     let config = create_topics_request::Config {
         name: "compression.type".into(),
@@ -203,7 +203,7 @@ async fn what_it_costs_to_pack_records_anew_is_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_deleted_topic_has_counted_stays_in_the_sum() {
+async fn counts_of_a_deleted_topic_stay_in_the_total() {
     const ALL: &str = "kafka_server_brokertopicmetrics_messagesin_total";
     let (broker, mut client) = broker_with_topic().await;
     assert_eq!(produce(&mut client, &produce_request("t", 0, &["a", "b"])).await, ErrorCode::None);

@@ -1,5 +1,5 @@
-//! Replicas move between the directories of a broker, while producers write to them and consumers read: nothing is lost, doubled, or out of
-//! order, and everybody is told where a replica is.
+//! Replicas move between a broker's directories while clients write and read. No record is lost, duplicated or
+//! reordered, and the broker reports each replica's directory.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use wire::{
 };
 
 const TOPIC: &str = "moved";
-/// Each record is so long that a move takes a few rounds.
+/// Records of this size make a move take a few rounds.
 const VALUE_BYTES: usize = 20_000;
 
 async fn start(disk: &Disk) -> TestBroker {
@@ -39,7 +39,7 @@ async fn move_to(client: &mut Client, directory: &str) -> ErrorCode {
     ErrorCode::from_code(answer.results[0].partitions[0].error_code)
 }
 
-/// Where the replica is, and where it goes.
+/// The replica's current and future directories.
 async fn places(client: &mut Client) -> (Vec<String>, Vec<String>) {
     let answer = client.ask(4, &DescribeLogDirsRequest { topics: None, ..DescribeLogDirsRequest::default() }).await;
     let (mut here, mut future) = (Vec::new(), Vec::new());
@@ -86,7 +86,7 @@ fn directories(disk: &Disk, root: &str) -> Vec<String> {
     entries.into_iter().map(|entry| entry.name).filter(|name| name.starts_with(TOPIC)).collect()
 }
 
-/// So slow that a move stays under way.
+/// Throttles moves, so that a move stays in progress.
 async fn throttle(client: &mut Client, bytes_per_second: &str) {
     let config = Config {
         name: "replica.alter.log.dirs.io.max.bytes.per.second".into(),
@@ -136,7 +136,7 @@ async fn producers_and_consumers_do_not_notice_that_their_partition_moves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn move_under_way_is_told_replaced_and_begun_anew_after_a_restart() {
+async fn move_in_progress_is_reported_replaced_and_started_again_after_a_restart() {
     let disk = Disk::memory();
     let broker = start(&disk).await;
     let mut client = Client::connect(broker.address()).await;
@@ -154,7 +154,7 @@ async fn move_under_way_is_told_replaced_and_begun_anew_after_a_restart() {
     assert_eq!(places(&mut client).await, (vec![here.clone()], vec![there.to_owned()]));
     // Without this wait, the first copy could appear late and be taken for the second.
     wait_until("the first copy has begun", async || directories(&disk, there), |it| !it.is_empty()).await;
-    // The present directory ends the move, and nothing is left of it.
+    // A move to the current directory cancels the move and removes its copy.
     assert_eq!(move_to(&mut client, &here).await, ErrorCode::None);
     await_move(&mut client, &here).await;
     wait_until("the copy is gone", async || directories(&disk, there), |it| it.is_empty()).await;
@@ -248,7 +248,7 @@ async fn kill_in_the_middle_of_a_move_loses_nothing() {
         let here = places(&mut client).await.0.remove(0);
         let there = if here == "/a" { "/b" } else { "/a" };
         assert_eq!(move_to(&mut client, there).await, ErrorCode::None);
-        // Each time at another moment.
+        // Kill at a different moment in each round.
         for number in 0..round {
             produce(&mut client, 60 + number).await;
         }

@@ -1,4 +1,4 @@
-//! Some jobs have one home in the source: the backoff, the codec of private tags and the enum of APIs.
+//! Some jobs have a single implementation: the backoff, the codec of private tags and the enum of APIs.
 #![allow(clippy::disallowed_methods, reason = "the test reads the source tree")]
 
 use std::path::{Path, PathBuf};

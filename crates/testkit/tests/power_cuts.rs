@@ -1,4 +1,4 @@
-//! A whole node whose power goes at any operation of its disk: what was acknowledged is there afterwards.
+//! A node loses its power at an arbitrary disk operation. Everything that it has acknowledged must survive.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use wire::{CreateTopicsRequest, FindCoordinatorRequest, MetadataRequest, OffsetC
 /// How long a client waits for responses after the power cut.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// What a client was told before the power went.
+/// The acknowledgements that a client got before the power cut.
 #[derive(Debug, Default)]
 struct Told {
     values: Vec<String>,
@@ -36,7 +36,7 @@ fn commit(offset: i64) -> OffsetCommitRequest {
     }
 }
 
-/// Writes, commits and creates, one after the other, until something is not answered well.
+/// Writes, commits and creates topics in turn, until a request fails.
 async fn work(client: &mut Client, told: &mut Told) -> Option<()> {
     for round in 1.. {
         let value = round.to_string();
@@ -72,7 +72,7 @@ async fn committed(client: &mut Client) -> i64 {
     let asked = async {
         loop {
             let answer = client.ask(5, &request).await;
-            // After a start the coordinator reads its log first.
+            // After a start, the coordinator loads its log first.
             if answer.error_code == 0 {
                 return answer.topics[0].partitions[0].committed_offset;
             }

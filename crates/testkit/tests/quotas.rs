@@ -1,4 +1,4 @@
-//! Quotas over the wire: altered, described, kept over a restart; and what becomes of those who exceed them.
+//! Quotas over the wire: they are altered, described, kept across a restart, and enforced.
 
 use testkit::{Client, TestBroker, produce_request, values_of};
 use types::ErrorCode;
@@ -59,7 +59,7 @@ async fn quotas_are_altered_described_and_kept() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_may_not_alter_configurations_alters_no_quota() {
+async fn altering_a_quota_needs_alter_configs() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut client = Client::connect(broker.address()).await;
@@ -69,7 +69,7 @@ async fn who_may_not_alter_configurations_alters_no_quota() {
     assert!(of_users(&mut admin).await.is_empty());
 }
 
-/// Every anonymous user is limited in this.
+/// A broker with this quota for the anonymous user.
 async fn limited(key: &str, value: f64) -> TestBroker {
     limited_with(&[], key, value).await
 }
@@ -96,9 +96,9 @@ fn fetch(offset: i64) -> FetchRequest {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_produces_too_much_is_answered_at_once_and_not_heard_for_a_while() {
+async fn producer_over_its_quota_gets_a_response_at_once_and_is_then_muted() {
     testkit::simulate();
-    // A request of 1,200 bytes at 100 a second: 200 more than may come at once.
+    // A request of 1,200 bytes at 100 bytes a second exceeds the burst by 200 bytes.
     let broker = limited("producer_byte_rate", 100.0).await;
     let mut client = Client::connect(broker.address()).await;
     assert_eq!(create(&mut client, 7, "t", 1).await, (ErrorCode::None, 0));
@@ -153,7 +153,7 @@ async fn client_over_its_request_quota_gets_one_produce_for_each_throttle_time()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fetch_over_the_quota_is_answered_without_records() {
+async fn a_fetch_over_the_quota_gets_no_records() {
     testkit::simulate();
     let broker = limited("consumer_byte_rate", 100.0).await;
     let mut client = Client::connect(broker.address()).await;
@@ -172,7 +172,7 @@ async fn a_fetch_over_the_quota_is_answered_without_records() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn partitions_over_the_quota_are_refused_to_those_who_know_the_code() {
+async fn partitions_over_the_quota_are_rejected_in_versions_with_the_error_code() {
     testkit::simulate();
     let broker = limited("controller_mutation_rate", 1.0).await;
     let mut client = Client::connect(broker.address()).await;
@@ -187,7 +187,7 @@ async fn partitions_over_the_quota_are_refused_to_those_who_know_the_code() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn work_over_the_quota_makes_a_short_pause() {
+async fn requests_over_the_time_quota_are_throttled_briefly() {
     let broker = limited("request_percentage", 1e-6).await;
     let mut client = Client::connect(broker.address()).await;
     let answer = client.ask(9, &MetadataRequest::default()).await;
@@ -195,7 +195,7 @@ async fn work_over_the_quota_makes_a_short_pause() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_address_that_connects_too_often_is_sent_away() {
+async fn an_address_that_connects_too_often_is_disconnected() {
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
     quota(&mut client, &[("ip", None)], "connection_creation_rate", Some(1.0)).await;

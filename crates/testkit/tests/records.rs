@@ -1,4 +1,4 @@
-//! Writing and reading through the wire: what is acknowledged is read back, in order, also after a restart and after a kill.
+//! Writes and reads over the wire: acknowledged records are read back in order, also after a restart and after a kill.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ fn values(answer: &FetchResponse) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_written_is_read_in_every_version() {
+async fn written_records_are_read_in_every_version() {
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
     create(&mut client, "t", 1).await;
@@ -53,7 +53,7 @@ async fn what_is_written_is_read_in_every_version() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waiting_fetch_is_answered_by_the_next_record() {
+async fn the_next_record_completes_a_waiting_fetch() {
     let broker = TestBroker::in_memory().await;
     let mut writer = Client::connect(broker.address()).await;
     create(&mut writer, "t", 2).await;
@@ -71,7 +71,7 @@ async fn a_waiting_fetch_leaves_its_memory_to_others() {
     let broker = TestBroker::in_memory_with(&budget).await;
     let mut writer = Client::connect(broker.address()).await;
     create(&mut writer, "t", 2).await;
-    // It asks for nothing that there is, will wait for weeks, and has a long tail that nobody reads.
+    // The fetch finds no records, would wait for weeks, and has many trailing bytes that the broker ignores.
     let request = fetch("t", 1, 0, i32::MAX);
     let encoded = wire::frame::request_frame(1, Some("testkit"), 11, &request).and_then(wire::Encoded::into_bytes);
     let mut frame = encoded.expect("a valid request").to_vec();
@@ -109,7 +109,7 @@ async fn a_request_finds_the_records_of_those_before_it_on_its_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_keep_the_order_of_their_requests() {
+async fn responses_keep_the_order_of_their_requests() {
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
     create(&mut client, "t", 1).await;
@@ -143,7 +143,7 @@ async fn acknowledged_records_survive_a_restart_and_a_kill() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refusals_carry_kafkas_codes() {
+async fn errors_have_kafkas_codes() {
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
     create(&mut client, "t", 1).await;
@@ -164,7 +164,7 @@ async fn refusals_carry_kafkas_codes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_are_deleted_only_when_the_disk_knows_it() {
+async fn records_are_deleted_only_once_the_deletion_is_on_disk() {
     let simulated = SimulatedDisk::new(1);
     // The records are old, and a full disk applies retention at once.
     let broker = TestBroker::on(simulated.disk(), &[("log.retention.ms", "-1")]).await;
@@ -215,7 +215,7 @@ async fn old_segments_keep_no_files_open() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 #[allow(clippy::disallowed_methods, reason = "timers of the runtime stand still with its only thread")]
-async fn a_partition_whose_disk_is_busy_keeps_nobody_else_waiting() {
+async fn a_partition_whose_disk_is_busy_delays_no_other_partition() {
     let disk = SimulatedDisk::new(1);
     let broker = TestBroker::on(disk.disk(), &[]).await;
     let mut client = Client::connect(broker.address()).await;
@@ -270,14 +270,14 @@ async fn a_reader_that_is_behind_does_not_wait_for_more_than_fits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_has_just_been_answered_is_not_idle() {
+async fn connection_that_just_got_a_response_is_not_idle() {
     // Longer than a stall of the client and one of the node together.
     let idle_ms = 7_000 + testkit::stall_allowance_ms() as i32;
     let broker = TestBroker::in_memory_with(&[("connections.max.idle.ms", idle_ms.to_string().as_str())]).await;
     let mut client = Client::connect(broker.address()).await;
     create(&mut client, "t", 1).await;
     client.ask(11, &fetch("t", 0, 0, idle_ms + 100)).await;
-    // Long enough for the node to look at the connection, and far below its limit.
+    // Long enough for the node to check the connection, and far below the idle timeout.
     tokio::time::sleep(Duration::from_millis(100)).await;
     create(&mut client, "u", 1).await;
 }

@@ -1,8 +1,8 @@
-//! Who may ask for what: one table of rights, every row of it played against a node.
+//! Authorization of every API: a table of required permissions, with each row tested against a node.
 //!
-//! `RIGHTS=HOST:PORT` plays the table against a broker that runs already, and prints what each request was answered. The address must be that of a
-//! listener for SASL where `admin`, a super user, and `bob`, for whom there is no rule, log in by PLAIN; `interop/security/test_codes.py` plays it on
-//! Apache Kafka in this way.
+//! `RIGHTS=HOST:PORT` runs the table against a running broker, and prints the result of each request. The address must
+//! be a SASL listener with the PLAIN users `admin`, a super user, and `bob`, who has no ACL.
+//! `interop/security/test_codes.py` runs the table against Apache Kafka in this way.
 #![allow(clippy::disallowed_methods, reason = "the environment names the broker")]
 
 mod checks;
@@ -122,7 +122,7 @@ async fn the_query_for_the_lag_of_groups_needs_cluster_action() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_may_be_done_to_the_cluster_is_told_to_those_who_may_describe_it() {
+async fn authorized_operations_of_the_cluster_need_describe() {
     testkit::simulate();
     let broker = TestBroker::secured_with(&[]).await;
     let mut bob = Client::login(broker.sasl_address(), "bob").await;
@@ -137,7 +137,7 @@ async fn what_may_be_done_to_the_cluster_is_told_to_those_who_may_describe_it() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_topic_is_made_by_asking_for_it_only_where_it_could_be_created() {
+async fn auto_creation_needs_the_permission_to_create_the_topic() {
     testkit::simulate();
     for kind in [ResourceType::Topic, ResourceType::Cluster] {
         let broker = TestBroker::secured_with(&[("auto.create.topics.enable", "true")]).await;

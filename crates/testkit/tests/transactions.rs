@@ -1,4 +1,4 @@
-//! Transactions through the wire: all of it or nothing of it, in every version of the requests, also after a restart.
+//! Transactions over the wire are atomic, in every version of the requests and also after a restart.
 
 mod fencing;
 mod markers;

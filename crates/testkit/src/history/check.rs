@@ -1,21 +1,21 @@
-//! What is in the log, as far as clients know, and what they should have seen of it.
+//! Reconstructs the log from the clients' observations, and checks what they should have read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Anomaly, Finding, History, Operation, Outcome, Place, Step, cycles, polls};
 
-/// What is known of the log of each partition, put together from all that was written and read.
+/// The known content of each partition, reconstructed from all writes and reads.
 #[derive(Debug, Default)]
 pub(super) struct Log<'h> {
-    /// Who wrote a value.
+    /// The operation that wrote each value.
     pub(super) writers: BTreeMap<u64, &'h Operation>,
-    /// The values that were told of each offset.
+    /// The values that were reported for each offset.
     pub(super) values: BTreeMap<&'h Place, BTreeMap<i64, BTreeSet<u64>>>,
-    /// The values that somebody has read.
+    /// The values that any client has read.
     pub(super) read: BTreeSet<u64>,
 }
 
-/// Everything that is wrong with a history whose last polls have read every partition to its end.
+/// Returns all anomalies of a history. Its last polls must have read every partition to its end.
 pub fn check(history: &History) -> Vec<Finding> {
     let log = Log::of(history);
     let mut findings = Vec::new();
@@ -61,7 +61,7 @@ impl<'h> Log<'h> {
         self.values.entry(place).or_default().entry(offset).or_default().insert(value);
     }
 
-    /// Must readers of committed records see this value?
+    /// Whether `read_committed` consumers must see this value.
     pub(super) fn is_certain(&self, value: u64) -> bool {
         self.read.contains(&value) || self.writers.get(&value).is_some_and(|writer| writer.outcome == Outcome::Done)
     }
@@ -86,7 +86,8 @@ impl<'h> Log<'h> {
         }
     }
 
-    /// What was acknowledged and nobody has read: lost where something behind it was read, unseen where not.
+    /// Finds acknowledged values that no client has read. Such a value is lost if a later one was read, and otherwise
+    /// unseen.
     fn check_lost(&self, findings: &mut Vec<Finding>) {
         for (value, writer) in self.writers.iter().filter(|(value, _)| !self.read.contains(value)) {
             if writer.outcome != Outcome::Done {
@@ -108,7 +109,7 @@ impl<'h> Log<'h> {
     }
 }
 
-/// Readers of committed records see nothing that was aborted, or not yet committed.
+/// Checks that `read_committed` consumers see no aborted or uncommitted value.
 fn check_reads(history: &History, log: &Log<'_>, findings: &mut Vec<Finding>) {
     for operation in &history.0 {
         for step in &operation.steps {

@@ -1,7 +1,7 @@
-//! Information flows forward: no two operations have read what the other wrote, directly or through others.
+//! Finds dependency cycles: operations that have read each other's writes, directly or through other operations.
 //!
-//! An operation comes after those whose values it read, and after the one before it of the same client. What is left when everything is
-//! taken away that comes after nothing, again and again, are the cycles and what hangs on them.
+//! An operation depends on those whose values it read, and on its client's previous operation. The check repeatedly
+//! removes the operations without a dependency. The cycles remain, with the operations that depend on them.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ pub(super) fn check(history: &History, log: &Log<'_>, findings: &mut Vec<Finding
     }
 }
 
-/// The edges that are left when nodes without a way in are taken away, again and again.
+/// Repeatedly removes the nodes without an incoming edge, and returns the remaining edges.
 fn without_beginnings(nodes: usize, mut edges: Vec<Edge>) -> Vec<Edge> {
     edges.sort_unstable();
     let mut ways_in = vec![0_usize; nodes];

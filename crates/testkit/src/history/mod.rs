@@ -1,11 +1,12 @@
-//! What clients did and saw, and what is wrong with it: a check in the manner of Jepsen's Kafka workload, with its names.
+//! Records the clients' operations and finds anomalies in them. The checks and their names follow Jepsen's Kafka
+//! workload.
 //!
 //! ```text
 //!  clients ─▶ Recorder ─▶ History ─▶ check ─▶ Finding { LostWrite, "…" }
 //! ```
 //!
-//! Every value is written once. Nothing is believed of an operation whose answer was lost: it may have happened or not.
-//! Write cycles (G0) are not looked for: Kafka's transactions do not keep others from writing in between.
+//! Every value is written once. An operation whose response was lost may or may not have taken effect. Write cycles
+//! (G0) are not checked, because Kafka's transactions let other producers write in between.
 
 mod check;
 mod cycles;
@@ -19,53 +20,53 @@ use std::fmt;
 pub use check::check;
 pub use recorder::{Recorder, Recording};
 
-/// A partition of the history: topic and number.
+/// A topic partition: the topic's name and the partition's index.
 pub type Place = (String, i32);
 
-/// A moment: they are counted, over all clients.
+/// A logical time, from one counter that all clients share.
 pub type Moment = u64;
 
-/// What is known of an operation's end.
+/// The result of an operation, as far as its client knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It happened.
+    /// The operation took effect.
     Done,
-    /// It did not, and never will.
+    /// The operation did not take effect, and never will.
     Failed,
-    /// The answer was lost.
+    /// The response was lost.
     Unknown,
 }
 
 /// One thing that a client did within an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Wrote a value; the offset is there where the broker said it.
+    /// The client wrote a value.
     Send {
-        /// Where.
+        /// The partition.
         place: Place,
-        /// What.
+        /// The record's value.
         value: u64,
-        /// Where it is.
+        /// The offset, if the broker has returned it.
         offset: Option<i64>,
     },
-    /// Got records, in this order.
+    /// The client read these records, in this order.
     Poll(Vec<(Place, i64, u64)>),
-    /// May go on reading elsewhere: partitions were given or taken, or an offset was sought.
+    /// The client's position may have changed, through a new assignment or a seek.
     Moved,
 }
 
 /// An operation of a client: a transaction, or a single step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// Which client. One that was started anew is another.
+    /// The client. A restarted client gets a new number.
     pub process: usize,
     /// When it began.
     pub began: Moment,
     /// When it ended.
     pub ended: Moment,
-    /// When the client first asked for the commit; nothing where it is no transaction, or never came so far.
+    /// When the client first requested the commit. `None` outside a transaction, or if it never requested one.
     pub commit_began: Option<Moment>,
-    /// What was done.
+    /// The client's steps.
     pub steps: Vec<Step>,
     /// How it ended.
     pub outcome: Outcome,
@@ -75,26 +76,26 @@ pub struct Operation {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History(pub Vec<Operation>);
 
-/// What can be wrong. The names are Jepsen's.
+/// The kinds of anomaly, under Jepsen's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Anomaly {
     /// One offset has two values.
     InconsistentOffsets,
     /// One value has two offsets.
     Duplicate,
-    /// Was acknowledged, lies before something that was read, and nobody has read it.
+    /// An acknowledged value was never read, although a later one was.
     LostWrite,
-    /// Was acknowledged, and is not there at the end.
+    /// An acknowledged value is missing at the end.
     Unseen,
-    /// A reader of committed records saw what was aborted (G1a).
+    /// A `read_committed` consumer saw an aborted value (G1a).
     AbortedRead,
     /// A reader saw a value before the commit of its transaction began.
     PrecommittedRead,
-    /// From one poll to the next a reader passed over a record.
+    /// A consumer skipped a record between two polls.
     PollSkip,
     /// The same within a poll.
     IntPollSkip,
-    /// From one poll to the next a reader went back.
+    /// A consumer's offset went back between two polls.
     NonmonotonicPoll,
     /// The same within a poll.
     IntNonmonotonicPoll,
@@ -102,7 +103,7 @@ pub enum Anomaly {
     NonmonotonicSend,
     /// The same within an operation.
     IntNonmonotonicSend,
-    /// Transactions that have each read of the other (G1c).
+    /// Transactions have read each other's writes (G1c).
     Cycle,
 }
 
@@ -127,12 +128,12 @@ impl Anomaly {
     }
 }
 
-/// One thing that is wrong.
+/// One occurrence of an anomaly.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Of what kind.
+    /// The kind of anomaly.
     pub anomaly: Anomaly,
-    /// Where, and what was seen.
+    /// The position and the observation, as text.
     pub what: String,
 }
 

@@ -1,11 +1,11 @@
-//! Whether clients read and write in order: each client by itself, from one operation to the next and within one.
+//! Checks that each client reads and writes in order, both within an operation and between operations.
 
 use std::collections::BTreeMap;
 
 use super::check::{Log, finding};
 use super::{Anomaly, Finding, History, Place, Step};
 
-/// How far a client has come in a partition, and in which of its operations.
+/// A client's last offset in a partition, and the operation in which it reached that offset.
 type Position = (i64, usize);
 
 pub(super) fn check_polls(history: &History, log: &Log<'_>, findings: &mut Vec<Finding>) {

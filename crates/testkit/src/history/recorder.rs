@@ -1,4 +1,4 @@
-//! Writes down what clients do, while they do it.
+//! Records the clients' operations while they run.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::{History, Moment, Operation, Outcome, Place, Step};
 
-/// Where all clients of a test write down what they do. Clones are the same.
+/// Collects the operations of all clients of a test. Clones share the history.
 #[derive(Clone, Debug, Default)]
 pub struct Recorder(Arc<Shared>);
 
@@ -21,12 +21,12 @@ struct Shared {
 }
 
 impl Recorder {
-    /// A client that was just made.
+    /// Returns the number for a new client.
     pub fn process(&self) -> usize {
         self.0.processes.fetch_add(1, Ordering::SeqCst)
     }
 
-    /// A value that nobody has written.
+    /// Returns a value that no client has written yet.
     pub fn value(&self) -> u64 {
         self.0.values.fetch_add(1, Ordering::SeqCst)
     }
@@ -49,22 +49,22 @@ impl Recorder {
         Recording { recorder: self.clone(), operation }
     }
 
-    /// Something happened that should not, and that no operation shows.
+    /// Records an unexpected event that no operation shows.
     pub fn complain(&self, what: String) {
         self.0.complaints.lock().push(what);
     }
 
-    /// What should not have happened, in the order in which it was noticed.
+    /// The unexpected events, in the order in which they were recorded.
     pub fn complaints(&self) -> Vec<String> {
         self.0.complaints.lock().clone()
     }
 
-    /// Number of operations that have ended well.
+    /// The number of operations that have succeeded.
     pub fn done(&self) -> usize {
         self.0.operations.lock().iter().filter(|operation| operation.outcome == Outcome::Done).count()
     }
 
-    /// Everything that has ended.
+    /// All operations that have ended.
     pub fn history(&self) -> History {
         let mut operations = self.0.operations.lock().clone();
         operations.sort_by_key(|operation| operation.began);
@@ -72,7 +72,7 @@ impl Recorder {
     }
 }
 
-/// An operation that is under way. Dropped without an end, nothing is known of it.
+/// An operation in progress. If it is dropped before it ends, its outcome is unknown.
 #[derive(Debug)]
 pub struct Recording {
     recorder: Recorder,
@@ -80,35 +80,35 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// A value goes to this partition; gives back the number of the step, for [`Recording::written`].
+    /// Records a write to this partition. Returns the index of the step, for [`Recording::written`].
     pub fn send(&mut self, place: Place, value: u64) -> usize {
         self.operation.steps.push(Step::Send { place, value, offset: None });
         self.operation.steps.len() - 1
     }
 
-    /// The broker said where it is.
+    /// Records the offset that the broker has returned.
     pub fn written(&mut self, step: usize, at: Option<i64>) {
         if let Some(Step::Send { offset, .. }) = self.operation.steps.get_mut(step) {
             *offset = at;
         }
     }
 
-    /// Records were read.
+    /// Records the result of a poll.
     pub fn polled(&mut self, records: Vec<(Place, i64, u64)>) {
         self.operation.steps.push(Step::Poll(records));
     }
 
-    /// The client may go on reading elsewhere.
+    /// Records that the client's position may have changed.
     pub fn moved(&mut self) {
         self.operation.steps.push(Step::Moved);
     }
 
-    /// The client asks for the commit now.
+    /// Records that the client requests the commit now.
     pub fn commits(&mut self) {
         self.operation.commit_began = Some(self.recorder.now());
     }
 
-    /// It is over.
+    /// Ends the operation.
     pub fn end(mut self, outcome: Outcome) {
         self.operation.outcome = outcome;
     }

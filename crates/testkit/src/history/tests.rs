@@ -1,8 +1,8 @@
-//! Each anomaly: a history that has it and nothing else, and one that nearly has it.
+//! For each anomaly, a history that has only this anomaly, and a similar one without it.
 
 use super::*;
 
-/// What happens, in order; each line is an operation that is over before the next begins, unless it says otherwise.
+/// A sequence of operations. By default, each ends before the next begins.
 #[derive(Default)]
 struct Script(Vec<Operation>);
 
@@ -33,7 +33,7 @@ impl Script {
         self.then(process, vec![poll(records)], Outcome::Done)
     }
 
-    /// The operation before began to commit at this moment.
+    /// Sets the time at which the previous operation began to commit.
     fn committing(mut self, at: Moment) -> Script {
         self.0.last_mut().unwrap().commit_began = Some(at);
         self
@@ -45,7 +45,7 @@ impl Script {
 }
 
 #[test]
-fn nothing_is_wrong_with_what_was_written_and_read_once() {
+fn values_written_and_read_once_have_no_anomaly() {
     let script = Script::default().send(1, &[(1, 0), (2, 1)]).send(2, &[(3, 2)]).poll(3, &[(0, 1), (1, 2)]);
     assert_eq!(script.poll(3, &[(2, 3)]).found(), []);
 }
@@ -54,7 +54,7 @@ fn nothing_is_wrong_with_what_was_written_and_read_once() {
 fn one_offset_with_two_values() {
     let script = |offset| Script::default().send(1, &[(1, 0)]).send(2, &[(2, offset)]).poll(3, &[(0, 1), (1, 2)]);
     assert_eq!(script(1).found(), []);
-    // The broker told the second writer an offset that is not its own: that value has two, as well.
+    // The broker returned a wrong offset to the second writer, so that value also has two offsets.
     assert_eq!(script(0).found(), [Anomaly::InconsistentOffsets, Anomaly::Duplicate]);
     let read = Script::default().poll(1, &[(0, 1)]).poll(2, &[(0, 2)]);
     assert_eq!(read.found(), [Anomaly::InconsistentOffsets]);
@@ -68,7 +68,7 @@ fn one_value_at_two_offsets() {
 }
 
 #[test]
-fn acknowledged_value_that_nobody_reads() {
+fn acknowledged_value_is_never_read() {
     let script = |outcome, offset| {
         let script = Script::default().then(1, sends(&[(1, offset)]), outcome).send(2, &[(2, 5)]);
         script.poll(3, &[(5, 2)]).found()
@@ -94,17 +94,17 @@ fn value_is_read_before_its_commit_begins() {
         script.found()
     };
     assert_eq!(script(30), [Anomaly::PrecommittedRead]);
-    // While the answer is on its way others may see it.
+    // Other clients may see the value while the response is in flight.
     assert_eq!(script(15), []);
 }
 
 #[test]
-fn reader_passes_over_a_value() {
+fn reader_skips_a_value() {
     let log = || Script::default().send(1, &[(1, 0), (2, 1), (3, 2)]).poll(9, &[(0, 1), (1, 2), (2, 3)]);
     assert_eq!(log().poll(2, &[(0, 1)]).poll(2, &[(2, 3)]).found(), [Anomaly::PollSkip]);
     assert_eq!(log().poll(2, &[(0, 1), (2, 3)]).found(), [Anomaly::IntPollSkip]);
     assert_eq!(log().poll(2, &[(0, 1)]).then(2, vec![Step::Moved, poll(&[(2, 3)])], Outcome::Done).found(), []);
-    // What lies between is aborted.
+    // The value in between is aborted.
     let aborted = Script::default().then(1, sends(&[(5, 3)]), Outcome::Failed).send(1, &[(6, 4)]);
     assert_eq!(aborted.send(3, &[(4, 2)]).poll(2, &[(2, 4), (4, 6)]).found(), []);
 }
@@ -126,7 +126,7 @@ fn writer_goes_back() {
 }
 
 #[test]
-fn transactions_read_of_each_other() {
+fn transactions_read_each_others_writes() {
     let script = |third: i64, value| {
         let mut one = sends(&[(1, 0)]);
         one.push(poll(&[(third, value)]));
@@ -140,7 +140,7 @@ fn transactions_read_of_each_other() {
 }
 
 #[test]
-fn recorder_keeps_order_and_takes_what_has_no_end_for_unknown() {
+fn recorder_keeps_order_and_marks_unfinished_operations_unknown() {
     let recorder = Recorder::default();
     let (one, two) = (recorder.process(), recorder.process());
     let mut first = recorder.begin(one);

@@ -1,4 +1,4 @@
-//! DescribeActivity: what brokers report about topics, groups, clients, denials and elections, and to whom.
+//! DescribeActivity: what brokers report about topics, groups, clients, denials and elections, and who may see it.
 
 use security::{Operation, ResourceType};
 use testkit::{Client, TestBroker, TestCluster, eventually, eventually_eq, produce_request, wait_until};

@@ -40,7 +40,7 @@ async fn follower_connects_while_clients_have_all_connections() {
 async fn follower_fetches_while_clients_wait_for_request_memory() {
     let small = brokers(2).set_for(1, "socket.request.max.bytes", "1048576");
     let mut cluster = small.set_for(1, "vltava.request.memory.bytes", "1048576").start().await;
-    // A fetch of so many partitions is large enough to need the budget.
+    // A fetch of this many partitions is large enough to need the budget.
     let topic = NewTopic::assigned("t", (0..64).map(|number| (number, vec![1, 2])).collect::<BTreeMap<_, _>>());
     admin(&cluster).create_topics([topic], Execution::Apply).await["t"].as_ref().expect("the topic is created");
     cluster.stop(2).await;

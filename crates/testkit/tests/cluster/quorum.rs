@@ -14,7 +14,7 @@ async fn voters(cluster: &TestCluster) -> Vec<NodeId> {
     sorted(describe(cluster).await.voters.iter().map(|voter| voter.id))
 }
 
-/// Waits until a controller has applied the creation of so many topics.
+/// Waits until a controller has applied the creation of this many topics.
 async fn wait_for_topics(cluster: &TestCluster, controller: NodeId, count: usize) {
     let known = || cluster.metric(controller, "kafka_controller_kafkacontroller_globaltopiccount");
     eventually_eq(&format!("controller {controller} has {count} topics"), async || known(), Some(count as f64)).await;

@@ -18,7 +18,7 @@ use crate::cluster::logs;
 /// The last version of Produce with topic names. It has leader hints.
 pub(crate) const PRODUCE: i16 = 12;
 
-/// One controller and so many brokers.
+/// One controller and this many brokers.
 pub(crate) fn brokers(count: i32) -> ClusterBuilder {
     separate(1, count)
 }

@@ -75,7 +75,7 @@ async fn a_write_just_before_a_crash_does_not_leave_its_topic_unused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_topic_is_unused_only_while_nobody_polls_it_and_no_history_is_missing() {
+async fn a_topic_is_unused_only_while_no_consumer_polls_it_and_no_history_is_missing() {
     testkit::simulate();
     let mut cluster = brokers(2).start().await;
     for topic in ["polled", "forgotten"] {

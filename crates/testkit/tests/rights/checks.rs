@@ -1,32 +1,32 @@
-//! What is tried with each row of the table: with all rights, without each of them, and with what does as well.
+//! The checks for each row of the table: with all permissions, without each one, and with each alternative.
 
 use security::{Operation, ResourceType};
 use types::ErrorCode;
 
 use super::table::{Denied, Right, Row, implying};
 
-/// What is seen where nothing is refused and nothing is left out.
+/// The result if nothing is denied or omitted.
 pub const ALLOWED: &str = "allowed";
-/// What is seen where the answer passes over what may not be described.
+/// The result if the response omits a resource that the user may not describe.
 pub const LEFT_OUT: &str = "left out";
 
-/// Somebody with certain rights, and what he must see.
+/// A set of permissions, and the result that a user with them must get.
 pub struct Check {
     pub name: String,
     pub rights: Vec<Right>,
-    /// The request names something of this kind that is not there.
+    /// The request names a resource of this type that does not exist.
     pub missing: Option<ResourceType>,
-    /// The name of the topic must not be in the answer.
+    /// The response must not contain the topic's name.
     pub hides_topic: bool,
     pub expected: String,
 }
 
-/// So many times this code in an answer.
+/// The result if a response has this code in `places` fields.
 pub fn refused(places: usize, code: ErrorCode) -> String {
     format!("{places} {code}")
 }
 
-/// Everything that is tried with a row.
+/// All checks for a row.
 pub fn checks_of(row: &Row) -> Vec<Check> {
     let all: Vec<Right> = row.needs.iter().map(|need| need.right).collect();
     let mut checks = vec![Check::new("with every right".to_owned(), all.clone(), ALLOWED.to_owned())];
@@ -43,7 +43,7 @@ pub fn checks_of(row: &Row) -> Vec<Check> {
         let without = Check::new(format!("without {}", words(right)), others.clone(), denied.clone());
         let is_by_id = matches!(need.denied, Denied::RefusedById(..));
         checks.push(Check { hides_topic: is_by_id, ..without });
-        // Whoever may not describe a thing does not learn whether it is there.
+        // A user who may not describe a resource must not learn whether it exists.
         let in_vain = match need.denied {
             Denied::Refused(..) => Some(denied.clone()),
             Denied::RefusedById(places, _) => Some(refused(places, ErrorCode::UnknownTopicId)),

@@ -1,4 +1,4 @@
-//! `Question`: a request of any API, and what is heard in its answer.
+//! `Question`: a request of any API, and a summary of its response.
 
 use std::pin::Pin;
 
@@ -6,18 +6,18 @@ use testkit::{Client, ClientError};
 use types::ErrorCode;
 use wire::{Message, Request};
 
-/// What an answer says.
+/// A summary of a response.
 pub struct Heard {
-    /// Every error code in it but `None`, whatever it speaks of.
+    /// Every error code except `None`, from any field.
     pub codes: Vec<ErrorCode>,
-    /// All of it, as text.
+    /// The whole response as text.
     pub text: String,
 }
 
 /// A request in one version.
 pub type Question = Box<dyn Ask>;
 
-/// Asks on a connection.
+/// Sends a request on a connection.
 pub trait Ask {
     fn ask<'c>(&'c self, client: &'c mut Client) -> Pin<Box<dyn Future<Output = Result<Heard, ClientError>> + 'c>>;
 }

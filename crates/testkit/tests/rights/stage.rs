@@ -1,4 +1,4 @@
-//! `Stage`: the broker that the table is played against, and who plays.
+//! `Stage`: the broker that the table runs against, and the clients that send the requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -19,17 +19,17 @@ use super::requests::PARTITIONS;
 use super::table::{Denied, Right, Row};
 use super::things::Things;
 
-/// The principal of those whose rights are tried.
+/// The principal whose permissions are tested.
 const PRINCIPAL: &str = "User:bob";
 /// Kafka's number for "any" in filters.
 const ANY: i8 = 1;
 /// Long enough for the whole table.
 const TRANSACTION_TIMEOUT_MS: i32 = 900_000;
-/// Whose coordinator is asked for.
+/// The key type of a group's coordinator.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 
-/// Codes that say that something is not allowed, or hide that it is there.
+/// The codes that deny a request, or hide that a resource exists.
 const DENIALS: [ErrorCode; 6] = [
     ErrorCode::TopicAuthorizationFailed,
     ErrorCode::GroupAuthorizationFailed,
@@ -39,7 +39,7 @@ const DENIALS: [ErrorCode; 6] = [
     ErrorCode::UnknownTopicId,
 ];
 
-/// A broker with one thing of each kind.
+/// A broker with one resource of each type.
 pub struct Stage {
     broker: Option<TestBroker>,
     address: SocketAddr,
@@ -50,7 +50,7 @@ pub struct Stage {
 }
 
 impl Stage {
-    /// Starts a broker, or goes to the one that the environment names.
+    /// Starts a broker, or connects to the one that the environment names.
     pub async fn open() -> Stage {
         let (broker, address) = match std::env::var("RIGHTS") {
             Ok(address) => (None, address.parse().expect("an address")),
@@ -81,12 +81,12 @@ impl Stage {
         stage
     }
 
-    /// Was the broker started for this?
+    /// Whether this test has started the broker.
     pub fn is_own(&self) -> bool {
         self.broker.is_some()
     }
 
-    /// What somebody sees who has these rights and no others.
+    /// The result for a user with exactly these permissions.
     pub async fn play(&mut self, row: &Row, check: &Check) -> String {
         self.make_whole().await;
         let things = match check.missing {
@@ -125,7 +125,8 @@ impl Stage {
         .await;
     }
 
-    /// Some requests remove what they name: brings back the topic, the group with its offsets, and the transaction's part in the topic.
+    /// Some requests delete their resource. This restores the topic, the group with its offsets, and the topic's
+    /// membership in the transaction.
     async fn make_whole(&mut self) {
         let topic = NewTopic {
             name: self.things.topic.clone(),
@@ -190,7 +191,7 @@ impl Stage {
         .await;
     }
 
-    /// Makes these the only rules for bob, and waits until the broker knows them.
+    /// Replaces bob's ACLs with these, and waits until the broker has applied them.
     async fn let_bob(&mut self, rights: &[Right], things: &Things) {
         let filter = delete_acls_request::Filter {
             resource_type_filter: ANY,
@@ -245,7 +246,7 @@ impl Stage {
     }
 }
 
-/// What an answer shows, in words that are the same for every broker.
+/// Summarizes a response in a form that is the same for every broker.
 fn seen(row: &Row, check: &Check, things: &Things, heard: &Heard) -> String {
     let is_failure = check.missing.is_some() && heard.codes.contains(&ErrorCode::UnknownServerError);
     if is_failure || heard.codes.iter().any(|code| DENIALS.contains(code)) {

@@ -1,8 +1,8 @@
-//! The table: which rights each served API takes, and what Apache Kafka answers whoever lacks one.
+//! The table: the permissions that each supported API needs, and Apache Kafka's response if one is missing.
 //!
-//! A line says the right, after a `|` others that do as well, and what is seen without it: `Refused(2, …)` is an answer with this code in
-//! both places that it has one for, which are those of the two partitions that most requests name. Rights stand in the order in which they are asked for.
-//! The requests are in `requests`, what is tried with each row in `checks`.
+//! A line has the permission, any alternatives after a `|`, and the result without it. `Refused(2, …)` is a response
+//! with this code in two fields, those of the two partitions that most requests name. Permissions are listed in the
+//! order in which the broker checks them. The requests are in `requests`, and the checks of each row in `checks`.
 
 use security::Operation::{self, *};
 use security::ResourceType::{self, *};
@@ -16,7 +16,7 @@ use super::question::Question;
 use super::requests::{access, cluster, configs, groups, records, share_groups, share_records, topics, transactions};
 use super::things::Things;
 
-/// A request, and the rights that it takes.
+/// A request, and the permissions that it needs.
 pub struct Row {
     pub api: Api,
     pub name: &'static str,
@@ -24,25 +24,25 @@ pub struct Row {
     pub needs: &'static [Need],
 }
 
-/// May do this to such a thing.
+/// A permission: an operation on a type of resource.
 pub type Right = (Operation, ResourceType);
 
-/// A right, and what shows that it is missing.
+/// A required permission, and the result if it is missing.
 pub struct Need {
     pub right: Right,
-    /// Rights that do as well.
+    /// Alternative permissions.
     pub or: &'static [Right],
     pub denied: Denied,
 }
 
-/// What is seen without a right.
+/// The result without a permission.
 #[derive(Clone, Copy)]
 pub enum Denied {
-    /// This code in so many places.
+    /// This code in this many fields.
     Refused(usize, ErrorCode),
-    /// The same, and UNKNOWN_TOPIC_ID where nothing has the id: ids are no secret, the names that belong to them are.
+    /// The same, but UNKNOWN_TOPIC_ID for an id that does not exist. Topic ids are not secret, but their names are.
     RefusedById(usize, ErrorCode),
-    /// An answer without error and without the thing.
+    /// A response that has no error and omits the resource.
     LeftOut,
 }
 
@@ -53,7 +53,7 @@ macro_rules! rows {
     ($($api:ident ($family:ident::$request:ident) {
         $($operation:ident $on:ident $(| $or:ident $other:ident)* => $denied:expr,)*
     })*) => {
-        /// Every request and what it takes.
+        /// Every request and its permissions.
         pub const ROWS: &[Row] = &[$(Row {
             api: Api::$api,
             name: concat!(stringify!($family), "::", stringify!($request)),
@@ -388,7 +388,7 @@ rows! {
     }
 }
 
-/// Served APIs that take no right, and why.
+/// The supported APIs that need no permission, each with the reason.
 pub const WITHOUT_RIGHTS: &[(Api, &str)] = &[
     (Api::ApiVersions, "comes before it is known who asks"),
     (Api::SaslHandshake, "comes before it is known who asks"),
@@ -404,7 +404,7 @@ pub const WITHOUT_RIGHTS: &[(Api, &str)] = &[
     ),
 ];
 
-/// Other operations that give a right, by Kafka's rule: whoever may use or change a thing may also look at it.
+/// The operations that imply a permission. In Kafka, a user who may use or change a resource may also describe it.
 pub fn implying((operation, on): Right) -> &'static [Operation] {
     match (operation, on) {
         (Describe, Topic) => &[Read, Write, Delete, Alter],

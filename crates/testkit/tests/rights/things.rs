@@ -1,9 +1,9 @@
-//! What the requests of the table speak of.
+//! The resources that the table's requests name.
 
 use security::ResourceType;
 use types::{Str, Uuid};
 
-/// Names of one thing of each kind. None is a part of another.
+/// The name of one resource of each type. No name is a substring of another.
 #[derive(Clone, Debug)]
 pub struct Things {
     pub topic: Str,
@@ -15,7 +15,7 @@ pub struct Things {
 }
 
 impl Things {
-    /// The name under which a thing stands in rules.
+    /// The resource's name in ACLs.
     pub fn name_of(&self, kind: ResourceType) -> &str {
         match kind {
             ResourceType::Topic => &self.topic,
@@ -27,7 +27,7 @@ impl Things {
         }
     }
 
-    /// The same with names of nothing that there is: of this kind, or of all where it is the cluster that is protected.
+    /// Replaces the name of this type with one that does not exist. For the cluster type, replaces all names.
     pub fn without(mut self, kind: ResourceType) -> Things {
         let is_meant = |other| kind == other || kind == ResourceType::Cluster;
         if is_meant(ResourceType::Topic) {

@@ -1,4 +1,4 @@
-//! Whoever is fenced writes no more, and is told so in words that its version knows.
+//! A fenced producer cannot write, and gets an error code that its version supports.
 
 use testkit::{TransactionalProducer, Trouble, Versions};
 use types::ErrorCode;
@@ -32,7 +32,7 @@ async fn the_code_of_a_fenced_producer_follows_the_version() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_producer_aborts_what_the_one_before_left_open() {
+async fn a_new_producer_aborts_the_open_transaction_of_its_predecessor() {
     testkit::simulate();
     let (broker, mut reader) = broker_with_topic(1).await;
     for versions in [Versions::ONE, Versions::TWO] {
@@ -54,12 +54,12 @@ async fn a_transaction_past_its_timeout_is_aborted() {
     producer.timeout_ms = 50;
     producer.find().await.expect("a coordinator");
     producer.init().await.expect("a producer id");
-    // On a slow machine the time is over before the write is.
+    // On a slow machine, the transaction times out before the write ends.
     let written = producer.send("t", 0, &["slow"]).await.map(|_| ());
     assert!(written.is_ok() || written == refused(ErrorCode::InvalidProducerEpoch), "{written:?}");
     reader.ask(9, &testkit::produce_request("t", 0, &["plain"])).await;
     eventually_committed(&mut reader, 0, &["plain"]).await;
-    // It cannot be committed any more; who aborts it hears of the epoch that comes next, and goes on.
+    // The commit now fails. An abort returns the next epoch, with which the producer continues.
     let fenced = producer.producer;
     assert_eq!(producer.end(true).await, refused(ErrorCode::InvalidTxnState));
     producer.end(false).await.expect("an abort");
@@ -67,7 +67,7 @@ async fn a_transaction_past_its_timeout_is_aborted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn timeouts_outside_of_the_bounds_are_refused() {
+async fn timeouts_outside_of_the_bounds_are_rejected() {
     testkit::simulate();
     let (broker, _) = broker_with_topic(1).await;
     let mut producer = TransactionalProducer::connect(broker.address(), "x", Versions::ONE).await;
@@ -80,7 +80,7 @@ async fn timeouts_outside_of_the_bounds_are_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_end_that_comes_again_is_answered_the_same() {
+async fn a_repeated_end_txn_gets_the_same_response() {
     testkit::simulate();
     let (broker, _) = broker_with_topic(1).await;
     let mut producer = TransactionalProducer::start(broker.address(), "x", Versions::TWO).await;

@@ -1,4 +1,4 @@
-//! What coordinators and administrators do: markers, verification, descriptions, the level of the feature.
+//! The requests of coordinators and administrators: markers, verification, descriptions and the feature level.
 
 use testkit::{Client, TransactionalProducer, Versions, records_of};
 use types::ErrorCode;
@@ -32,18 +32,18 @@ async fn codes(client: &mut Client, version: i16, request: &WriteTxnMarkersReque
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_marker_of_an_administrator_ends_what_hangs_in_a_partition() {
+async fn a_marker_of_an_administrator_ends_a_hanging_transaction() {
     testkit::simulate();
     let (broker, mut client) = broker_with_topic(2).await;
     let mut producer = TransactionalProducer::start(broker.address(), "x", Versions::TWO).await;
     producer.send("t", 0, &["hangs"]).await.expect("a write");
     producer.send("t", 1, &["hangs"]).await.expect("a write");
-    // Version 2 of transactions: the present epoch is not enough to end what is open in it.
+    // In transaction version 2, a marker with the current epoch cannot end that epoch's transaction.
     let strict = codes(&mut client, 2, &marker(producer.producer, "t", vec![0], 2)).await;
     assert_eq!(strict, [ErrorCode::InvalidProducerEpoch]);
     let told = codes(&mut client, 1, &marker(producer.producer, "t", vec![0, 7], 0)).await;
     assert_eq!(told, [ErrorCode::None, ErrorCode::UnknownTopicOrPartition]);
-    // Again: there is nothing open any more, and that is no error.
+    // A repeated marker finds no open transaction, which is no error.
     assert_eq!(codes(&mut client, 2, &marker(producer.producer, "t", vec![0], 2)).await, [ErrorCode::None]);
     assert_eq!(end_of(&mut client, 0, 1).await, end_of(&mut client, 0, 0).await);
     assert_eq!(end_of(&mut client, 1, 1).await, 0, "the other partition still waits");
@@ -60,7 +60,7 @@ async fn without_verification_a_transaction_can_hang_and_is_found_and_ended() {
     let mut client = Client::connect(broker.address()).await;
     super::support::create(&mut client, "t", 1).await;
     let mut producer = TransactionalProducer::start(broker.address(), "x", Versions::ONE).await;
-    // The partition was never added: the coordinator knows of nothing that it could end.
+    // The partition was never added, so the coordinator has no transaction to end there.
     producer.write("t", 0, &["stray"]).await.expect("nobody asks");
     client.ask(9, &testkit::produce_request("t", 0, &["plain"])).await;
     assert_eq!(end_of(&mut client, 0, 1).await, 0, "it hangs");
@@ -197,7 +197,7 @@ async fn newest_version(client: &mut Client) -> i16 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_level_of_the_feature_says_how_records_are_written() {
+async fn the_feature_level_selects_the_record_version() {
     testkit::simulate();
     let (broker, mut client) = broker_with_topic(1).await;
     let mut producer = TransactionalProducer::start(broker.address(), "x", Versions::ONE).await;
@@ -213,7 +213,7 @@ async fn the_level_of_the_feature_says_how_records_are_written() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_right_behind_an_end_is_taken_though_the_markers_are_still_on_their_way() {
+async fn a_write_right_after_end_txn_is_accepted_while_the_markers_are_in_flight() {
     testkit::simulate();
     const PARTITIONS: i32 = 8;
     let (broker, mut client) = broker_with_topic(PARTITIONS).await;

@@ -7,7 +7,7 @@ use wire::{FindCoordinatorRequest, OffsetFetchRequest};
 
 use super::support::{broker_with_topic, eventually, refused};
 
-/// The committed offset of t-0, or why it cannot be told.
+/// The committed offset of t-0, or the error code.
 async fn offset(client: &mut Client, require_stable: bool) -> Result<i64, ErrorCode> {
     let topic = GroupTopic { name: "t".into(), partition_indexes: vec![0], ..Default::default() };
     let group = Group { group_id: "g".into(), topics: Some(vec![topic]), ..Default::default() };
@@ -52,7 +52,7 @@ async fn offsets_take_effect_with_their_transaction() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn offsets_outside_of_a_transaction_are_refused() {
+async fn offsets_outside_of_a_transaction_are_rejected() {
     testkit::simulate();
     let (broker, mut client) = broker_with_topic(1).await;
     find_group(&mut client).await;
@@ -66,14 +66,14 @@ async fn offsets_outside_of_a_transaction_are_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fenced_producer_commits_no_offsets_and_groups_go_on() {
+async fn a_fenced_producer_commits_no_offsets_and_groups_continue() {
     testkit::simulate();
     let (broker, mut client) = broker_with_topic(1).await;
     find_group(&mut client).await;
     let mut old = TransactionalProducer::start(broker.address(), "x", Versions::TWO).await;
     old.send_offset("g", ("t", 0), 5).await.expect("a commit of an offset");
     let mut new = TransactionalProducer::start(broker.address(), "x", Versions::TWO).await;
-    // The first refusal comes from the log of the offsets, which knows the newer epoch.
+    // The first error comes from the offsets log, which has the newer epoch.
     for _ in 0..3 {
         let code = Trouble::Refused(ErrorCode::InvalidProducerEpoch);
         assert_eq!(old.write_offset("g", ("t", 0), 6).await, Err(code));

@@ -48,7 +48,7 @@ async fn writes_do_not_overtake_one_that_waits_for_the_coordinator() {
             let response = client.receive::<ProduceRequest>(PRODUCE_VERSION, sequence).await.unwrap();
             codes.push(response.responses[0].partition_responses[0].error_code);
         }
-        // After a stall of the markers, the first write is rejected, and so all behind it must be.
+        // After a stall of the markers, the first write is rejected, so all later ones must be too.
         if codes[0] == types::ErrorCode::ConcurrentTransactions.code() && sent.elapsed() >= testkit::MARKER_WAIT {
             assert!(!codes.contains(&0), "transaction {transaction}: {codes:?}");
             producer.write("t", 0, &["value"]).await.unwrap();

@@ -1,4 +1,4 @@
-//! Open transactions and their ends survive what happens to a node and to a log.
+//! Open transactions and their outcomes survive restarts and the deletion of records.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use wire::delete_records_request::{Partition, Topic};
 use super::support::{create, end_of, eventually, eventually_committed};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_open_transaction_goes_on_after_a_restart() {
+async fn an_open_transaction_continues_after_a_restart() {
     for versions in [Versions::ONE, Versions::TWO] {
         let broker = TestBroker::on_disk_with(&[]).await;
         let mut client = Client::connect(broker.address()).await;
@@ -35,7 +35,7 @@ async fn an_open_transaction_goes_on_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deleted_records_of_an_open_transaction_hold_nobody_back() {
+async fn deleted_records_of_an_open_transaction_block_no_consumer() {
     let broker = TestBroker::on_disk_with(&[]).await;
     let mut client = Client::connect(broker.address()).await;
     create(&mut client, "t", 1).await;
@@ -55,7 +55,7 @@ async fn deleted_records_of_an_open_transaction_hold_nobody_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn retention_may_take_an_open_transaction_and_aborted_ones_are_still_known_behind_it() {
+async fn retention_may_delete_an_open_transaction_and_later_aborted_ones_stay_known() {
     let set = [
         ("log.retention.check.interval.ms", "1"),
         ("log.segment.bytes", "1048576"),
@@ -72,7 +72,7 @@ async fn retention_may_take_an_open_transaction_and_aborted_ones_are_still_known
         busy.send("t", 0, &[&large]).await.expect("a write");
         busy.end(round % 2 == 0).await.expect("an end");
     }
-    // The open transaction is older than all that is kept: from then on nothing is held back.
+    // Once the open transaction is older than all retained records, it no longer blocks consumers.
     let moved = async {
         while end_of(&mut client, 0, 1).await < 5 {
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -1,4 +1,4 @@
-//! What the tests of transactions share.
+//! Helpers for the transaction tests.
 
 use testkit::{Client, TestBroker, Trouble, committed_values};
 use types::ErrorCode;
@@ -6,7 +6,7 @@ use wire::create_topics_request::Topic as NewTopic;
 use wire::list_offsets_request::{Partition, Topic};
 use wire::{CreateTopicsRequest, ListOffsetsRequest};
 
-/// A broker, and a topic "t" of so many partitions.
+/// A broker with a topic "t" of this many partitions.
 pub async fn broker_with_topic(partitions: i32) -> (TestBroker, Client) {
     let broker = TestBroker::in_memory_with(&[("auto.create.topics.enable", "false")]).await;
     let mut client = Client::connect(broker.address()).await;
@@ -25,18 +25,18 @@ pub fn refused(code: ErrorCode) -> Result<(), Trouble> {
     Err(Trouble::Refused(code))
 }
 
-/// Asks until the answer is the expected one: markers are written behind the answer to EndTxn.
+/// Repeats a request until its result is the expected one, because markers are written after the EndTxn response.
 pub async fn eventually<T: PartialEq + std::fmt::Debug>(wanted: T, ask: impl AsyncFnMut() -> T) {
     testkit::wait_until(&format!("the response is {wanted:?}"), ask, |response| *response == wanted).await;
 }
 
-/// Waits until a reader of committed records sees exactly this.
+/// Waits until a `read_committed` consumer sees exactly these values.
 pub async fn eventually_committed(client: &mut Client, partition: i32, wanted: &[&str]) {
     let wanted: Vec<String> = wanted.iter().map(|value| (*value).to_owned()).collect();
     eventually(wanted, async || committed_values(client, "t", partition).await).await;
 }
 
-/// Where the partition ends for this isolation level.
+/// The partition's end offset for this isolation level.
 pub async fn end_of(client: &mut Client, partition: i32, isolation_level: i8) -> i64 {
     let asked = Partition { partition_index: partition, timestamp: -1, ..Partition::default() };
     let topic = Topic { name: "t".into(), partitions: vec![asked], ..Topic::default() };

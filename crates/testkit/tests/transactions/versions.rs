@@ -6,7 +6,7 @@ use types::ErrorCode;
 use super::support::{broker_with_topic, end_of, eventually_committed, refused};
 
 #[tokio::test(start_paused = true)]
-async fn committed_is_seen_and_aborted_is_not_in_every_version() {
+async fn only_committed_records_are_visible_in_every_version() {
     testkit::simulate();
     let (broker, mut reader) = broker_with_topic(2).await;
     let mut expected: Vec<String> = Vec::new();
@@ -43,7 +43,7 @@ async fn committed_is_seen_and_aborted_is_not_in_every_version() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_outside_of_a_transaction_is_refused_in_words_that_the_client_knows() {
+async fn a_write_outside_of_a_transaction_gets_an_error_that_its_version_supports() {
     testkit::simulate();
     let (broker, mut reader) = broker_with_topic(1).await;
     for (produce, code) in

@@ -1,4 +1,4 @@
-//! Rules, quotas, credentials and tokens. What would change something names what there is not, or is not valid.
+//! ACLs, quotas, credentials and tokens. A request that would change something is invalid or names a missing resource.
 
 use types::Str;
 use wire::{
@@ -30,7 +30,7 @@ pub fn describe_acls(_: &Things) -> Question {
     in_version(3, request)
 }
 
-/// Two entries for a resource without a name.
+/// Two ACLs for a resource without a name.
 pub fn create_acls(_: &Things) -> Question {
     let creation = create_acls_request::Creation {
         resource_type: 2,
@@ -82,7 +82,7 @@ pub fn alter_credentials(_: &Things) -> Question {
     in_version(0, AlterUserScramCredentialsRequest { deletions: vec![deletion], ..Default::default() })
 }
 
-/// A token for somebody else.
+/// A token for another user.
 pub fn create_token(_: &Things) -> Question {
     let request = CreateDelegationTokenRequest {
         owner_principal_type: Some("User".into()),

@@ -1,4 +1,4 @@
-//! The cluster, its brokers and where replicas are. What would change something names what there is not.
+//! The cluster, its brokers and replica placement. A request that would change something names a missing resource.
 
 use wire::{
     AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, DescribeLogDirsRequest, DescribeQuorumRequest,
@@ -38,7 +38,7 @@ pub fn elect_leaders(it: &Things) -> Question {
     in_version(2, ElectLeadersRequest { topic_partitions: Some(vec![topic]), ..Default::default() })
 }
 
-/// Takes back what was never begun.
+/// Cancels a reassignment that was never started.
 pub fn reassign(it: &Things) -> Question {
     let partitions = PARTITIONS.map(|partition_index| alter_partition_reassignments_request::Partition {
         partition_index,

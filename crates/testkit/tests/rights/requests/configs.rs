@@ -1,4 +1,4 @@
-//! Configurations read and, without any change, altered.
+//! Requests that describe configs, or alter them without any effect.
 
 use types::Str;
 use wire::{
@@ -9,14 +9,14 @@ use wire::{
 use crate::rights::question::{Question, in_version};
 use crate::rights::things::Things;
 
-/// A type of configuration, and whose it is.
+/// The type and the name of a config resource.
 type Whose = (i8, Str);
 
 fn topic(it: &Things) -> Whose {
     (2, it.topic.clone())
 }
 
-/// What is set for all brokers.
+/// The defaults for all brokers.
 const BROKERS: Whose = (4, Str::EMPTY);
 /// The levels of the only broker's loggers.
 const LOGGERS: Whose = (8, Str::from_static("1"));

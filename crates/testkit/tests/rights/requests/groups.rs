@@ -1,4 +1,4 @@
-//! Groups, their members and their offsets. Members are nobody that a group knows, so that none joins.
+//! Groups, their members and their offsets. The member ids are unknown to the group, so no member joins.
 
 use types::Str;
 use wire::{
@@ -19,7 +19,7 @@ pub fn find_coordinator(it: &Things) -> Question {
     in_version(4, FindCoordinatorRequest { coordinator_keys: vec![it.group.clone()], ..Default::default() })
 }
 
-/// Its session timeout is one that no group takes.
+/// Its session timeout is outside the allowed range.
 pub fn join(it: &Things) -> Question {
     let request =
         JoinGroupRequest { group_id: it.group.clone(), protocol_type: "consumer".into(), ..Default::default() };

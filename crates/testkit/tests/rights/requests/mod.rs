@@ -1,5 +1,4 @@
-//! The requests of the table, each ready to be sent: what it names is there, and what it would change is left as it is where the API has a way to
-//! say so.
+//! The requests of the table. Each names existing resources, and changes nothing if its API can express that.
 
 pub mod access;
 pub mod cluster;

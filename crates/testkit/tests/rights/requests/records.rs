@@ -13,7 +13,7 @@ use super::PARTITIONS;
 use crate::rights::question::{Question, in_version};
 use crate::rights::things::Things;
 
-/// The id of a replica that there is not.
+/// The id of a replica that does not exist.
 const REPLICA: i32 = 99;
 /// The timestamp that stands for the end of a partition.
 const LATEST: i64 = -1;
@@ -85,7 +85,7 @@ pub fn list_offsets(it: &Things) -> Question {
     list_offsets_of(it, PARTITIONS)
 }
 
-/// What is named twice is invalid, but only to those who may know that it is there.
+/// A duplicate partition is invalid, but only a user who may describe the topic gets that error.
 pub fn list_offsets_twice(it: &Things) -> Question {
     list_offsets_of(it, [PARTITIONS[0]; 2])
 }

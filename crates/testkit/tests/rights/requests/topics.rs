@@ -1,4 +1,4 @@
-//! Topics described, made and removed.
+//! Requests that describe, create and delete topics.
 
 use wire::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest, MetadataRequest,

@@ -1,4 +1,4 @@
-//! Transactions, in the name of a producer that there is not.
+//! Transaction requests of a producer that does not exist.
 
 use types::Str;
 use wire::{
@@ -11,11 +11,11 @@ use super::PARTITIONS;
 use crate::rights::question::{Question, in_version};
 use crate::rights::things::Things;
 
-/// Nobody was given this id.
+/// No producer has this id.
 pub const STRANGER: i64 = 987_654;
 /// The type of a transaction's coordinator.
 const TRANSACTION: i8 = 1;
-/// Partitions that the topic has not: a marker in the others would stay.
+/// Partitions that the topic does not have, because a marker would stay in an existing one.
 const NO_PARTITIONS: [i32; 2] = [70, 71];
 
 pub fn find_coordinator(it: &Things) -> Question {
@@ -23,7 +23,7 @@ pub fn find_coordinator(it: &Things) -> Question {
     in_version(4, FindCoordinatorRequest { key_type: TRANSACTION, coordinator_keys, ..Default::default() })
 }
 
-/// Its timeout is one that no transaction can have: another producer would end the transaction that is open.
+/// Its timeout is invalid, because a new producer would abort the open transaction.
 pub fn init_producer_id(it: &Things) -> Question {
     in_version(4, InitProducerIdRequest { transactional_id: Some(it.transactional_id.clone()), ..Default::default() })
 }
@@ -47,7 +47,7 @@ pub fn add_partitions(it: &Things) -> Question {
     in_version(3, request)
 }
 
-/// What brokers ask each other.
+/// The verification request that brokers send to each other.
 pub fn verify_partitions(it: &Things) -> Question {
     let topic = add_partitions_to_txn_request::Topic {
         name: it.topic.clone(),
