@@ -212,7 +212,7 @@ fn poll_replies(in_flight: &mut VecDeque<InFlight>, context: &mut Context<'_>) {
     }
 }
 
-/// Sends an answer; false where the connection ends with it.
+/// Sends a response. Returns false if the connection closes after it.
 fn send(answer: Answer, outbound: &Outbound) -> bool {
     let (segments, goes_on) = match answer {
         Answer::Send(segments) => (segments, true),

@@ -1,5 +1,5 @@
-//! A scripted client's connection: frames that come late, get lost with their connection, or arrive after their client
-//! has given up and asked again elsewhere.
+//! A scripted client's connection. Frames can be delayed, lost with their connection, or arrive after the client has
+//! given up and retried elsewhere.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use wire::{Encoded, Request, frame};
 
 use super::network::{BROKER_PORT, CLIENT_HOST, End, Network};
 
-/// So long a client waits for an answer before it takes its connection for dead.
+/// How long a client waits for a response before it considers the connection dead.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The connection is gone, or nobody answers: what was asked may have happened, or may still happen.
+/// The connection is closed or the response timed out. The request may have taken effect, or may still do so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Broken;
 
@@ -23,14 +23,14 @@ pub(super) struct Connection {
     random: Random,
     end: End,
     correlation: i32,
-    /// No answer arrives from this request on.
+    /// From this correlation id on, no response arrives.
     cut: Option<i32>,
-    /// Nor does any further frame of the client.
+    /// The client's further frames are lost too.
     is_deaf: bool,
 }
 
 impl Connection {
-    /// Connects, if the broker serves. `random` decides what befalls the connection.
+    /// Connects, if the broker serves. `random` decides the connection's faults.
     pub(super) fn open(network: &Network, broker: NodeId, client_id: &str, random: Random) -> Option<Connection> {
         Connection::open_port(network, (broker, BROKER_PORT), client_id, random)
     }
@@ -46,7 +46,7 @@ impl Connection {
         Some(Connection { network: network.clone(), client_id, random, end, correlation: 0, cut: None, is_deaf: false })
     }
 
-    /// Sends a request; gives back its number.
+    /// Sends a request and returns its correlation id.
     pub(super) fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
         self.correlation += 1;
         let encoded = frame::request_frame(self.correlation, Some(&self.client_id), version, request);
@@ -73,7 +73,7 @@ impl Connection {
         self.correlation
     }
 
-    /// The next answer, which must be that to the request with this number.
+    /// The next response, which must have this correlation id.
     pub(super) async fn receive<R: Request>(&mut self, number: i32, version: i16) -> Result<R::Response, Broken> {
         if self.cut.is_some_and(|first| first <= number) {
             // Most clients notice at once, and some only after the timeout.
@@ -92,7 +92,7 @@ impl Connection {
         Ok(response)
     }
 
-    /// Asks and waits for the answer.
+    /// Sends a request and waits for its response.
     pub(super) async fn ask<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, Broken> {
         let number = self.send(version, request);
         self.receive::<R>(number, version).await

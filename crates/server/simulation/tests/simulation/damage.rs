@@ -1,4 +1,4 @@
-//! Damage to the files of a node. The histories of real processes (`cli/tests`) include this file too.
+//! Corrupts or removes the files of a node. The histories of real processes (`cli/tests`) include this file too.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};

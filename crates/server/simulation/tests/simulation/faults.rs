@@ -143,7 +143,7 @@ impl World {
         }
     }
 
-    /// Kills a broker and damages about half of its partitions.
+    /// Kills a broker and corrupts about half of its partitions.
     fn damage_files(&mut self, id: NodeId, damage: Damage) {
         self.kill(id);
         self.outages.lost_disk = Some(id);
@@ -245,7 +245,7 @@ impl World {
         down_ms
     }
 
-    /// Counts what was going on when the node went.
+    /// Counts the operations that were in progress when the node went down.
     fn look_back(&self, id: NodeId, before_markers: &'static str) {
         let Some(broker) = self.machine(id).node().and_then(|node| node.broker.as_ref()) else { return };
         let mut history = self.history.lock();

@@ -89,7 +89,7 @@ impl Machine {
         self.settings = shape.settings_of(self.id);
     }
 
-    /// The node, where it runs.
+    /// The node, if it is running.
     pub(super) fn node(&self) -> Option<&Arc<Node>> {
         self.run.as_ref().map(|run| &run.node)
     }
@@ -99,7 +99,7 @@ impl Machine {
         self.network.cut_until(self.id, other).max(self.network.cut_until(other, self.id)) > self.clock.monotonic()
     }
 
-    /// Has the process joined the cluster, and not been told to stop?
+    /// Whether the process has joined the cluster and is not shutting down.
     pub(super) fn is_serving(&self) -> bool {
         let control = self.run.as_ref().map(|run| &run.control);
         control.is_some_and(|it| it.is_serving.load(Ordering::Relaxed) && !it.sigterm.is_cancelled())
@@ -156,7 +156,7 @@ impl Machine {
         self.run.iter().for_each(|run| run.control.sigterm.cancel());
     }
 
-    /// Compacts a log that is due; false where none is.
+    /// Compacts a log that is due. Returns false if none is.
     pub(super) fn compact(&self) -> bool {
         let broker = self.node().filter(|_| self.is_serving()).and_then(|node| node.broker.as_ref());
         let _node = self.executor.enter(self.owner);

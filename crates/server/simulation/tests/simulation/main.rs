@@ -51,10 +51,10 @@ use timing_faults::TimingFaults;
 /// Steps of a script.
 const LENGTH: usize = 100;
 
-/// So much is printed of what the disk did before something failed.
+/// How many of the last disk operations a failure prints.
 const DISK_LINES: usize = 500;
 
-/// What must happen now and then: a run of many seeds in which it never does tests less than it seems to.
+/// Situations that must occur in some seeds. If one never does, the runs test less than they seem to.
 const SOMETIMES: &[&str] = &[
     "a zombie was fenced",
     "a producer recovered",
@@ -92,14 +92,14 @@ fn script_of(shape: &Shape) -> Vec<Step> {
     }
 }
 
-/// Runs a script; what has happened in it.
+/// Runs a script, and returns how often each situation occurred.
 fn run(shape: &Shape, steps: Vec<Step>) -> BTreeMap<&'static str, u64> {
     let mut failure = match play(shape, &steps) {
         Ok(world) => return world.history.lock().seen().clone(),
         Err(failure) => failure,
     };
     eprintln!("{shape:?}");
-    // A planted bug need not be understood, and a trace has shown everything.
+    // Do not shrink for a planted bug, which needs no diagnosis, or with a trace, which has shown everything.
     if given("VLTAVA_CANARY").is_none() && !trace::is_on() {
         eprintln!("seed {} fails, and its script is being shrunk: {}", shape.seed, failure.what);
         let smallest;
@@ -171,7 +171,7 @@ fn same_seed_gives_the_same_run() {
     }
 }
 
-/// What the environment says.
+/// The value of an environment variable.
 #[allow(clippy::disallowed_methods, reason = "whoever runs the tests says how long")]
 fn given(name: &str) -> Option<String> {
     std::env::var(name).ok()

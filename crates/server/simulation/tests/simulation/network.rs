@@ -40,7 +40,7 @@ impl Network {
         &self.history
     }
 
-    /// Of a thousand frames of scripted clients, so many lose their connection.
+    /// How many of a thousand frames of scripted clients lose their connection.
     pub(super) fn breaks(&self) -> u64 {
         self.breaks.load(Ordering::Relaxed)
     }

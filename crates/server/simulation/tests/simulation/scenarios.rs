@@ -143,7 +143,7 @@ impl World {
     /// Keeps a follower from fetching until it has left the ISR. It stays unfenced.
     fn drop_from_isr(&mut self, follower: NodeId, value: &str) {
         self.network.cut(follower, A, Duration::from_millis(FOREVER_MS));
-        // The leader may still answer a parked fetch with this record.
+        // The leader may still complete a parked fetch with this record.
         self.write(A, "first");
         self.write(A, value);
         assert!(!self.registration().isr.contains(&follower));

@@ -1,40 +1,40 @@
-//! Scripts: what clients, administrators and fate do, one step after the other, drawn under a seed.
+//! Scripts: sequences of client operations, admin operations and faults, generated from a seed.
 //!
-//! A step says all that it needs, its own seed included: any of them can be left out, and the others stay what they are.
+//! Each step is self-contained and has its own seed, so removing a step does not change the others.
 
 use runtime::Random;
 
 use super::damage::Damage;
 use super::unfit::{Blocked, Unfit};
 
-/// The topic of which only the last record of each key stays, and how many keys it has.
+/// The compacted topic, and its number of keys.
 pub(super) const COMPACTED: &str = "table";
 pub(super) const KEYS: u64 = 5;
 
-/// Producers without transactions; the first two write where nothing is ever deleted.
+/// Producers without transactions. The first two write to partitions whose records are never deleted.
 pub(super) const WRITERS: usize = 4;
 pub(super) const LASTING_WRITERS: usize = 2;
 /// Producers with transactions: each two share a transactional id.
 pub(super) const TRANSACTORS: usize = 4;
 /// Members of a group whose coordinator assigns.
 pub(super) const CONSUMERS: usize = 3;
-/// Members of a classic group; the last two bear the same instance id.
+/// Members of a classic group. The last two share an instance id.
 pub(super) const CLASSICS: usize = 4;
 
-/// What happens.
+/// The action of a step.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Deed {
     /// An idempotent producer writes batches.
     Write { writer: usize, batches: u8 },
-    /// An idempotent producer gives up a batch that is on its way, and has written others when it arrives.
+    /// An idempotent producer gives up a batch in flight, which arrives after it has written others.
     GiveUp { writer: usize },
-    /// A producer makes a transaction, and perhaps does nothing for a while in the middle of it.
+    /// A producer runs a transaction, possibly with a pause in the middle.
     Transact { transactor: usize, writes: u8, offsets: bool, pause_ms: u64, commits: bool },
     /// A member takes part in its group, and then leaves it or falls silent.
     Consume { consumer: usize, rounds: u8, leaves: bool },
     /// The same in the classic group.
     Join { classic: usize, rounds: u8, leaves: bool },
-    /// Somebody reads.
+    /// A consumer reads.
     Watch,
     /// A topic is created or deleted.
     ChangeTopics,
@@ -44,13 +44,13 @@ pub(super) enum Deed {
     Compact,
     /// The process is killed, and starts again.
     Kill,
-    /// The power goes after so many operations of the disk.
+    /// The power fails after this many disk operations.
     CutPower { after: u64 },
-    /// The process stops in good order, and starts again.
+    /// The process shuts down cleanly, and starts again.
     Stop,
-    /// Checkpoints, retention, forgetting.
+    /// Checkpoints, retention and producer expiry run.
     Maintain,
-    /// Somebody sets the clock ahead or back.
+    /// The wall clock steps ahead or back.
     SetClock { by_ms: i64 },
     /// A process is paused, as by SIGSTOP.
     Pause { ms: u64 },
@@ -117,7 +117,7 @@ impl Deed {
 /// One step.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Step {
-    /// So long after the step before.
+    /// The time since the previous step.
     pub(super) pause_ms: u64,
     /// Also chooses the node that a fault hits.
     pub(super) seed: u64,
@@ -140,7 +140,7 @@ pub(super) fn script(seed: u64, length: usize) -> Vec<Step> {
                 transactor: one_of(TRANSACTORS),
                 writes: 1 + below(4) as u8,
                 offsets: below(3) == 0,
-                // Beyond the time that a transaction may take, now and then.
+                // Sometimes longer than the transaction timeout.
                 pause_ms: if below(6) == 0 { below(25_000) } else { 0 },
                 commits: below(4) > 0,
             },

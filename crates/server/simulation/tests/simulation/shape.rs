@@ -11,7 +11,7 @@ use super::network::{BROKER_PORT, CONTROLLER_PORT};
 pub(super) const INTERNAL_PARTITIONS: usize = 2;
 pub(super) const LOG_DIR: &str = "/data";
 pub(super) const METADATA_DIR: &str = "__cluster_metadata-0";
-/// Any id that is one.
+/// An arbitrary valid cluster id.
 const CLUSTER: &str = "c2ltdWxhdGlvbi1vZi1hbg";
 
 /// The settings of all simulated nodes, with sessions that end within a run.
@@ -64,7 +64,7 @@ pub(super) struct Shape {
     pub(super) has_auto_join: bool,
     /// The metadata version, if it is not the latest.
     pub(super) release_version: Option<&'static str>,
-    /// Of a thousand frames of clients so many lose their connection.
+    /// How many of a thousand client frames lose their connection.
     pub(super) breaks: u64,
     /// Further settings of all nodes, and of the brokers.
     pub(super) settings: Vec<(&'static str, &'static str)>,

@@ -1,4 +1,4 @@
-//! From a script that fails to the smallest one that does.
+//! Shrinks a failing script to the smallest one that still fails.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -6,11 +6,11 @@ use super::script::Step;
 use super::shape::Shape;
 use super::world::World;
 
-/// Scripts that are tried at the most, on one node and on a cluster.
+/// The maximum number of scripts to try, on one node and on a cluster.
 const TRIES: usize = 250;
 const CLUSTER_TRIES: usize = 30;
 
-/// What did not hold, and how it came about.
+/// A violated check, and the events that led to it.
 pub(super) struct Failure {
     pub(super) what: String,
     pub(super) trace: Vec<String>,
@@ -18,7 +18,7 @@ pub(super) struct Failure {
     pub(super) disks: Vec<Vec<String>>,
 }
 
-/// Plays a script to its end; gives the world back if everything held.
+/// Plays a script to its end. Returns the world if all checks held.
 pub(super) fn play(shape: &Shape, steps: &[Step]) -> Result<World, Failure> {
     let mut world = World::new(shape);
     let played = catch_unwind(AssertUnwindSafe(|| {
@@ -40,7 +40,7 @@ pub(super) fn play(shape: &Shape, steps: &[Step]) -> Result<World, Failure> {
     }
 }
 
-/// Leaves out steps as long as it still fails, in halves, quarters and so on (Zeller's ddmin).
+/// Removes steps while the script still fails: halves, then quarters and so on (Zeller's ddmin).
 pub(super) fn shrink(shape: &Shape, mut steps: Vec<Step>, mut failure: Failure) -> (Vec<Step>, Failure) {
     let (mut size, mut tries) = (steps.len().div_ceil(2), 0);
     let most = if shape.is_cluster() { CLUSTER_TRIES } else { TRIES };

@@ -1,4 +1,4 @@
-//! The clients of a run: their topics, who carries out which step, and the checks once the faults have ended.
+//! The clients of a run: their topics, the assignment of steps to clients, and the checks once the faults have ended.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,19 +33,19 @@ fn orders() -> Vec<Place> {
     vec![place("orders", 0), place("orders", 1), place("orders", 2)]
 }
 
-/// The partition of which records are deleted.
+/// The partition whose records are deleted.
 fn scrap() -> Place {
     place("scrap", 0)
 }
 
-/// Everything that is written.
+/// All partitions that clients write to.
 fn places() -> Vec<Place> {
     orders().into_iter().chain([scrap(), place(COMPACTED, 0)]).collect()
 }
 
 type Work = UnboundedSender<(u64, Deed)>;
 
-/// The clients, by what they do.
+/// The clients, by role.
 #[derive(Default)]
 pub(super) struct Staff {
     writers: Vec<Work>,
@@ -61,7 +61,7 @@ pub(super) struct Staff {
 }
 
 impl Staff {
-    /// A client begins to wait for work.
+    /// Starts a client's task, which waits for steps.
     fn hire(&self, mut worker: impl Worker) -> Work {
         let ((sender, mut waiting), unfinished) = (unbounded_channel(), self.unfinished.clone());
         tasks::spawn(async move {
@@ -105,7 +105,7 @@ impl Staff {
     }
 }
 
-/// What is found in the end.
+/// The final state that the checks read.
 #[derive(Default)]
 struct Rest {
     all: BTreeMap<Place, Vec<Found>>,
@@ -180,7 +180,7 @@ impl World {
         }
     }
 
-    /// Nothing fails any more: everybody comes to an end, and everything must be as it was promised.
+    /// Ends the faults, waits until all clients have finished, and checks every guarantee.
     pub(super) fn make_peace(&mut self) {
         self.end_faults();
         if self.shape.has_auto_join {
@@ -218,17 +218,17 @@ impl World {
         partitions.any(|it| it.is_leader() && it.log().last_stable_offset() < it.log_end())
     }
 
-    /// All members take part: each group comes to rest.
+    /// Runs all members, and checks that each group becomes stable.
     fn check_groups(&mut self) {
         let rounds = 70;
         for consumer in 0..CONSUMERS {
             self.staff.assign(consumer as u64, Deed::Consume { consumer, rounds, leaves: false });
         }
-        // Of those who bear the same instance id, one.
+        // Only one of the members that share an instance id.
         for classic in 0..CLASSICS - 1 {
             self.staff.assign(classic as u64, Deed::Join { classic, rounds, leaves: false });
         }
-        // Longer than anything of before may still arrive.
+        // Longer than any earlier request can be delayed.
         self.run_for(45_000);
         GROUPS.iter().for_each(|(group, partitions)| self.history.lock().check_group(group, *partitions));
         self.wait_for("G4: group members do not finish their work", FINISH_MS, |world| world.staff.is_idle());

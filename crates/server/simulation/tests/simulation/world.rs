@@ -23,8 +23,8 @@ use super::shape::Shape;
 use super::trace;
 use super::workload::Staff;
 
-/// So many things can happen in one moment.
-const MOST_AT_ONCE: u32 = 100_000;
+/// The maximum number of events at one virtual instant.
+const MAX_EVENTS_AT_ONCE: u32 = 100_000;
 /// Without faults, the cluster recovers and a client's task completes within this time.
 const RECOVERY_MS: u64 = 120_000;
 
@@ -66,7 +66,7 @@ pub(super) struct World {
 }
 
 impl Drop for World {
-    /// Tasks know the executor, and the executor knows them: somebody has to end that.
+    /// The tasks and the executor refer to each other, so the cycle must be broken explicitly.
     fn drop(&mut self) {
         self.machines.iter_mut().for_each(Machine::kill);
         self.executor.kill(CLIENTS);
@@ -132,7 +132,7 @@ impl World {
         self.agenda.insert((at, self.history.lock().tick()), event);
     }
 
-    /// Lets everything happen that happens in this time.
+    /// Runs the simulation for this virtual time.
     pub(super) fn run_for(&mut self, ms: u64) {
         if super::mirrors::run_both(self, ms) {
             return;
@@ -141,7 +141,7 @@ impl World {
         let mut at_once = 0;
         loop {
             at_once += 1;
-            if at_once > MOST_AT_ONCE {
+            if at_once > MAX_EVENTS_AT_ONCE {
                 violated("G4: something goes on and on, and no time passes".to_owned());
             }
             if self.executor.step() {
@@ -339,7 +339,7 @@ impl World {
         listings.into_iter().flat_map(|it| it.conditions).map(|it| it.name).collect()
     }
 
-    /// Everything that each disk did.
+    /// The operations of each disk.
     pub(super) fn disk_traces(&self) -> Vec<Vec<String>> {
         self.machines.iter().map(|machine| machine.simulated.trace()).collect()
     }

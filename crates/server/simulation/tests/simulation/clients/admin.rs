@@ -1,4 +1,4 @@
-//! An administrator: topics come and go, and so do records.
+//! An administrator that creates and deletes topics, and deletes records.
 
 use types::{CONSUMER_OFFSETS, ErrorCode, NodeId, Offset, TRANSACTION_STATE};
 use wire::create_topics_request::{Config, Topic};
@@ -12,13 +12,13 @@ use super::{Client, Worker, code, operator, reader};
 use crate::history::{Place, violated};
 use crate::script::Deed;
 
-/// A topic that comes and goes.
+/// The topic that is repeatedly created and deleted.
 const PASSING: &str = "passing";
 
 /// The administrator.
 pub(crate) struct Admin {
     pub(crate) client: Client,
-    /// Where records may be deleted.
+    /// The partition whose records may be deleted.
     pub(crate) scrap: Place,
     pub(crate) changes_voters: bool,
 }
@@ -38,7 +38,7 @@ impl Worker for Admin {
     }
 }
 
-/// Creates a topic, and returns when it is there.
+/// Creates a topic, and returns when it exists.
 pub(crate) async fn create(client: &mut Client, name: &str, partitions: i32, configs: &[(&str, &str)]) {
     loop {
         let config = |(name, value): &(&str, &str)| Config {
@@ -64,7 +64,7 @@ pub(crate) async fn create(client: &mut Client, name: &str, partitions: i32, con
     }
 }
 
-/// Asks for the coordinators of a group (0) or of a transactional id (1), whose topic the first question makes.
+/// Looks up the coordinator of a group (0) or a transactional id (1). The first lookup creates the internal topic.
 pub(crate) async fn find_coordinator(client: &mut Client, key_type: i8) {
     let request = FindCoordinatorRequest { key: "any".into(), key_type, ..FindCoordinatorRequest::default() };
     while !client.ask(3, &request).await.is_ok_and(|answer| answer.error_code == 0) {
@@ -72,7 +72,8 @@ pub(crate) async fn find_coordinator(client: &mut Client, key_type: i8) {
     }
 }
 
-/// A topic comes if it is not there, and goes if it is; the cluster then says the same as the answer.
+/// Creates the topic if it is missing, and otherwise deletes it. The cluster's metadata must then agree with the
+/// response.
 async fn change_topics(client: &mut Client) {
     let Some(is_there) = exists(client, PASSING).await else { return };
     if !is_there {

@@ -1,4 +1,4 @@
-//! A member of a classic group, whose leader assigns. Two of them may bear the same instance id.
+//! A member of a classic group, in which the leader assigns the partitions. Two members may share an instance id.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(crate) struct Classic {
     owned: Vec<i32>,
 }
 
-/// A subscription in the form that clients of Kafka use.
+/// A subscription in the encoding of Kafka's clients.
 fn subscription() -> Vec<u8> {
     let mut bytes = vec![0, 0, 0, 0, 0, 1];
     bytes.extend_from_slice(&(INPUT.len() as i16).to_be_bytes());
@@ -44,14 +44,14 @@ impl Worker for Classic {
 
 impl Classic {
     pub(crate) fn new(client: Client, group: &str, instance: Option<&str>, partitions: i32) -> Classic {
-        // Who takes the place of another one takes over what it owns.
+        // A static member that replaces another one takes over its partitions.
         let who = instance.map_or(client.name.clone(), |instance| format!("instance {instance}"));
         let member = Member { group: group.to_owned(), who, epoch: -1 };
         let instance_id = instance.map(str::to_owned);
         Classic { client, member, member_id: String::new(), instance_id, partitions, owned: Vec::new() }
     }
 
-    /// Takes part for so many rounds, and then leaves or falls silent.
+    /// Stays in the group for this many rounds, and then leaves or falls silent.
     async fn attend(&mut self, seed: u64, rounds: u8, leaves: bool) {
         self.client.reseed(seed);
         for _ in 0..rounds {
@@ -94,7 +94,7 @@ impl Classic {
         }
     }
 
-    /// It has to join again, perhaps as somebody else.
+    /// The member must rejoin, possibly with a new member id.
     fn forget(&mut self, is_stranger: bool) {
         self.member.epoch = -1;
         self.owned.clear();
@@ -161,7 +161,8 @@ impl Classic {
                 self.member.epoch = joined.generation_id;
                 self.owned = synced.assignment.iter().map(|&partition| i32::from(partition)).collect();
                 let mut history = self.client.history.lock();
-                // Who has only joined is forgotten when the node goes, and whoever bore the id before bears it again.
+                // A crash of the node loses a member that has only joined, and the instance id returns to its previous
+                // holder.
                 if let Some(instance) = &self.instance_id {
                     history.bears(instance, &self.member_id, began);
                 }

@@ -1,4 +1,4 @@
-//! Commits offsets as a member of a group, and asks what is committed.
+//! Commits and fetches offsets as a member of a group.
 
 use types::ErrorCode;
 use wire::offset_commit_request::{Partition, Topic};
@@ -11,7 +11,7 @@ use crate::history::Member;
 /// The topic that groups read.
 pub(crate) const INPUT: &str = "input";
 
-/// Commits the next offset of a partition; what the node said in the end.
+/// Commits the next offset of a partition, and returns the final result.
 pub(crate) async fn commit(
     client: &mut Client,
     member: &Member,
@@ -58,7 +58,7 @@ pub(crate) async fn commit(
     ErrorCode::RequestTimedOut
 }
 
-/// Asks what is committed for a partition of a topic; `None` where nobody answers now.
+/// Fetches the committed offset of a partition; `None` if no coordinator responds now.
 pub(crate) async fn fetch(client: &mut Client, group: &str, topic: &str, partition: i32) -> Option<i64> {
     let asked = OffsetFetchRequestTopic {
         name: topic.into(),
@@ -72,7 +72,7 @@ pub(crate) async fn fetch(client: &mut Client, group: &str, topic: &str, partiti
     (answer.error_code == 0 && told.error_code == 0).then_some(told.committed_offset)
 }
 
-/// Asks once for one partition, and compares.
+/// Fetches one partition's offset once, and compares it with the history.
 pub(crate) async fn recall(client: &mut Client, group: &str, partition: i32) {
     let began = client.history.lock().tick();
     if let Some(offset) = fetch(client, group, INPUT, partition).await {

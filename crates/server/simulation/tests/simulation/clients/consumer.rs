@@ -12,7 +12,7 @@ use super::{Client, Worker, code, is_passing};
 use crate::history::Member;
 use crate::script::Deed;
 
-/// So long a member may be silent.
+/// The session timeout.
 const SESSION_MS: u64 = 10_000;
 
 /// The member.
@@ -22,7 +22,7 @@ pub(crate) struct Consumer {
     member_id: String,
     topic_id: Uuid,
     owned: BTreeSet<i32>,
-    /// What it owns is new to the node, or may be.
+    /// The coordinator may not know the member's current partitions.
     tells: bool,
 }
 
@@ -41,7 +41,7 @@ impl Consumer {
         Consumer { client, member, member_id, topic_id: Uuid::ZERO, owned: BTreeSet::new(), tells: true }
     }
 
-    /// Takes part for so many rounds, and then leaves or falls silent.
+    /// Stays in the group for this many rounds, and then leaves or falls silent.
     async fn attend(&mut self, seed: u64, rounds: u8, leaves: bool) {
         self.client.reseed(seed);
         for _ in 0..rounds {
@@ -87,7 +87,7 @@ impl Consumer {
             ..ConsumerGroupHeartbeatRequest::default()
         };
         let lives_until = self.client.history.lock().now() + Duration::from_millis(SESSION_MS);
-        // What is not answered is said again in full.
+        // After a lost response, the next heartbeat has all fields again.
         self.tells = true;
         let Ok(answer) = self.client.ask(1, &request).await else {
             return self.client.history.lock().doubts(&self.member);
@@ -114,7 +114,7 @@ impl Consumer {
         }
     }
 
-    /// First lets go of what it shall not have any more, then takes what it shall.
+    /// First releases the revoked partitions, and then takes the new ones.
     fn reconcile(&mut self, target: BTreeSet<i32>, lives_until: Duration) {
         let gone: Vec<i32> = self.owned.difference(&target).copied().collect();
         let fresh: Vec<i32> = target.difference(&self.owned).copied().collect();

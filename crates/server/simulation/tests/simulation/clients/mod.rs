@@ -1,4 +1,4 @@
-//! Scripted clients: they keep to the rules by which real ones go on after a failure, and tell the history what they were told.
+//! Scripted clients. They recover from failures as real clients do, and record their responses in the history.
 
 pub(super) mod admin;
 mod classic;
@@ -31,16 +31,16 @@ use super::script::Deed;
 use routes::Routes;
 pub(super) use routes::{Routed, Target};
 
-/// So long a client tries before it gives up.
+/// How long a client retries before it gives up.
 pub(super) const DELIVERY: Duration = Duration::from_secs(120);
 
-/// Somebody who does one thing after the other.
+/// A client that runs its steps one at a time.
 pub(super) trait Worker: Send + 'static {
-    /// Does what a step says; `seed` decides the rest.
+    /// Runs one step. `seed` decides the details.
     fn work(&mut self, seed: u64, deed: Deed) -> impl Future<Output = ()> + Send;
 }
 
-/// What every client has: a name, a way to the node, and a place for what it sees.
+/// The state of every client: its name, its connections and the shared history.
 pub(super) struct Client {
     pub(super) name: String,
     pub(super) history: SharedHistory,
@@ -50,7 +50,7 @@ pub(super) struct Client {
     connections: BTreeMap<NodeId, Connection>,
     routes: Routes,
     random: Random,
-    /// Something was asked and not answered: it may still arrive.
+    /// A request got no response, so it may still reach the broker.
     has_loose_ends: bool,
 }
 
@@ -69,17 +69,17 @@ impl Client {
         }
     }
 
-    /// From here on this seed decides.
+    /// Uses this seed for all further decisions.
     pub(super) fn reseed(&mut self, seed: u64) {
         self.random = Random::seeded(seed);
     }
 
-    /// A number below this one.
+    /// A random number below `limit`.
     pub(super) fn below(&self, limit: u64) -> u64 {
         self.random.next_u64() % limit.max(1)
     }
 
-    /// The connection to a broker, made now if there is none.
+    /// The connection to a broker. Opens one if there is none.
     async fn connected(&mut self, broker: NodeId) -> Result<&mut Connection, Broken> {
         if !self.connections.contains_key(&broker) {
             let random = Random::seeded(self.random.next_u64());
@@ -93,7 +93,7 @@ impl Client {
         self.connections.get_mut(&broker).ok_or(Broken)
     }
 
-    /// Closes the connection to a broker. What was sent on it may still arrive.
+    /// Closes the connection to a broker. Requests that were sent on it may still arrive.
     fn hang_up(&mut self, broker: NodeId) {
         self.connections.remove(&broker);
         self.routes.forget(broker);
@@ -137,12 +137,12 @@ impl Client {
         responses
     }
 
-    /// What the client's clock says: the time of its records.
+    /// The client's wall clock, for the timestamps of its records.
     pub(super) fn now_ms(&self) -> i64 {
         self.history.lock().now_ms()
     }
 
-    /// Was something not answered since this was asked last?
+    /// Whether a request has got no response since the last call.
     pub(super) fn take_loose_ends(&mut self) -> bool {
         std::mem::take(&mut self.has_loose_ends)
     }
@@ -158,7 +158,7 @@ impl Client {
     }
 }
 
-/// May the same request succeed a little later?
+/// Whether the error is retriable.
 pub(super) fn is_passing(code: ErrorCode) -> bool {
     matches!(
         code,

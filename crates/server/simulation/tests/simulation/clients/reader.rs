@@ -1,4 +1,4 @@
-//! Reads a partition as a consumer does, and leaves out what the answers say is aborted.
+//! Reads a partition as a consumer does, and skips the aborted transactions that the responses list.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::history::Place;
 
 /// Fetch with topics by name.
 const FETCH: i16 = 11;
-/// Asks ListOffsets for the first offset.
+/// The ListOffsets timestamp for the first offset.
 const EARLIEST: i64 = -2;
 
 /// A record, or the end of a transaction.
@@ -28,7 +28,7 @@ pub(crate) enum What {
     End { committed: bool },
 }
 
-/// One answer.
+/// The content of one Fetch response.
 #[derive(Debug)]
 pub(crate) struct Page {
     pub(crate) found: Vec<Found>,
@@ -37,11 +37,11 @@ pub(crate) struct Page {
     pub(crate) high_watermark: Offset,
     pub(crate) last_stable: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
-    /// Only what is committed was asked for.
+    /// The fetch used `read_committed`.
     pub(crate) committed: bool,
 }
 
-/// Reads once from an offset; `None` where the node cannot answer now.
+/// Fetches once from an offset; `None` if the node cannot serve the fetch now.
 pub(crate) async fn fetch(client: &mut Client, place: &Place, offset: Offset, committed: bool) -> Option<Page> {
     let leader_epoch = client.leader_epoch(place).await?;
     let wanted = fetch_request::Partition {
@@ -98,7 +98,7 @@ pub(crate) async fn fetch(client: &mut Client, place: &Place, offset: Offset, co
             } else if committed && batch.is_transactional() && aborting.contains(&producer.0) {
                 continue;
             } else {
-                // A deletion has no value; what it is called stands in its header.
+                // A tombstone has no value, so its name is in a header.
                 let name = || record.headers.first().and_then(|header| header.value.as_ref());
                 let value = record.value.as_ref().or_else(name).map(text);
                 What::Record { key: record.key.as_ref().map(text), value }
@@ -133,7 +133,7 @@ async fn first_offset(client: &mut Client, place: &Place) -> Option<Offset> {
     code(told.error_code).is_none().then_some(told.offset)
 }
 
-/// Reads everything there is.
+/// Reads the whole partition.
 pub(crate) async fn read_all(client: &mut Client, place: &Place, committed: bool) -> Vec<Found> {
     let (mut all, mut offset) = (Vec::new(), 0);
     loop {

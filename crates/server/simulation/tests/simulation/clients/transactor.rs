@@ -1,5 +1,5 @@
-//! A transactional producer, of either version of the protocol. Two of them share a transactional id: whoever begins takes it from the other,
-//! who may be in the middle of something and find out late.
+//! A transactional producer for either version of the protocol. Two producers share a transactional id. The one that
+//! initializes it fences the other, which may be inside a transaction and notice late.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::{Client, DELIVERY, Worker, code, is_passing};
 use crate::history::Place;
 use crate::script::Deed;
 
-/// Transactions stay open for so long at the most.
+/// The transaction timeout.
 pub(crate) const TIMEOUT_MS: i32 = 15_000;
 /// Produce requests in flight.
 const IN_FLIGHT: u64 = 3;
@@ -26,7 +26,7 @@ const IN_FLIGHT: u64 = 3;
 pub(crate) struct Transactor {
     client: Client,
     id: String,
-    /// It speaks version 2 of transactions: partitions are added by writing, and every transaction has an epoch.
+    /// It uses transaction version 2: a write adds its partition, and each transaction has its own epoch.
     bumps: bool,
     places: Vec<Place>,
     producer: Option<(i64, i16)>,
@@ -34,18 +34,18 @@ pub(crate) struct Transactor {
     written: u64,
 }
 
-/// What a transaction shall be.
+/// The parameters of one transaction.
 #[derive(Clone, Copy, Debug)]
 struct Plan {
     seed: u64,
     writes: u8,
     offsets: bool,
-    /// The producer does nothing for so long before the end.
+    /// How long the producer waits before it ends the transaction.
     pause_ms: u64,
     commits: bool,
 }
 
-/// Why a transaction does not go on.
+/// Why a transaction cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stop {
     /// Another producer has taken over.
@@ -54,7 +54,7 @@ enum Stop {
     Abort,
 }
 
-/// What an error means to a producer in a transaction; `None`: it tries the same again.
+/// Classifies an error inside a transaction. `None` means that the producer retries.
 fn judge(code: ErrorCode) -> Option<Stop> {
     match code {
         code if is_passing(code) => None,
@@ -79,7 +79,7 @@ impl Transactor {
         Transactor { client, id, bumps, places, producer: None, sequences, written: 0 }
     }
 
-    /// Makes one transaction.
+    /// Runs one transaction.
     async fn transact(&mut self, plan: Plan) {
         self.client.reseed(plan.seed);
         let producer = match self.producer {
@@ -100,8 +100,8 @@ impl Transactor {
         }
         match result {
             Ok(()) => {
-                // In version 1 the end of this transaction would end the next one, if it came once more (KIP-890): that needs another
-                // epoch.
+                // In version 1, a late copy of this EndTxn would end the next transaction (KIP-890), so that one needs
+                // a new epoch.
                 if self.client.take_loose_ends() && !self.bumps {
                     self.producer = None;
                 }
@@ -112,7 +112,7 @@ impl Transactor {
                 self.producer = None;
             }
             Err(Stop::Abort) => {
-                // What was not answered may still arrive: the next transaction needs another epoch (KIP-360).
+                // A request without a response may still arrive, so the next transaction needs a new epoch (KIP-360).
                 let _ = self.end(number, producer, false).await;
                 self.client.history.lock().sometimes("a producer recovered");
                 let present = self.producer.unwrap_or(producer);
@@ -123,7 +123,7 @@ impl Transactor {
         self.client.history.lock().transaction_given_up(number);
     }
 
-    /// Gets a producer id and an epoch, which fences whoever had them.
+    /// Gets a producer id and an epoch, which fences the previous producer.
     async fn begin(&mut self, expected: Option<(i64, i16)>) -> Option<(i64, i16)> {
         let (id, epoch) = expected.unwrap_or((-1, -1));
         let request = InitProducerIdRequest {
@@ -155,7 +155,7 @@ impl Transactor {
         None
     }
 
-    /// Writes what belongs to the transaction.
+    /// Writes the content of the transaction.
     async fn fill(&mut self, number: u64, producer: (i64, i16), plan: &Plan) -> Result<(), Stop> {
         let mut added = BTreeSet::new();
         for _ in 0..plan.writes {
@@ -234,7 +234,7 @@ impl Transactor {
         Err(Stop::Abort)
     }
 
-    /// Commits an offset for a group of its own: the number of the transaction.
+    /// Commits the transaction's number as an offset of the producer's own group.
     async fn commit_offsets(&mut self, number: u64, producer: (i64, i16)) -> Result<(), Stop> {
         let group = format!("copies-{}", self.id);
         self.client.history.lock().transaction_has_offsets(number);

@@ -1,4 +1,4 @@
-//! Reads all partitions over and over, and lets the history compare what it sees.
+//! Reads all partitions repeatedly, and passes the results to the history for checking.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::script::Deed;
 pub(crate) struct Watcher {
     client: Client,
     places: Vec<Place>,
-    /// And how many partitions they read.
+    /// Each group with the number of partitions that it reads.
     groups: &'static [(&'static str, i32)],
     positions: BTreeMap<(Place, bool), Offset>,
 }
@@ -30,7 +30,7 @@ impl Watcher {
         Watcher { client, places, groups, positions: BTreeMap::new() }
     }
 
-    /// Reads some pages, and asks what some groups have committed.
+    /// Reads some pages, and fetches the committed offsets of some groups.
     async fn watch(&mut self, seed: u64) {
         self.client.reseed(seed);
         for _ in 0..6 {
@@ -50,12 +50,12 @@ impl Watcher {
                 *position = page.next;
                 self.client.history.lock().read(place, &page);
             }
-            // Perhaps the log ends before: a loss of power takes what nobody was told of.
+            // The log may now end earlier, because a power cut can lose unacknowledged records.
             None => *position = 0,
         }
     }
 
-    /// Looks at every partition once more.
+    /// Reads from every partition once more.
     pub(crate) async fn look_at_all(&mut self) {
         for place in self.places.clone() {
             // The cached leader epoch may be old, and the first attempt finds that out.

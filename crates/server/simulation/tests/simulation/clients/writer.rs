@@ -12,7 +12,7 @@ use super::{Client, DELIVERY, Worker, code, is_passing};
 use crate::history::Place;
 use crate::script::Deed;
 
-/// As many as a producer may have on the way without losing their order.
+/// The most batches that a producer can have in flight without reordering.
 const IN_FLIGHT: usize = 5;
 /// Produce without transactions.
 const PRODUCE: i16 = 11;
@@ -22,11 +22,11 @@ pub(crate) struct Writer {
     client: Client,
     place: Place,
     producer: Option<(i64, i16)>,
-    /// Of the first batch that waits.
+    /// The sequence number of the first pending batch.
     sequence: i32,
     waiting: VecDeque<Vec<String>>,
     written: u64,
-    /// So many keys; 0: records have none.
+    /// The number of keys. With 0, records have no key.
     keys: u64,
 }
 
@@ -34,14 +34,14 @@ fn number_of(value: &str) -> Option<u64> {
     value.split_once(':')?.1.parse().ok()
 }
 
-/// The key of a record, where there are so many. Each has half as many records as the one before: the last of a rare one lies where the log
-/// is compacted.
+/// The key of a record, out of `keys` keys. Each key has half as many records as the previous one, so the last record
+/// of a rare key lies in the compacted part of the log.
 pub(crate) fn key_of(value: &str, keys: u64) -> Option<String> {
     let (number, rarest) = (number_of(value)?, keys.checked_sub(1)?);
     Some(format!("key-{}", u64::from(number.trailing_zeros()).min(rarest)))
 }
 
-/// Where records have keys, some only say that what was there under their key is deleted.
+/// If records have keys, some of them are tombstones.
 fn is_deletion(value: &str, keys: u64) -> bool {
     keys > 0 && number_of(value).is_some_and(|number| number.is_multiple_of(3))
 }
@@ -75,7 +75,7 @@ impl Writer {
         Writer { client, place, producer: None, sequence: 0, waiting: VecDeque::new(), written: 0, keys }
     }
 
-    /// Writes so many batches, and returns when all of them are acknowledged, or after a long time.
+    /// Writes this many batches. Returns when all are acknowledged, or after a long timeout.
     async fn write(&mut self, batches: u8) {
         for _ in 0..batches {
             let count = 1 + self.client.below(3);
@@ -89,15 +89,15 @@ impl Writer {
             }
         }
         if !self.waiting.is_empty() {
-            // Nobody knows what became of them; a new producer begins.
+            // Their outcome is unknown, so a new producer starts.
             self.client.note(|| "gives up".to_owned());
             (self.producer, self.sequence) = (None, 0);
             self.waiting.clear();
         }
     }
 
-    /// The first batch of an epoch is still on its way when its time is over: the producer goes on in the next epoch (KIP-360). When others are
-    /// written, it arrives.
+    /// The first batch of an epoch times out in flight, and the producer continues in the next epoch (KIP-360). The
+    /// batch arrives after later ones were written.
     async fn give_up_a_batch(&mut self) {
         self.next_epoch();
         let Some(producer) = self.identity().await else { return };
@@ -107,7 +107,7 @@ impl Writer {
         self.write(1).await;
         if self.producer.is_some() {
             self.client.note(|| format!("{values:?} arrives late"));
-            // Nobody waits for the answer.
+            // The response is ignored.
             let _ = self.client.ask(PRODUCE, &late).await;
         }
     }
@@ -122,13 +122,13 @@ impl Writer {
         values
     }
 
-    /// The numbers of the batches begin anew in the next epoch, or with another producer id where there is none.
+    /// Restarts the sequence numbers in the next epoch, or with a new producer id if no epoch is left.
     fn next_epoch(&mut self) {
         self.producer = self.producer.and_then(|(id, epoch)| Some((id, epoch.checked_add(1)?)));
         self.sequence = 0;
     }
 
-    /// Producer id and epoch, asked for where it has none.
+    /// The producer id and epoch. Requests them if the producer has none.
     async fn identity(&mut self) -> Option<(i64, i16)> {
         if self.producer.is_some() {
             return self.producer;
@@ -161,7 +161,7 @@ impl Writer {
         produce(&self.place, builder.build().expect("a small batch"), None)
     }
 
-    /// Sends what fits and hears what becomes of it; `None` where something has to be sent again.
+    /// Sends as many batches as may be in flight, and handles the responses. Returns `None` if a retry is needed.
     async fn round(&mut self) -> Option<()> {
         let producer = self.identity().await?;
         let mut sequence = self.sequence;
@@ -174,7 +174,7 @@ impl Writer {
         for answer in &answers {
             let told = &answer.responses[0].partition_responses[0];
             match code(told.error_code) {
-                // It is there, though nobody remembers where.
+                // The batch is in the log, although its offset may no longer be known.
                 code @ (ErrorCode::None | ErrorCode::DuplicateSequenceNumber) => {
                     let values = self.waiting.pop_front()?;
                     self.sequence += values.len() as i32;
@@ -182,7 +182,7 @@ impl Writer {
                     self.client.history.lock().acknowledged(&self.client.name, &values, offset);
                 }
                 code if is_passing(code) => return None,
-                // Of the first one on the way: the node has lost its track (KIP-360).
+                // An error for the first batch in flight means that the broker has lost the producer's state (KIP-360).
                 code => {
                     self.client.history.lock().rejected(&self.client.name, code);
                     self.client.note(|| format!("begins anew after {code}"));

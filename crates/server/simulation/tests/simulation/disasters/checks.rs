@@ -46,7 +46,7 @@ impl Disaster {
             if let Some(gap) = before[index].difference(&unpowered[index]).next() {
                 after[index].retain(|record| record < gap);
             }
-            // Above the recovery point, damage looks the same. The start keeps what follows it in a reported copy.
+            // Above the recovery point, corruption looks the same. The start keeps what follows it in a reported copy.
             let recovery_point = records::recovery_point(&self.world.machine(victim.id).simulated.disk(), topic);
             let damaged = unpowered[index].difference(&after[index]).find(|it| it.0 >= recovery_point).copied();
             if let Some(gap) = damaged {

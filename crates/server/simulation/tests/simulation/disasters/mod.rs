@@ -170,7 +170,7 @@ impl Disaster {
         self.world.shape.nodes().map(|id| records::on_disk(&self.world.machine(id).simulated.disk(), topic)).collect()
     }
 
-    /// Ends the victims' processes while writes are in flight, and damages their disks.
+    /// Ends the victims' processes while writes are in flight, and applies their disk faults.
     fn outage(&mut self, victims: &[Victim], header_flips: Option<NodeId>) {
         victims.iter().filter(|it| it.end == End::Stop).for_each(|it| self.end(it.id, it.end));
         self.send();

@@ -29,7 +29,7 @@ fn restored_with_loss(world: &World) -> World {
     restored
 }
 
-/// The committed keys for a reader that goes by the markers alone, as a mirror does.
+/// The committed keys for a reader that relies only on the markers, as a mirror does.
 fn committed_by_markers(world: &mut World) -> Vec<String> {
     let mut client = world.client("mirror");
     let found = world.complete(async move { reader::read_all(&mut client, &(TOPIC.to_owned(), 0), false).await });

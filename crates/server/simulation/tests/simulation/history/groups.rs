@@ -1,4 +1,4 @@
-//! Groups: who owns what, and what was committed. G1 to G3, G5.
+//! Checks of groups: partition ownership and committed offsets (G1 to G3, G5).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use types::Offset;
 
 use super::{History, violated};
 
-/// What a member knows of itself.
+/// A member's own view of its state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(crate) group: String,
@@ -22,7 +22,7 @@ const LATEST: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 struct Owner {
     who: String,
-    /// The node cannot take it for dead before.
+    /// The coordinator cannot expire the member before this time.
     lives_until: Duration,
 }
 
@@ -31,7 +31,7 @@ struct Commit {
     offset: Offset,
     sent: u64,
     answered: Option<u64>,
-    /// It may still arrive, or arrive once more.
+    /// The commit may still arrive, or arrive again.
     is_loose: bool,
 }
 
@@ -39,7 +39,7 @@ struct Commit {
 pub(super) struct Groups {
     /// By group, generation (0 with member epochs) and partition.
     owners: BTreeMap<(String, i32, i32), Owner>,
-    /// Members of whom something may still arrive, until then.
+    /// For each member with a lost request, the time until which that request may still arrive.
     doubts: BTreeMap<String, Duration>,
     generations: BTreeMap<String, i32>,
     commits: BTreeMap<(String, i32), Vec<Commit>>,
@@ -47,7 +47,7 @@ pub(super) struct Groups {
 }
 
 impl History {
-    /// A member was given partitions. `generation` is 0 where the coordinator assigns.
+    /// Records an assignment. `generation` is 0 if the coordinator assigns.
     pub(crate) fn owns(&mut self, member: &Member, generation: i32, partitions: &[i32], lives_until: Duration) {
         self.note(&member.who, format!("owns {partitions:?} of {} in {}", member.group, member.epoch));
         let now = self.clock.monotonic();
@@ -62,7 +62,7 @@ impl History {
         }
     }
 
-    /// The node has heard a member: it will not be taken for dead before.
+    /// Records that the coordinator has heard from a member, so it cannot expire the member before `until`.
     pub(crate) fn lives(&mut self, member: &Member, until: Duration) {
         let until = if self.is_doubtful(member) { Duration::ZERO } else { until };
         for ((group, ..), owner) in &mut self.groups.owners {
@@ -72,8 +72,8 @@ impl History {
         }
     }
 
-    /// A heartbeat was not answered. Heartbeats have no order: one that comes when its member has long sent others says what that member
-    /// owned then, and the node believes that it has let go of the rest.
+    /// Records a heartbeat without a response. Heartbeats are unordered: a late one lists the partitions that its
+    /// member owned then, and the coordinator concludes that the member has released the others.
     pub(crate) fn doubts(&mut self, member: &Member) {
         self.groups.doubts.insert(member.who.clone(), self.clock.monotonic() + LATEST);
         self.lives(member, Duration::ZERO);
@@ -83,7 +83,7 @@ impl History {
         self.groups.doubts.get(&member.who).is_some_and(|until| self.clock.monotonic() < *until)
     }
 
-    /// A member has let go of these partitions, before it says so.
+    /// Records that a member has released these partitions, before it reports that to the coordinator.
     pub(crate) fn releases(&mut self, member: &Member, partitions: &[i32]) {
         self.groups.owners.retain(|(group, _, partition), owner| {
             *group != member.group || owner.who != member.who || !partitions.contains(partition)
@@ -96,7 +96,7 @@ impl History {
         *known = (*known).max(generation);
     }
 
-    /// Is a member of the past who says this?
+    /// Whether this member's view is outdated.
     pub(crate) fn is_past(&self, member: &Member, partition: i32) -> bool {
         match self.groups.generations.get(&member.group) {
             Some(&generation) => member.epoch < generation,
@@ -108,7 +108,7 @@ impl History {
         }
     }
 
-    /// An offset is being committed; gives back the offset, greater than all before.
+    /// Records the start of a commit. Returns its offset, which is greater than all earlier ones.
     pub(crate) fn commits(&mut self, group: &str, partition: i32) -> Offset {
         let sent = self.tick();
         let commit = Commit { offset: sent as Offset, sent, answered: None, is_loose: true };
@@ -116,7 +116,7 @@ impl History {
         sent as Offset
     }
 
-    /// The commit was taken, or refused. `is_loose`: it was also sent on a connection that broke.
+    /// Records that a commit was accepted or rejected. `is_loose`: it was also sent on a connection that broke.
     pub(crate) fn committed(
         &mut self,
         member: &Member,
@@ -145,7 +145,7 @@ impl History {
         }
     }
 
-    /// Somebody who began to ask at this moment was told this offset.
+    /// Checks the result of an OffsetFetch that began at the moment `began`.
     pub(crate) fn fetched(&mut self, group: &str, partition: i32, began: u64, offset: Offset) {
         self.note("reader", format!("{offset} is committed for {partition} of {group}"));
         let commits = self.groups.commits.entry((group.to_owned(), partition)).or_default();
@@ -156,7 +156,7 @@ impl History {
         if found.is_some_and(|found| found.is_loose) {
             return;
         }
-        // It was replaced for good by one that began after its end, and ended before this question.
+        // A commit is replaced for good by one that began after it ended, and that ended before this fetch.
         let replaced = commits.iter().find(|commit| {
             commit.answered.is_some_and(|answered| answered < began)
                 && found.is_none_or(|found| found.answered.is_some_and(|answered| answered < commit.sent))
@@ -169,25 +169,25 @@ impl History {
         }
     }
 
-    /// A member bears an instance id from now on; it has asked for it at this moment.
+    /// Records that a member holds an instance id, which it requested at the moment `asked`.
     pub(crate) fn bears(&mut self, instance: &str, member_id: &str, asked: u64) {
         let answered = self.tick();
         let before = self.groups.identities.insert(instance.to_owned(), (member_id.to_owned(), answered));
         if let Some((_, before)) = before.filter(|(id, _)| id != member_id) {
             self.sometimes("a static member was replaced");
             if before > asked {
-                // Both asked at the same time: only the node knows who came later.
+                // The two requests were concurrent, so only the coordinator knows which came later.
                 self.groups.identities.remove(instance);
             }
         }
     }
 
-    /// G5: a member was told that all is well, though another one bears its instance id.
+    /// G5: a member got a successful response although another member holds its instance id.
     pub(crate) fn still_bears(&mut self, who: &str) -> ! {
         violated(format!("G5: {who} is still a member, and another one bears its instance id"));
     }
 
-    /// G4: every partition of a group that all its members attend has an owner.
+    /// G4: while all members of a group are active, every partition has an owner.
     pub(crate) fn check_group(&self, group: &str, partitions: i32) {
         let generation = self.groups.generations.get(group).copied().unwrap_or(0);
         let now = self.clock.monotonic();
@@ -199,7 +199,7 @@ impl History {
         }
     }
 
-    /// Is another member known by this instance id?
+    /// Whether another member holds this instance id.
     pub(crate) fn is_replaced(&self, instance: &str, member_id: &str) -> bool {
         self.groups.identities.get(instance).is_some_and(|(id, _)| id != member_id)
     }

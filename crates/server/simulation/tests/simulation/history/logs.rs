@@ -1,4 +1,4 @@
-//! What readers see of the logs: P1, P3, P4, X1 to X4, X6, X7, X10.
+//! Checks of what consumers read: P1, P3, P4, X1 to X4, X6, X7, X10.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,11 +30,11 @@ fn value_of(found: &Found) -> Option<&String> {
 }
 
 impl History {
-    /// Somebody has read a page.
+    /// Checks a page that a client has read.
     pub(crate) fn read(&mut self, place: &Place, page: &Page) {
         let Page { found, high_watermark, last_stable, committed, leader_epoch, .. } = page;
         if *high_watermark < 0 {
-            return; // The answer was an error.
+            return; // The response was an error.
         }
         if last_stable > high_watermark {
             violated(format!("X7: {place:?} is stable up to {last_stable}, beyond {high_watermark}"));
@@ -62,7 +62,7 @@ impl History {
         }
     }
 
-    /// All is quiet, and this is everything in a partition: as those see it who read all, and those who read what is committed.
+    /// Checks the final content of a partition, as `read_uncommitted` and `read_committed` consumers see it.
     pub(crate) fn check_log(&mut self, place: &Place, all: &[Found], committed: &[Found]) {
         self.check_order(place, all);
         self.check_ends(place, all);
@@ -90,7 +90,7 @@ impl History {
         }
     }
 
-    /// X1 and X2: numbers of a producer rise from record to record.
+    /// X1 and X2: a producer's record numbers increase.
     fn check_order(&self, place: &Place, all: &[Found]) {
         let mut last: BTreeMap<&str, u64> = BTreeMap::new();
         for value in all.iter().filter_map(value_of) {
@@ -127,7 +127,7 @@ impl History {
         }
     }
 
-    /// X3: of each transaction everything is visible or nothing.
+    /// X3: each transaction is either fully visible or not at all.
     pub(crate) fn check_transactions(
         &mut self,
         committed: &BTreeMap<Place, Vec<Found>>,
@@ -153,7 +153,7 @@ impl History {
         }
     }
 
-    /// X6 and X7, once every open transaction is past its time.
+    /// X6 and X7, once every open transaction has timed out.
     pub(crate) fn check_rest(&self) {
         for (place, (_, high_watermark, last_stable)) in &self.logs.marks {
             if high_watermark != last_stable {

@@ -1,26 +1,26 @@
-//! What clients attempted and what they were told, and whether that fits together.
+//! Records the clients' requests and responses, and checks that they are consistent.
 //!
 //! | name | what must hold |
 //! |---|---|
 //! | P1 | a record that was acknowledged is there |
 //! | P3 | neither the high watermark nor the last stable offset goes back within a leader epoch |
-//! | P4 | nobody reads beyond the high watermark, nor beyond the last stable offset who wants what is committed |
-//! | P10 | compaction keeps the last record of every key, also where it says that the key is deleted and somebody may not have read that yet |
+//! | P4 | no consumer reads beyond the high watermark, or with `read_committed` beyond the last stable offset |
+//! | P10 | compaction keeps the last record of every key, also a tombstone that a consumer may not have read yet |
 //! | X1 | a record of an idempotent producer is there once |
 //! | X2 | the records of a producer are in the order in which it sent them, and without a fault none is rejected as out of order |
 //! | X3 | of a transaction everything is visible or nothing, in all partitions and in the offsets of groups |
-//! | X4 | nobody who reads what is committed sees a record of a transaction that was not |
-//! | X5 | nothing is written any more by a producer whose transactional id another one has taken over |
-//! | X6 | no transaction stays open when its time is over |
+//! | X4 | no `read_committed` consumer sees a record of an uncommitted transaction |
+//! | X5 | a fenced producer writes nothing |
+//! | X6 | no transaction stays open past its timeout |
 //! | X7 | the last stable offset never passes the high watermark, and reaches it when all is quiet |
 //! | X8 | a coordinator knows what its log says, and nothing else |
 //! | X9 | a producer id with its epoch is given to one producer only |
-//! | X10 | a record never lands behind the end of its transaction |
+//! | X10 | a record is never appended after the end of its transaction |
 //! | G1 | a partition has one owner in a group |
 //! | G2 | an offset that was committed is returned until another one replaces it |
-//! | G3 | who is no longer part of a group commits nothing |
+//! | G3 | a former member of a group commits nothing |
 //! | G4 | a rebalance comes to an end |
-//! | G5 | one member at a time bears an instance id |
+//! | G5 | one member at a time holds an instance id |
 //! | G6 | in a share group no record is lost, locked by two members, delivered after its acceptance, or counted past the limit |
 
 mod groups;
@@ -49,22 +49,22 @@ pub(super) type Place = (String, i32);
 /// The history that all clients write.
 pub(super) type SharedHistory = Arc<Mutex<History>>;
 
-/// What became of a record, as far as its producer knows.
+/// The outcome of a record, as far as its producer knows.
 #[derive(Clone, Debug)]
 pub(super) struct Written {
     place: Place,
-    /// In which transaction.
+    /// The number of its transaction.
     transaction: Option<u64>,
     acknowledged: bool,
     /// When it was first sent, its producer had been fenced already.
     is_late: bool,
 }
 
-/// Everything that was seen.
+/// All observations of the clients.
 pub(super) struct History {
     clock: Clock,
     trace: Vec<String>,
-    /// Counts what happens, so that before and after can be told even within a moment.
+    /// A logical clock, which orders events that have the same virtual time.
     moment: u64,
     /// A fault has been injected.
     has_faults: bool,
@@ -74,7 +74,7 @@ pub(super) struct History {
     echoes: bool,
     /// The newest leader of each partition that has taken up its role, and its epoch.
     leaders: BTreeMap<Place, (NodeId, LeaderEpoch)>,
-    /// What has happened at least once.
+    /// How often each situation has occurred.
     seen: BTreeMap<&'static str, u64>,
     /// By value: each is written once.
     records: BTreeMap<String, Written>,
@@ -86,7 +86,7 @@ pub(super) struct History {
     deleted: BTreeMap<Place, Offset>,
 }
 
-/// Something does not hold. It goes up to whoever runs the script.
+/// Reports a violated check by unwinding to the code that runs the script.
 pub(super) fn violated(what: String) -> ! {
     eprintln!("{what}");
     std::panic::resume_unwind(Box::new(what))
@@ -116,7 +116,7 @@ impl History {
         self.clock.now_ms()
     }
 
-    /// The time that nobody can set.
+    /// The monotonic time.
     pub(super) fn now(&self) -> Duration {
         self.clock.monotonic()
     }
@@ -134,7 +134,7 @@ impl History {
         &self.trace
     }
 
-    /// This moment: each is greater than those before.
+    /// Returns the next logical time.
     pub(super) fn tick(&mut self) -> u64 {
         self.moment += 1;
         self.moment
@@ -171,7 +171,7 @@ impl History {
         }
     }
 
-    /// Something has happened that must happen now and then, or nothing is tested.
+    /// Counts a situation that must occur in some runs, or the runs would not test it.
     pub(super) fn sometimes(&mut self, what: &'static str) {
         *self.seen.entry(what).or_default() += 1;
     }
@@ -192,7 +192,7 @@ impl History {
         }
     }
 
-    /// The node says that these are written, the first at this offset.
+    /// Records that the broker has acknowledged these values, starting at this offset.
     pub(super) fn acknowledged(&mut self, who: &str, values: &[String], offset: Option<Offset>) {
         self.note(who, format!("{values:?} at {offset:?}"));
         for value in values {

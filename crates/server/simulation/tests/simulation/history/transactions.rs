@@ -13,18 +13,18 @@ pub(super) struct Transaction {
     pub(super) id: String,
     pub(super) values: Vec<String>,
     pub(super) has_offsets: bool,
-    /// It may have committed from here on.
+    /// The commit was requested, so the transaction may have committed.
     pub(super) commit_asked: bool,
-    /// It has.
+    /// The commit was acknowledged.
     pub(super) committed: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Transactions {
     pub(super) all: BTreeMap<u64, Transaction>,
-    /// Who may write under a transactional id.
+    /// The current producer of each transactional id.
     holders: BTreeMap<String, (Incarnation, String)>,
-    /// Who was given which producer id and epoch.
+    /// The client that got each producer id and epoch.
     given: BTreeMap<Incarnation, String>,
 }
 
@@ -44,11 +44,11 @@ impl History {
         }
     }
 
-    /// A producer takes a transactional id: whoever had it is fenced.
+    /// Records that a producer has taken over a transactional id, which fences the previous one.
     pub(crate) fn takes_over(&mut self, who: &str, id: &str, producer: Incarnation) {
         self.note(who, format!("takes {id} as producer {producer:?}"));
         self.given_again(who, producer);
-        // Answers may cross on their way: the epoch says who came last.
+        // Responses may arrive out of order, so the epoch decides which producer is the latest.
         let holder = self.transactions.holders.entry(id.to_owned()).or_insert_with(|| (producer, who.to_owned()));
         if holder.0.0 != producer.0 || holder.0.1 < producer.1 {
             *holder = (producer, who.to_owned());
@@ -110,7 +110,7 @@ impl History {
         self.transactions.holders.get(&transaction.id).is_some_and(|(_, who)| *who != transaction.who)
     }
 
-    /// May a record of this transaction be visible to those who read what is committed?
+    /// Whether `read_committed` consumers may see a record of this transaction.
     pub(super) fn may_have_committed(&self, number: u64) -> bool {
         self.transactions.all[&number].commit_asked
     }

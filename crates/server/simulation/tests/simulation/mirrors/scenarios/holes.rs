@@ -102,7 +102,7 @@ fn source_may_start_inside_a_batch() {
 
 #[test]
 fn transactions_whose_markers_were_deleted_do_not_stay_open() {
-    // The second hole has no room for two markers.
+    // The second hole is too small for two markers.
     for deleted in [2, 1] {
         let pair = pair_of(&single(), &shape(1), &[]).copy(&[]);
         [8, 9].into_iter().for_each(|producer| pair.source().begin_transaction(producer, "deleted"));
