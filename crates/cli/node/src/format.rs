@@ -87,7 +87,7 @@ impl Format {
 }
 
 impl How {
-    /// Formats the directories, and says which.
+    /// Formats the directories, and returns which were formatted.
     pub fn run(self) -> Result<Formatted, Failure> {
         let (settings, warnings) = config_file::load(Some(&self.config), &[])?;
         let doubts = warnings.iter().filter(|warning| matches!(warning, Warning::Doubtful { .. }));

@@ -25,7 +25,7 @@ use crate::serve::{ports, roles};
 pub(super) const DEFAULT_PORT: u16 = ports::CLIENT;
 /// Every node is a voter, and a larger quorum only commits more slowly.
 pub(super) const MAX_NODES: NodeId = 9;
-/// The highest first port that leaves room for all other ports.
+/// The highest first port with which all other ports still exist.
 pub(super) const MAX_PORT: u16 = u16::MAX - METRICS_OFFSET - MAX_NODES as u16;
 const DEFAULT_NODES: NodeId = 3;
 const CONTROLLER_OFFSET: u16 = 100;

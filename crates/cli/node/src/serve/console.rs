@@ -58,7 +58,7 @@ pub(super) fn in_node(setup: Setup) -> Result<Configured, Failure> {
             set(&mut pairs, key, value);
         }
     } else if is_unset("http.authentication") && needs_certificate(&setup.node, &pairs) {
-        // The console presents no certificate, so it admits nobody and is not open.
+        // The console presents no certificate, so it admits no user and is not open.
         set(&mut pairs, "http.authentication", "required");
     }
     let topics = TOPIC_KEYS.iter().chain(&["vltava.console.internal.topics"]);

@@ -18,7 +18,7 @@ use super::services;
 /// The name of the listener for clients in containers.
 pub(super) const CONTAINERS: &str = "CONTAINERS";
 
-/// Nobody reads a temporary node's files after a crash, and one partition is enough for a test's groups.
+/// A temporary node's files are never read after a crash, and one partition is enough for a test's groups.
 const TEMPORARY_KEYS: [(&str, &str); 5] = [
     ("vltava.durability", "kafka"),
     ("vltava.disk.reserve.bytes", "0"),

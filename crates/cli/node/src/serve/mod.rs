@@ -33,7 +33,7 @@ use self::temporary::TemporaryDirectory;
 use crate::service::{StopSignals, java_warnings, log_filter};
 pub(crate) use environment::{keys_of_environment, load as load_environment};
 
-/// A node that is told to stop before it is up may take so long to be up and stop cleanly.
+/// How long a node that gets a stop signal during its start may take to start and then stop cleanly.
 const LONGEST_START: Duration = Duration::from_secs(5);
 
 /// Start a node: a broker, a controller, or both.
@@ -190,7 +190,7 @@ impl Serve {
         let runtimes = runtime::Runtimes::start("vltava", settings.most_threads(), poll)?;
         let result = runtimes.block_on(async {
             let options = ServerOptions { loggers, ..options };
-            // Before the node says that it is up: whoever has heard that may stop it.
+            // Listen before the node reports that it is up, because a caller may send a signal right after that.
             let mut signals = StopSignals::listen()?;
             if self.stop_on_eof {
                 parent::stop_on_eof()?;
@@ -205,7 +205,8 @@ impl Serve {
                 server = &mut starting => server?.map_err(|error| self.explain(error, &settings))?,
                 () = signals.any() => {
                     drop(cancel);
-                    // It may have served somebody already, and stops cleanly then; unless that takes long, or somebody insists.
+                    // The node may have served clients already, so it stops cleanly, unless that takes long or a second
+                    // signal arrives.
                     tokio::select! {
                         server = &mut starting => {
                             if let Some(server) = server?? {
@@ -253,7 +254,7 @@ fn is_alone(settings: &Settings) -> bool {
     settings.is_broker() && settings.is_controller() && roles::controllers(settings).is_empty()
 }
 
-/// Waits for a signal (fine) or for the node's failure (not fine).
+/// Waits for a signal, which is a success, or for the node's failure.
 async fn until_stopped(server: &Server, signals: &mut StopSignals, is_quiet: bool) -> Result<(), Failure> {
     tokio::select! {
         biased;

@@ -35,7 +35,7 @@ pub(super) fn directories(settings: &Settings) -> Vec<&str> {
     all
 }
 
-/// A warning if a cluster of so many brokers cannot create a topic with the default replication factor.
+/// A warning if a cluster with this many brokers cannot create a topic with the default replication factor.
 pub(crate) fn replication_warning(settings: &Settings, brokers: i32) -> Option<Warning> {
     const KEY: &str = "default.replication.factor";
 

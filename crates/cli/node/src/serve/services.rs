@@ -336,13 +336,13 @@ fn run_on_own_threads(
     result
 }
 
-/// A configuration that started an open service once must still start. This one has always been refused.
+/// A configuration that started an open service once must still start. This one has always been rejected.
 fn has_never_started(http: &HttpSettings, node: &Settings) -> bool {
     let uses_own_node = http.service() == Service::Proxy && node.explicit("vltava.proxy.bootstrap.servers").is_none();
     uses_own_node && exposure::authenticating_listener(&|key| node.explicit(key)).is_some()
 }
 
-/// What the services are told about their node.
+/// The information that services get about their node.
 struct Node<'a> {
     settings: &'a Settings,
     file: Option<&'a Path>,
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn all_services_have_the_same_door() {
+    fn all_services_have_the_same_access_rules() {
         const SASL: &str = "CLIENT.security.protocol=SASL_PLAINTEXT CLIENT.sasl.mechanism=PLAIN CLIENT.sasl.username=a \
                             CLIENT.sasl.password=b";
         const VERIFIER: &str = "http.authentication.security.protocol=SASL_PLAINTEXT";

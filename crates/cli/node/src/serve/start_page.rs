@@ -1,4 +1,4 @@
-//! What a node says when it is up: where it is, where its data is, and how to send a first record.
+//! The page that a node prints once it is up: its addresses, its directories, and how to send a first record.
 
 use std::fmt::Display;
 
@@ -73,7 +73,7 @@ pub(super) fn memory(settings: &Settings) -> String {
     format!("up to {} MiB (vltava.memory.bytes)", settings.get_long("vltava.memory.bytes") >> 20)
 }
 
-/// What an acknowledgement is worth.
+/// Describes what an acknowledgement guarantees.
 pub(super) fn durability(mode: &str) -> &'static str {
     match mode {
         "kafka" => {
@@ -90,7 +90,7 @@ fn first_record(server: &Server, settings: &Settings) -> Option<String> {
     let address = server.address()?;
     let (name, _) = server.addresses().iter().find(|(_, it)| *it == address)?;
     let protocol = settings.listeners().all.iter().find(|it| it.name == *name)?.security_protocol;
-    // Where the node listens may be no address to connect to, such as [::].
+    // The bound address may be one that clients cannot connect to, such as [::].
     Some(example(&server.advertised_address().unwrap_or_else(|| address.to_string()), protocol))
 }
 
@@ -110,7 +110,7 @@ fn example(address: &str, protocol: SecurityProtocol) -> String {
         // The flag keeps a saved profile from sending the record to another cluster.
         return format!("  echo hello | vltava produce first -b {address} && vltava consume first -b {address}");
     }
-    // The program of this very node needs no further installation; the file holds what a Java client would be given.
+    // The example uses this node's own binary, so it needs no installation. The file has a Java client's properties.
     format!(
         "  echo hello | vltava produce first --bootstrap-server {address} --command-config FILE\nWrite that file first, \
          with security.protocol={protocol} and a client's credentials: see docs/tutorials/secure-node.md."
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listener_that_asks_who_is_there_gets_an_example_with_a_file() {
+    fn an_authenticating_listener_gets_an_example_with_a_file() {
         assert!(example("localhost:9092", SecurityProtocol::Plaintext).contains("produce first -b localhost:9092"));
         let secured = example("localhost:9093", SecurityProtocol::SaslSsl);
         assert!(secured.contains("--command-config") && secured.contains("security.protocol=SASL_SSL"), "{secured}");
