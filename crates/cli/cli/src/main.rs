@@ -88,7 +88,7 @@ fn main() -> ExitCode {
     if let Some(code) = kafka_tools::run(&words) {
         return code;
     }
-    // Looked for in the words, so that it holds for a verb that is called wrongly as well.
+    // Search the raw arguments, so that the flag also applies to a usage error.
     let as_json = words.iter().any(|word| word == "--json");
     let report = if as_json { Failure::report_as_json } else { Failure::report };
     let command = match arguments(words.clone()) {
@@ -196,7 +196,7 @@ fn summary(error: &clap::Error) -> String {
 mod tests {
     use super::*;
 
-    /// Shows every verb with its path, such as `vltava topics create`.
+    /// Visits every subcommand with its path, such as `vltava topics create`.
     fn each_verb(command: &clap::Command, path: &str, see: &mut impl FnMut(&str, &clap::Command)) {
         for verb in command.get_subcommands().filter(|verb| verb.get_name() != "help") {
             let path = format!("{path} {}", verb.get_name());
@@ -207,10 +207,10 @@ mod tests {
         }
     }
 
-    /// The calls in the examples of a help, as they arrive here when a shell has read them.
+    /// The example commands of a help text, split into arguments as a shell would.
     fn examples(help: &str) -> Vec<Vec<OsString>> {
         let text = help.split_once("Examples:\n").map_or("", |(_, examples)| examples).replace("\\\n    ", "");
-        // What stands behind three spaces is explanation.
+        // The text after three spaces is an explanation.
         let lines = text.lines().filter_map(|line| line.trim().split("   ").next());
         let calls = lines.flat_map(|line| line.split(" | ")).filter_map(|call| {
             let call = &call[call.find("vltava ")?..];
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn every_verb_has_examples_that_work_and_speaks_json() {
+    fn every_subcommand_has_valid_examples_and_supports_json() {
         let mut all = command_line();
         all.build();
         let mut count = 0;

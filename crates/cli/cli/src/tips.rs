@@ -93,7 +93,7 @@ fn meant_command(root: &Command, word: &str, path: &[&str]) -> Option<String> {
     let is_about_records =
         |command: &str| path == ["topics"] && ["topics copy", "topics delete-records"].contains(&command);
     let paths: Vec<String> = match synonym {
-        // Behind a noun, other words are more likely misspelt subcommands of its own.
+        // After a noun, other words are more likely misspelt subcommands of that noun.
         Some(command) if is_first || ["produce", "consume"].contains(&&*command) || is_about_records(&command) => {
             vec![command]
         }

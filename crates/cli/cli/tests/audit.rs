@@ -1,4 +1,5 @@
-//! The audit log, in the words of Kafka's authorizer: a line for each thing that a request was denied, and how often the request has named it.
+//! The audit log, in the format of Kafka's authorizer: one line for each denied resource, with the number of times that
+//! the request names it.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 use std::path::Path;
@@ -10,7 +11,7 @@ use wire::{ListOffsetsRequest, OffsetForLeaderEpochRequest, list_offsets_request
 const USERS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"alice-secret\";";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_denial_is_told_once_with_how_often_its_thing_was_named() {
+async fn a_denial_is_logged_once_with_its_reference_count() {
     let set = [
         ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
         ("super.users", "User:ANONYMOUS"),
@@ -46,6 +47,6 @@ async fn a_denial_is_told_once_with_how_often_its_thing_was_named() {
     eventually("the last denial is told", async || process.log().contains(&last)).await;
     let log = process.log();
     let told: Vec<&str> = log.lines().filter_map(|it| Some(&it[it.find("Principal = ")?..])).collect();
-    // That she is no other node, whose right would do as well, is nothing special.
+    // Alice also lacks the permission of a node, which would suffice. That denial is routine.
     assert_eq!(told, [line("WRITE", "Produce", 2), line("DESCRIBE", "ListOffsets", 3), last]);
 }

@@ -1,4 +1,4 @@
-//! What a person gets wrong is said in one message that names the thing and the remedy; exit code 1; nothing changed on disk.
+//! Each user error gives one message with the cause and the remedy, and exit code 1. Nothing changes on disk.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 use std::net::TcpListener;
@@ -51,7 +51,7 @@ fn a_taken_port_is_named_and_nothing_is_written() {
 }
 
 #[test]
-fn a_host_that_is_not_here_is_not_taken_for_a_port_that_is_taken() {
+fn a_foreign_host_is_not_reported_as_a_port_in_use() {
     let directory = tempfile::tempdir().expect("a directory");
     let listeners = "listeners=PLAINTEXT://no-such-host.invalid:0,CONTROLLER://127.0.0.1:0";
     let output = vltava(&["serve", "--set", listeners, "--set", "vltava.metrics.listener="], directory.path());
@@ -180,9 +180,9 @@ fn files_that_root_owns_are_named_with_the_command_that_returns_them() {
     }
 }
 
-/// Standard output that cannot be written is no reason to end in a panic, which has the exit code 101.
+/// An unwritable standard output must not cause a panic, which has the exit code 101.
 #[test]
-fn a_full_disk_behind_standard_output_is_told() {
+fn a_full_disk_behind_standard_output_is_reported() {
     let Ok(full) = std::fs::OpenOptions::new().write(true).open("/dev/full") else {
         return testkit::skipped("this system has no /dev/full");
     };
@@ -202,7 +202,7 @@ fn a_full_disk_behind_standard_output_is_told() {
 }
 
 #[test]
-fn who_asks_for_json_has_it_when_everything_fails_as_well() {
+fn errors_are_json_with_the_json_flag() {
     let directory = tempfile::tempdir().expect("a directory");
     let document = |arguments: &[&str]| -> serde_json::Value {
         let output = vltava(arguments, directory.path());
@@ -262,14 +262,14 @@ fn any_text_may_be_a_clusters_id_and_directories_of_another_are_not_joined() {
 }
 
 #[test]
-fn an_unreadable_log_filter_is_refused() {
+fn an_invalid_log_filter_is_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
     refused(&vltava(&["serve", "--log", "broker=loud"], directory.path()), &["broker=loud", "info"]);
     assert!(!directory.path().join("vltava-data").exists());
 }
 
 #[test]
-fn a_directory_of_another_node_is_refused() {
+fn a_directory_of_another_node_is_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
     properties(directory.path(), &[LISTENERS, VOTERS]);
     let formatted = vltava(&["format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", "server.properties"], directory.path());
@@ -321,7 +321,7 @@ fn wrong_values_name_the_key_and_what_is_allowed() {
 }
 
 #[test]
-fn values_may_stand_elsewhere_and_are_not_shown() {
+fn values_may_come_from_providers_and_are_not_shown() {
     let directory = tempfile::tempdir().expect("a directory");
     const CLASS: &str = "org.apache.kafka.common.config.provider";
     let classes = ["env.class=EnvVar", "dir.class=Directory"].map(|class| {
@@ -378,7 +378,7 @@ fn the_first_password_need_not_be_an_argument() {
 }
 
 #[test]
-fn logins_may_stand_in_the_file_that_java_takes_them_from() {
+fn logins_may_come_from_a_jaas_file() {
     let directory = tempfile::tempdir().expect("a directory");
     let listeners = "listeners=SASL_PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
     let map = "listener.security.protocol.map=SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT";

@@ -1,4 +1,5 @@
-//! Every way to call the program: by links with the names of Kafka's tools, by what shells complete, and verbs that need no more than a node.
+//! The ways to call the program: links with the names of Kafka's tools, shell completion, and subcommands that need
+//! only a node.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 use std::path::Path;
@@ -52,20 +53,20 @@ fn the_version_names_the_commit_and_the_features() {
 }
 
 #[test]
-fn shells_complete_verbs_flags_and_tools() {
+fn shells_complete_subcommands_flags_and_tools() {
     for shell in ["bash", "zsh", "fish"] {
         let script = text(&run(Path::new(VLTAVA), &["completion", shell]));
         for word in ["reset-offsets", "to-earliest", "kafka-topics"] {
             assert!(script.contains(word), "{shell}: {word}");
         }
     }
-    // What bash does when somebody has typed `vltava to` and presses the tab key.
+    // Imitates bash when the user types `vltava to` and presses the tab key.
     let tab = r#"source <("$0" completion bash); COMP_WORDS=(vltava to); COMP_CWORD=1; _vltava vltava to vltava; echo "${COMPREPLY[@]}""#;
     assert_eq!(text(&run(Path::new("bash"), &["-c", tab, VLTAVA])), "topics top tokens\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_node_tells_of_itself_is_a_document() {
+async fn node_information_is_printed_as_json() {
     let broker = TestBroker::in_memory().await;
     let server = broker.address().to_string();
     let ask = |words: &[&str]| -> Value {

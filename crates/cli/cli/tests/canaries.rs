@@ -1,10 +1,11 @@
-//! Every bug that is planted (`types/src/canary.rs`) is found by a check that there is anyway.
+//! Checks that the regular tests find every planted bug (`types/src/canary.rs`).
 //!
-//! The checks are built once more, with the feature `canaries`. First each runs without a bug, and must pass; then once for each bug that it is
-//! to find, and must fail. A check that hangs has found nothing: it may be the machine that is slow.
+//! The checks are built again with the feature `canaries`. Each first runs without a bug and must pass. It then runs
+//! once for each bug that it should find, and must fail. A check that hangs does not count as a failure, because the
+//! machine may be slow.
 //!
-//! Three proofs are about the whole and know nothing of the place where a bug sits: power cuts, simulations, and histories of real processes.
-//! Each bug must be found by one of them, beside the tests of its own crate.
+//! A proof is a test of the whole system that does not know where a bug is. There are three: power cuts, simulations,
+//! and histories of real processes. One of them must find each bug, in addition to the tests of the bug's own crate.
 //!
 //! ```text
 //! ./test --only canaries
@@ -16,7 +17,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// A bug, and who finds it: a package, its test target (`lib` for the tests beside the code), and the tests in it.
+/// A bug, and the check that finds it: a package, its test target (`lib` for unit tests), and a test filter.
 type Canary = (&'static str, &'static str, &'static str, &'static str);
 
 /// The seeds that every run of the tests has.
@@ -150,13 +151,13 @@ const CANARIES: &[Canary] = &[
     ("proxy-keeps-first-token", "proxy", "proxy", "security::instance_and_jobs_outlive"),
 ];
 
-/// A check that takes longer hangs.
-const PATIENCE: Duration = Duration::from_secs(300);
+/// A check that takes longer counts as hung.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Package and target.
 type Target = (String, String);
 
-/// Builds the checks; gives back where each is.
+/// Builds the checks, and returns the path of each binary.
 fn build() -> BTreeMap<Target, PathBuf> {
     let mut cargo = Command::new(env!("CARGO"));
     // Another selection of packages would change the dependencies' features, and compile them again.
@@ -188,7 +189,7 @@ fn passes(program: &PathBuf, tests: &str, canary: Option<&str>) -> Option<bool> 
     check.env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "true");
     check.current_dir(env!("CARGO_MANIFEST_DIR")).envs(canary.map(|canary| ("VLTAVA_CANARY", canary)));
     let (mut running, began) = (check.spawn().expect("the check runs"), Instant::now());
-    while began.elapsed() < PATIENCE {
+    while began.elapsed() < CHECK_TIMEOUT {
         if let Some(status) = running.try_wait().expect("the check ends") {
             return Some(status.success());
         }

@@ -1,4 +1,4 @@
-//! Certificates that end: the node says so when it starts, and whoever shows one that has ended is refused with a line in the log.
+//! Certificate expiry: the node warns at its start, and rejects and logs a client with an expired certificate.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 use std::path::Path;
@@ -9,14 +9,14 @@ use wire::MetadataRequest;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// So many days from now, in seconds since 1970.
+/// This many days from now, in seconds since 1970.
 fn days_ahead(days: u32) -> u64 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("after 1970");
     (now + DAY * days).as_secs()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn certificates_that_end_are_told() {
+async fn expiring_and_expired_certificates_are_reported() {
     let authority = Authority::default();
     let directory = tempfile::tempdir().expect("a directory");
     let (own, trusted) = (directory.path().join("server.pem"), directory.path().join("trusted.pem"));
@@ -40,7 +40,7 @@ async fn certificates_that_end_are_told() {
 
     let expired = authority.client_with(Some(authority.issue_until("alice", 1_577_836_800)));
     if let Ok(mut client) = Client::connect_tls(process.address_of("SSL"), expired).await {
-        // In TLS 1.3 a server refuses a certificate after the client believes that all is well.
+        // In TLS 1.3, the server rejects a certificate after the client has finished its handshake.
         let asked = client.try_ask(9, &MetadataRequest { topics: Some(Vec::new()), ..Default::default() }).await;
         assert!(asked.is_err(), "the certificate has expired");
     }

@@ -125,7 +125,7 @@ fn keys(mapping: &Yaml) -> BTreeSet<&str> {
 }
 
 #[test]
-fn what_the_compose_file_uses_is_declared_in_it() {
+fn compose_file_declares_everything_that_it_uses() {
     COMPOSE_FILES.into_iter().for_each(check_declarations);
 }
 
@@ -175,7 +175,8 @@ fn image_is_built_with_the_dist_profile_and_has_what_its_scripts_need() {
 
 #[test]
 fn the_unit_has_only_what_systemd_knows() {
-    /// `systemd.unit(5)`, `systemd.service(5)`, `systemd.exec(5)`, `systemd.kill(5)`: what is used of them.
+    /// The keys that the unit uses, from `systemd.unit(5)`, `systemd.service(5)`, `systemd.exec(5)` and
+    /// `systemd.kill(5)`.
     const KNOWN: [(&str, &[&str]); 3] = [
         ("Unit", &["After", "Description", "Documentation", "StartLimitIntervalSec", "Wants"]),
         (
@@ -240,7 +241,7 @@ fn the_unit_starts_the_program_with_arguments_that_it_has() {
         let output = command.arg(lead).args(arguments.split_whitespace()).output().expect("the program runs");
         assert!(output.status.success(), "{lead} {arguments}: {}", String::from_utf8_lossy(&output.stderr));
     };
-    // `useradd --system` makes no home: the user who formats must find one that is its own.
+    // `useradd --system` creates no home directory, but the user who formats must own one.
     let made = file.find("install -d -o vltava -g vltava /var/lib/vltava\n").expect("the data directory is made");
     assert!(made < file.find("vltava format ").expect("it is formatted"));
     run("vltava format ", "format");
@@ -250,7 +251,7 @@ fn the_unit_starts_the_program_with_arguments_that_it_has() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_metric_of_the_dashboard_exists() {
-    /// What the names of metrics begin with.
+    /// The prefixes of metric names.
     const PREFIXES: [&str; 3] = ["kafka_", "process_", "vltava_"];
     let dashboard: serde_json::Value = serde_json::from_str(&deploy("grafana-dashboard.json")).expect("valid JSON");
     let mut wanted = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! A full disk: produce is refused with a code that clients retry, reads and deletes go on, and freeing space is enough.
+//! A full disk: Produce fails with a retriable error, reads and deletions continue, and freeing space ends the failure.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 use std::path::Path;
@@ -54,7 +54,7 @@ async fn count(client: &mut Client, topic: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_refuses_producers_and_nothing_else() {
+async fn a_full_disk_rejects_only_producers() {
     let Some(disk) = SmallDisk::mount(16) else { return };
     // The records are old, and a full disk applies retention at once.
     let set = [("log.segment.delete.delay.ms", "0"), ("vltava.durability", "kafka"), ("log.retention.ms", "-1")];
@@ -76,16 +76,18 @@ async fn a_full_disk_refuses_producers_and_nothing_else() {
     };
     assert_eq!(refusal, ErrorCode::KafkaStorageError);
     assert!(refusal.is_retriable());
-    // What was acknowledged is still read, and the refused record is not among it.
+    // The acknowledged records are still readable, and the rejected one is not among them.
     assert_eq!(count(&mut client, "large").await, written);
     assert_eq!(count(&mut client, "small").await, 1);
-    // Deleting a topic works on a disk without a single free block. It frees its space, and producers go on without a restart.
+    // Deleting a topic works on a disk without a single free block. It frees space, and producers continue without a
+    // restart.
     disk.fill();
     let request = DeleteTopicsRequest { topic_names: vec!["large".into()], timeout_ms: 10_000, ..Default::default() };
     assert_eq!(client.ask(5, &request).await.responses[0].error_code, 0);
     let again = async || produced(&mut client, "small", 500_000).await;
     wait_until("freed space is used", again, |code: &ErrorCode| *code == ErrorCode::None).await;
-    // A start without any room has the reserve of the process before. The next has none: it says so, and calls nothing damaged.
+    // A start on a full disk uses the previous process's reserve file. The next start has none: it reports the full
+    // disk, and no corruption.
     let reserve = disk.path().join("data/vltava-reserve");
     eventually("the reserve is made again", async || reserve.exists()).await;
     process.kill();
@@ -102,7 +104,7 @@ async fn a_full_disk_refuses_producers_and_nothing_else() {
     let told = process.fail_to_start();
     assert!(told.contains("no space is left on the disk of"), "{told}");
     disk.make_room();
-    // And the log that met the full disk is in order.
+    // The log that hit the full disk is intact.
     process.start().await;
     let mut client = Client::connect(process.address()).await;
     assert!(count(&mut client, "small").await >= 2);

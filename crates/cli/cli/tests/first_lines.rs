@@ -1,4 +1,4 @@
-//! docs/tutorials/secure-node.md leads from nothing to a secured node: its lines are run as they stand there.
+//! Runs the commands of docs/tutorials/secure-node.md unchanged. They must lead from nothing to a secured node.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 use std::path::Path;
@@ -44,7 +44,7 @@ fn the_tutorial_leads_from_nothing_to_a_secured_node() {
     assert!(password.len() > 20 && !output.contains(password.trim()) && !errors.contains(password.trim()));
 }
 
-/// Everybody on a machine can read the arguments of its programs.
+/// Every user of a machine can read the arguments of its processes.
 #[test]
 fn no_line_gives_a_password_to_a_program() {
     let script = blocks().concat();

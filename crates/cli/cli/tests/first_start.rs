@@ -1,4 +1,5 @@
-//! The first command of the README, and Kafka's own file: what a node says when it is up, how it stops, and that its data is there afterwards.
+//! The README's first command, and Kafka's own configuration file: the node's start page, its shutdown, and its data
+//! afterwards.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 mod cluster;
@@ -24,10 +25,10 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use testkit::free_port;
 
 const VLTAVA: &str = env!("CARGO_BIN_EXE_vltava");
-/// With this the start page ends.
+/// The last line of the start page.
 const LAST_LINE: &str = "Stop with Ctrl-C.";
 
-/// What stands in the file for a combined node that comes with Apache Kafka 4.3.
+/// The content of Apache Kafka 4.3's sample file for a combined node.
 const KAFKAS_FILE: &str = "\
 process.roles=broker,controller
 node.id=1
@@ -55,7 +56,7 @@ log.segment.bytes=1073741824
 log.retention.check.interval.ms=300000
 ";
 
-/// A node that has said that it is up.
+/// A node that has printed its start page.
 struct Node {
     child: Child,
     page: String,
@@ -64,7 +65,7 @@ struct Node {
 }
 
 impl Node {
-    /// `vltava serve` with these arguments; what it warns of and logs goes into the file `log` of the directory.
+    /// Runs `vltava serve` with these arguments. Its warnings and its log go into the file `log` of the directory.
     fn start(directory: &Path, arguments: &[&str]) -> Node {
         let mut command = Command::new(VLTAVA);
         command
@@ -99,7 +100,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // One that has ended needs no killing.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -109,7 +110,7 @@ fn log_of(directory: &Path) -> String {
     std::fs::read_to_string(directory.join("log")).expect("a start writes it")
 }
 
-/// What a verb answers that talks to the node at this port; `input` goes in.
+/// Runs a subcommand against the node at this port, with `input` as its standard input. Returns its output.
 fn ask(port: u16, verb: &[&str], input: &str) -> String {
     let server = format!("localhost:{port}");
     let mut command = Command::new(VLTAVA);
@@ -122,7 +123,7 @@ fn ask(port: u16, verb: &[&str], input: &str) -> String {
 }
 
 #[test]
-fn a_node_without_a_file_says_where_it_is_and_keeps_what_it_was_given() {
+fn a_node_without_a_file_prints_its_address_and_keeps_its_records() {
     let directory = tempfile::tempdir().expect("a directory");
     let port = free_port();
     let listeners = format!("listeners=PLAINTEXT://localhost:{port},CONTROLLER://localhost:0");
@@ -159,7 +160,7 @@ fn a_node_without_a_file_says_where_it_is_and_keeps_what_it_was_given() {
 }
 
 #[test]
-fn kafkas_own_file_starts_a_node_which_names_what_it_does_not_serve_yet() {
+fn kafkas_own_file_starts_a_node_which_names_the_unsupported_keys() {
     let directory = tempfile::tempdir().expect("a directory");
     let (port, controller) = (free_port(), free_port());
     let file = KAFKAS_FILE.replace(":9092", &format!(":{port}")).replace(":9093", &format!(":{controller}"));

@@ -1,4 +1,4 @@
-//! A transaction that no coordinator will end is found and ended with the program's commands, and one that is alive is left alone.
+//! The program's commands find and abort a hanging transaction, and leave a live one alone.
 #![allow(clippy::disallowed_methods, reason = "tests run the program")]
 
 use std::process::Command;
@@ -7,7 +7,7 @@ use testkit::{Client, TestBroker, TransactionalProducer, Versions, committed_val
 
 const VLTAVA: &str = env!("CARGO_BIN_EXE_vltava");
 
-/// Runs a command; `SERVER` in it is the broker. Gives what it printed.
+/// Runs a command, with `SERVER` replaced by the broker's address. Returns its output.
 async fn run(broker: &TestBroker, command: &str) -> String {
     let words: Vec<String> =
         command.split(' ').map(|word| word.replace("SERVER", &broker.address().to_string())).collect();
@@ -19,7 +19,7 @@ async fn run(broker: &TestBroker, command: &str) -> String {
 
 /// The commands of one tool.
 struct Tool {
-    /// What hangs in the topic, however short a time.
+    /// Finds the topic's hanging transactions, however recent.
     find: &'static str,
     abort: &'static str,
 }
@@ -45,7 +45,7 @@ async fn a_transaction_that_hangs_is_found_and_aborted() {
     let mut read = Vec::new();
     for (Tool { find, abort }, id) in TOOLS.into_iter().zip(["x", "y"]) {
         let mut producer = TransactionalProducer::start(broker.address(), id, Versions::ONE).await;
-        // The partition was never added: the coordinator knows of nothing that it could end.
+        // The partition was never added, so the coordinator has no transaction to end there.
         let start = producer.write("t", 0, &["stray"]).await.expect("nobody asks");
         client.ask(9, &produce_request("t", 0, &[id])).await;
         assert_eq!(committed_values(&mut client, "t", 0).await, read, "nobody reads past what hangs");

@@ -1,5 +1,6 @@
-//! What clients see of a process that is killed, paused, cut off and without room while they write, read and copy: a checker in the manner of Jepsen's
-//! Kafka workload finds nothing wrong with it (`testkit::history`). `cluster.rs` runs the same clients on three nodes.
+//! Clients write, read and copy while the broker is killed, paused, disconnected and out of disk space. A checker
+//! modelled on Jepsen's Kafka workload (`testkit::history`) must find no anomaly. `cluster.rs` runs the same clients on
+//! three nodes.
 #![allow(clippy::disallowed_methods, reason = "the clients live in real time")]
 
 mod clients;
@@ -28,8 +29,8 @@ use testkit::{BrokerProcess, Proxy, SmallDisk};
 const TOPIC: &str = "t";
 const COPY: &str = "copy";
 const PARTITIONS: i32 = 3;
-/// After the last fault nobody may stand still for so long.
-const PATIENCE: Duration = testkit::DEADLINE;
+/// After the last fault, no client may stall for this long.
+const PROGRESS_TIMEOUT: Duration = testkit::DEADLINE;
 
 async fn survive(durability: &str, seed: u64, time: Duration, python: Option<&Path>) {
     // Only root can mount a file system; others go without this fault.
@@ -84,7 +85,7 @@ fn assert_no_anomaly(clients: &Clients, seen: &[Seen], seed: u64) {
     assert!(counts[0] > 200 && counts[1] > 0, "{counts:?}");
 }
 
-/// consume-counts: what was copied is there once for each record, and none was left out.
+/// consume-counts: each record has exactly one copy.
 fn check_copies(seen: &[Seen]) -> Vec<String> {
     let mut copies: BTreeMap<u64, usize> = BTreeMap::new();
     seen.iter()
@@ -132,7 +133,7 @@ async fn clients_see_nothing_wrong_under_faults_for_long() {
     }
 }
 
-/// Only a program that is built with this feature has a clock that can be set; then it jumps in the tests above, too.
+/// The clock can be set only with this feature. With it, the clock also jumps in the tests above.
 #[cfg(feature = "canaries")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes five minutes"]

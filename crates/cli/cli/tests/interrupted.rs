@@ -1,5 +1,5 @@
-//! Ctrl-C, SIGTERM and pipes that are closed: the program ends well, a group has committed what was printed and no more, and what a writer was
-//! given before is written. `operations.rs` runs and interrupts the `cluster` subcommands.
+//! Ctrl-C, SIGTERM and closed pipes: the program exits cleanly, a consumer commits exactly what it has printed, and a
+//! producer writes the input that it has read. `operations.rs` runs and interrupts the `cluster` subcommands.
 #![allow(clippy::disallowed_methods, reason = "tests touch real processes")]
 
 mod operations;
@@ -22,7 +22,7 @@ async fn broker() -> (TestBroker, Client) {
     (broker, client)
 }
 
-/// Runs a verb to its end; what it prints.
+/// Runs a subcommand to its end, and returns its output.
 fn run(broker: &TestBroker, words: &[&str]) -> String {
     let output = command(broker, words).output().expect("the program runs");
     assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -53,7 +53,7 @@ async fn await_commit_if_stalling(broker: &TestBroker, group: &str, offset: i64)
     }
 }
 
-/// A program that prints lines, and whoever reads them.
+/// A program that prints lines, and the reader of its output.
 struct Printing {
     child: Child,
     told: Receiver<String>,
@@ -61,7 +61,7 @@ struct Printing {
 }
 
 impl Printing {
-    /// Starts it; its reader goes away after so many lines.
+    /// Starts the program. Its reader closes the pipe after this many lines.
     fn start(mut command: Command, lines: usize) -> Printing {
         let mut child = command.stdout(Stdio::piped()).spawn().expect("the program runs");
         let output = BufReader::new(child.stdout.take().expect("a pipe"));
@@ -82,7 +82,7 @@ impl Printing {
         assert_eq!(self.lines, lines);
     }
 
-    /// Waits until nobody reads any more.
+    /// Waits until the reader has closed the pipe.
     async fn is_unread(&mut self) {
         eventually("the reader goes away", async || matches!(self.told.try_recv(), Err(TryRecvError::Disconnected)))
             .await;
@@ -92,7 +92,7 @@ impl Printing {
         assert!(testkit::send_signal(name, self.child.id()));
     }
 
-    /// The exit code, which a program that was ended by a signal has not.
+    /// The exit code; `None` if a signal has killed the program.
     async fn ended(&mut self) -> Option<i32> {
         let mut status = None;
         eventually("the program ends", async || {
@@ -106,7 +106,7 @@ impl Printing {
 
 impl Drop for Printing {
     fn drop(&mut self) {
-        // A process that has ended by itself needs no killing.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -115,7 +115,7 @@ impl Drop for Printing {
 const FOLLOW: [&str; 7] = ["consume", "orders", "--group", "billing", "--from", "earliest", "--follow"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_stopped_has_committed_what_he_printed() {
+async fn stopped_consumer_has_committed_what_it_printed() {
     let (broker, mut client) = broker().await;
     write(&mut client, &["a", "b", "c"]).await;
     let mut first = Printing::start(command(&broker, &FOLLOW), usize::MAX);
@@ -137,7 +137,7 @@ async fn who_is_stopped_has_committed_what_he_printed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_closed_pipe_did_not_take_is_not_committed() {
+async fn records_that_a_closed_pipe_did_not_take_are_not_committed() {
     let (broker, mut client) = broker().await;
     let kafkas = ["kafka-console-consumer", "--topic", "orders", "--group", "audit", "--from-beginning"];
     for (group, words) in [("billing", &FOLLOW[..]), ("audit", &kafkas[..])] {
@@ -155,7 +155,7 @@ async fn what_a_closed_pipe_did_not_take_is_not_committed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn output_that_nobody_wants_is_no_failure() {
+async fn closed_standard_output_is_no_failure() {
     let (broker, mut client) = broker().await;
     write(&mut client, &["a"]).await;
     let verbs: [&[&str]; 4] =
@@ -169,7 +169,7 @@ async fn output_that_nobody_wants_is_no_failure() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_writer_who_is_stopped_ends_well() {
+async fn stopped_producer_exits_successfully() {
     let (broker, _client) = broker().await;
     let tools: [(&[&str], &[&str]); 2] = [
         (&["produce", "orders"], &["orders: 2 records written"]),

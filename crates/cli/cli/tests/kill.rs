@@ -1,4 +1,5 @@
-//! `kill -9` in a loop under load: every acknowledged record is there, in order, once; groups go on from their commits.
+//! `kill -9` in a loop under load: every acknowledged record survives, once and in order, and groups resume from their
+//! commits.
 #![allow(clippy::disallowed_methods, reason = "the producers live in real time")]
 
 use std::path::Path;
@@ -19,7 +20,7 @@ const KILLS: usize = 8;
 const PARTITIONS: i32 = 3;
 const TOPIC: &str = "survivors";
 
-/// The present: a producer whose records are old counts as expired, in Kafka too.
+/// The current time. A producer whose records are old counts as expired, in Kafka too.
 fn now_ms() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.expect("after 1970").as_millis() as i64
@@ -79,7 +80,7 @@ async fn produce(address: std::net::SocketAddr, partition: i32, stop: Arc<Atomic
     next
 }
 
-/// A consumer that commits rising offsets; says what was acknowledged last.
+/// Commits increasing offsets, and publishes the last acknowledged one.
 async fn commit(address: std::net::SocketAddr, acknowledged: Arc<AtomicI64>, stop: Arc<AtomicBool>) {
     let mut client = connect(&address).await;
     let mut offset = 1;

@@ -1,5 +1,5 @@
-//! `kill -9` in a loop under transactions: readers of committed records see exactly what was committed, whole and once, and a copy
-//! that reads, transforms and writes in transactions has every record exactly once.
+//! `kill -9` in a loop under transactions. `read_committed` consumers see each committed transaction whole and once,
+//! and nothing else. A consume-transform-produce copy has every record exactly once.
 #![allow(clippy::disallowed_methods, reason = "the producers live in real time")]
 
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ async fn connect(address: SocketAddr) -> Client {
     }
 }
 
-/// Connects again and takes the id over, as a producer that starts: what it left open is aborted.
+/// Reconnects and initializes the transactional id again, which aborts its open transaction.
 async fn recover(producer: &mut TransactionalProducer) {
     loop {
         if producer.reconnect().await && producer.find().await.is_ok() && producer.init().await.is_ok() {
@@ -39,7 +39,7 @@ async fn recover(producer: &mut TransactionalProducer) {
     }
 }
 
-/// The load while it runs: how much was done, and whether it is enough.
+/// The running load, and its progress.
 #[derive(Default)]
 struct Load {
     stop: AtomicBool,
@@ -64,17 +64,17 @@ impl Load {
     }
 }
 
-/// What is known of a transaction's end.
+/// The outcome of a transaction, as far as the producer knows.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Known {
     Committed,
     Aborted,
-    /// The answer was lost.
+    /// The response was lost.
     Nothing,
 }
 
-/// Writes one value to each partition in each transaction, and ends it: two commits, one abort, and so on. A lost answer to the
-/// end is asked for again with the same request, as client libraries do, before anything else is done.
+/// Each transaction writes one value to each partition. Two of three commit, and the third aborts. After a lost EndTxn
+/// response, the producer first repeats that request, as client libraries do.
 async fn transact(mut producer: TransactionalProducer, name: &'static str, load: Arc<Load>) -> Vec<(String, Known)> {
     recover(&mut producer).await;
     let mut history = Vec::new();
@@ -138,7 +138,7 @@ async fn copy(mut producer: TransactionalProducer, address: SocketAddr, input: V
                 producer.end(true).await
             };
             if sent.await.is_err() {
-                // Nobody knows how far it got: begin anew from what is committed.
+                // The outcome is unknown, so restart from the committed offset.
                 recover(&mut producer).await;
                 continue 'again;
             }
@@ -149,7 +149,7 @@ async fn copy(mut producer: TransactionalProducer, address: SocketAddr, input: V
     }
 }
 
-/// Where the group stands; nothing while that cannot be told.
+/// The group's committed offset; `None` while it is unavailable.
 async fn committed_offset(address: SocketAddr) -> Option<i64> {
     let mut client = connect(address).await;
     let topic = GroupTopic { name: "in".into(), partition_indexes: vec![0], ..Default::default() };
@@ -186,7 +186,7 @@ async fn prepare(address: SocketAddr) -> Vec<String> {
     input
 }
 
-/// Waits until nothing is open any more, and says what readers of committed records see.
+/// Waits until no transaction is open, and returns the values that a `read_committed` consumer sees.
 async fn settled(address: SocketAddr, topic: &str, partition: i32) -> Vec<String> {
     let mut client = connect(address).await;
     let asked = |isolation_level| {
@@ -242,7 +242,7 @@ async fn survive(durability: &str) {
     copier.await.expect("the copier ends well");
     process.kill();
     process.start().await;
-    // Nobody is left who would end what the last one left open: those who come after do.
+    // The last producers may have left transactions open. New producers with the same ids end them.
     for (name, versions) in [("one", Versions::ONE), ("two", Versions::TWO), ("copier", Versions::TWO)] {
         recover(&mut TransactionalProducer::connect(address, name, versions).await).await;
     }

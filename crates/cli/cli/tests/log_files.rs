@@ -1,4 +1,4 @@
-//! `vltava log dump` and `log verify`: damage is told with file and position, and the rest is still read.
+//! `vltava log dump` and `log verify` report corruption with its file and position, and still read the rest.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 mod alerts;
@@ -75,7 +75,7 @@ fn damaged() -> Partition {
 }
 
 #[test]
-fn a_dump_tells_what_is_damaged_and_shows_the_rest() {
+fn a_dump_reports_corruption_and_shows_the_rest() {
     let partition = damaged();
     let document = partition.document("dump", &["--records"]);
     let errors: Vec<(&str, u64)> = document["errors"]
@@ -100,7 +100,7 @@ fn a_dump_tells_what_is_damaged_and_shows_the_rest() {
 }
 
 #[test]
-fn a_verification_names_file_and_position_of_all_that_is_damaged() {
+fn a_verification_names_the_file_and_position_of_each_corruption() {
     let partition = damaged();
     let document = partition.document("verify", &[]);
     let places: Vec<&str> =
@@ -132,7 +132,7 @@ fn a_path_without_files_of_kafkas_is_named() {
 }
 
 #[test]
-fn a_snapshot_without_its_footer_is_damaged() {
+fn a_snapshot_without_its_footer_is_corrupt() {
     let partition = Partition::new();
     let name = "00000000000000000003-0000000001.checkpoint";
     let control = |offset, kind: batch::ControlRecordType, value: &[u8]| {

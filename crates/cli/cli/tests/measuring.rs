@@ -1,4 +1,4 @@
-//! `vltava bench`: each verb measures something, tells it as text and as a document, and leaves no topic behind.
+//! `vltava bench`: each subcommand measures something, reports it as text and as JSON, and leaves no topic behind.
 #![allow(clippy::disallowed_methods, reason = "tests touch real processes")]
 
 use std::process::{Command, Output};
@@ -12,7 +12,7 @@ fn run(broker: &TestBroker, words: &[&str]) -> Output {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_verb_measures_and_cleans_up() {
+async fn every_subcommand_measures_and_cleans_up() {
     let set = [("group.initial.rebalance.delay.ms", "0"), ("auto.create.topics.enable", "false")];
     let broker = TestBroker::in_memory_with(&set).await;
     let verbs: [(&[&str], &[&str]); 6] = [

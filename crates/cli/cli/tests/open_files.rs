@@ -1,4 +1,5 @@
-//! Nothing that clients make the program hold open takes the descriptors that its logs need: a log directory goes offline when a file cannot be opened.
+//! Clients cannot use up the file descriptors that the logs need. That matters because a log directory goes offline
+//! when a file cannot be opened.
 
 use std::path::Path;
 
@@ -11,7 +12,7 @@ use wire::{ApiVersionsRequest, CreateTopicsRequest, FetchRequest, ProduceRequest
 
 const LIMIT: usize = 256;
 const TOPIC: &str = "t";
-/// A segment is closed when a batch is so much later than its first.
+/// A segment rolls when a batch is this much later than its first one.
 const LATER_MS: i64 = 8 * 86_400_000;
 const KEEPING: (&str, &str) = ("log.retention.ms", "-1");
 
@@ -36,7 +37,7 @@ async fn write(client: &mut Client, partition: usize, number: usize) -> ErrorCod
     ErrorCode::from_code(client.ask(9, &request).await.responses[0].partition_responses[0].error_code)
 }
 
-/// A clean stop writes all that a node has, and opens a file for each.
+/// A clean stop writes all of the node's state, and opens a file for each part.
 fn stop(mut process: BrokerProcess) {
     process.stop();
     let log = process.log();
@@ -44,7 +45,7 @@ fn stop(mut process: BrokerProcess) {
 }
 
 #[tokio::test]
-async fn connections_leave_room_for_logs() {
+async fn connections_leave_descriptors_for_logs() {
     let (process, mut client) = start(&[KEEPING]).await;
     let mut strangers = Vec::new();
     for _ in 0..LIMIT {
@@ -58,9 +59,9 @@ async fn connections_leave_room_for_logs() {
 }
 
 #[tokio::test]
-async fn strangers_who_have_taken_every_place_keep_nobody_from_logging_in() {
+async fn unauthenticated_connections_at_the_limit_block_no_authentication() {
     let users = "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"alice-secret\";";
-    // First the descriptors run out, then the key's number.
+    // The file descriptors are the limit in the first round, and the configured maximum in the second.
     for most in ["100000", "64"] {
         let set = [
             ("sasl.enabled.mechanisms", "PLAIN"),
@@ -109,7 +110,7 @@ async fn more_segments_than_descriptors_are_written_and_read() {
 }
 
 #[tokio::test]
-async fn partitions_beyond_the_descriptors_are_refused_and_the_others_go_on() {
+async fn partitions_beyond_the_descriptors_are_rejected_and_the_others_continue() {
     let (process, mut client) = start(&[KEEPING]).await;
     let mut written = 0;
     // A file that the broker has open for a moment can cause a single rejection.
@@ -138,7 +139,7 @@ async fn partitions_beyond_the_descriptors_are_refused_and_the_others_go_on() {
 }
 
 #[tokio::test]
-async fn idle_logs_make_room_for_others_and_for_retention() {
+async fn idle_logs_free_descriptors_for_others_and_for_retention() {
     let often = [("log.flush.offset.checkpoint.interval.ms", "100"), ("log.retention.check.interval.ms", "100")];
     let (process, mut client) = start(&often).await;
     for partition in 0..LIMIT + LIMIT / 8 {

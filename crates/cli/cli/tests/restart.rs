@@ -53,7 +53,7 @@ async fn a_clean_stop_fences_the_broker() {
         _ => None,
     });
     let fenced: Vec<i8> = changes.collect();
-    // 1 is fenced: as long as it is not, no other process may register on these directories before the session has ended.
+    // 1 means fenced. Otherwise, no other process could register with these directories before the session expires.
     assert_eq!(fenced.last(), Some(&1), "{fenced:?}");
     let metadata = std::fs::read_to_string(process.data().join("__cluster_metadata-0/partition.metadata"));
     assert!(metadata.expect("it is there").ends_with("AAAAAAAAAAAAAAAAAAAAAQ"));
@@ -66,7 +66,7 @@ async fn a_clean_stop_fences_the_broker() {
 
 /// `vltava serve 2>&1 | tee log`, and Ctrl-C, which ends `tee` as well.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stop_is_clean_where_nobody_reads_what_is_said() {
+async fn a_stop_is_clean_when_the_output_pipes_are_closed() {
     let mut process = BrokerProcess::prepare(Path::new(env!("CARGO_BIN_EXE_vltava")), &[]);
     process.format();
     process.start_unheard().await;
@@ -76,7 +76,7 @@ async fn a_stop_is_clean_where_nobody_reads_what_is_said() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_that_cannot_be_read_is_worth_one_line() {
+async fn a_malformed_request_logs_one_line() {
     let mut process = BrokerProcess::prepare(Path::new(env!("CARGO_BIN_EXE_vltava")), &[]);
     process.format();
     let log = process.data().with_extension("log");
@@ -92,7 +92,7 @@ async fn a_request_that_cannot_be_read_is_worth_one_line() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_is_no_request_is_worth_one_line() {
+async fn each_kind_of_invalid_frame_logs_one_line() {
     let mut process = BrokerProcess::prepare(Path::new(env!("CARGO_BIN_EXE_vltava")), &[]).keeping_log();
     process.format();
     process.start().await;
@@ -122,12 +122,12 @@ async fn whatever_is_no_request_is_worth_one_line() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_metadata_log_is_named_with_its_place() {
+async fn a_corrupt_metadata_log_is_reported_with_its_position() {
     let program = Path::new(env!("CARGO_BIN_EXE_vltava"));
     let mut process = BrokerProcess::prepare(program, &[]);
     process.format();
     process.start().await;
-    // Its port is open before it has started: who stops it then finds no clean end.
+    // The port opens before the start is complete, and a stop at that time would not be clean.
     topic_with_records(&mut Client::connect(process.address()).await, 1).await;
     process.stop();
     let log = process.data().join("__cluster_metadata-0/00000000000000000000.log");
@@ -145,7 +145,7 @@ async fn a_damaged_metadata_log_is_named_with_its_place() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleted_records_stay_deleted_after_kill_9() {
-    // The records are old: their age shall not delete them.
+    // The records are old, and retention must not delete them.
     let set = [("log.retention.ms", "-1")];
     let mut process = BrokerProcess::prepare(Path::new(env!("CARGO_BIN_EXE_vltava")), &set);
     process.format();

@@ -1,5 +1,5 @@
-//! What only somebody who looks gets: colours, tables that fit the terminal, how far a long work has come.
-//! The modules test the rest of what a user at a shell meets: saved files, profiles and fast errors.
+//! Output that only a terminal gets: colours, tables that fit its width, and progress. The modules test the rest of the
+//! shell experience: saved files, profiles and fast errors.
 #![allow(clippy::disallowed_methods, reason = "tests touch real processes")]
 
 mod connect;
@@ -28,7 +28,7 @@ fn command(broker: &TestBroker, words: &[&str]) -> Command {
     command
 }
 
-/// What is said through pipes: standard output, standard error.
+/// The standard output and the standard error of a command that writes to pipes.
 fn piped(mut command: Command) -> (String, String) {
     let output = command.output().expect("the program runs");
     (String::from_utf8_lossy(&output.stdout).into_owned(), String::from_utf8_lossy(&output.stderr).into_owned())
@@ -61,7 +61,7 @@ async fn a_terminal_gets_colours_and_tables_that_fit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn errors_are_red_where_somebody_looks() {
+async fn errors_are_red_on_a_terminal() {
     let broker = TestBroker::in_memory().await;
     let delete = || command(&broker, &["topics", "delete", "absent"]);
     let shown = on_terminal(delete(), COLUMNS);
@@ -71,12 +71,12 @@ async fn errors_are_red_where_somebody_looks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_work_says_on_the_terminal_alone_how_far_it_is() {
+async fn progress_is_shown_only_on_a_terminal() {
     let broker = TestBroker::in_memory().await;
     let measure = || command(&broker, &["bench", "consume", "--records", "10"]);
     let shown = on_terminal(measure(), COLUMNS);
     assert!(shown.contains("\r\x1b[Kreading") && shown.contains("10 records in "), "{shown:?}");
-    // What was written over is taken away before the result is printed.
+    // The progress line is erased before the result is printed.
     assert!(shown.rfind("\r\x1b[K") < shown.find("10 records in "), "{shown:?}");
     let (result, errors) = piped(measure());
     assert!(result.starts_with("10 records in ") && errors.is_empty(), "{result:?} {errors:?}");

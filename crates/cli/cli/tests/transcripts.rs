@@ -6,7 +6,8 @@
 //! > produce orders 0 a b c         something that the test does itself
 //! ```
 //!
-//! What differs from run to run is replaced: addresses, ids, times, sizes of disks. `UPDATE_TRANSCRIPTS=1` writes the files anew.
+//! Values that differ between runs are replaced: addresses, ids, times and disk sizes. `UPDATE_TRANSCRIPTS=1` rewrites
+//! the files.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 use std::path::{Path, PathBuf};
@@ -24,9 +25,9 @@ async fn plays(name: &str) {
     let set = [
         ("group.initial.rebalance.delay.ms", "0"),
         ("auto.create.topics.enable", "false"),
-        // The records are old: their age shall not delete them.
+        // The records are old, and retention must not delete them.
         ("log.retention.ms", "-1"),
-        // Whoever connects may do everything, but there are entries.
+        // Every client may do everything, but ACLs can be created.
         ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
         ("super.users", "User:ANONYMOUS"),
     ];
@@ -50,7 +51,7 @@ async fn plays(name: &str) {
             {}
             played.push('\n');
         } else if let Some(words) = line.strip_prefix("> ") {
-            // What stands between quotes may go on over several lines.
+            // A quoted argument may span several lines.
             let mut words = words.to_owned();
             while words.matches('\'').count() % 2 == 1 {
                 words = format!("{words}\n{}", lines.next().expect("the quotes are closed"));
@@ -68,7 +69,7 @@ async fn plays(name: &str) {
     assert_eq!(played, expected, "{}", file.display());
 }
 
-/// Words of a command line; what stands between quotes is one word.
+/// Splits a command line into words. A quoted text is one word.
 fn split(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     for (place, part) in line.split('\'').enumerate() {

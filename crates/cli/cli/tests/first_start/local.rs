@@ -129,7 +129,7 @@ async fn temporary_node_ends_with_its_parent() {
 }
 
 #[test]
-fn port_moves_all_ports_and_a_second_node_is_told_of_the_first() {
+fn port_moves_all_ports_and_a_second_node_reports_the_first() {
     let (directory, port) = (tempfile::tempdir().expect("a directory"), free_ports());
     let flag = ["--port", &port.to_string(), "--json"];
     let node = Started::serve(directory.path(), &flag);

@@ -1,4 +1,4 @@
-//! Clients of the node under test: made here, and known by what they did.
+//! Creates the clients of the node under test, and records their operations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use vltava_client::{
     IsolationLevel, NewTopic, OffsetReset, OffsetSpec, Producer, ProducerConfig, RebalanceListener, TopicPartition,
 };
 
-use crate::histories::{COPY, PARTITIONS, PATIENCE, TOPIC};
+use crate::histories::{COPY, PARTITIONS, PROGRESS_TIMEOUT, TOPIC};
 
 pub const COPIERS: &str = "copiers";
 pub const READERS: &str = "readers";
 /// How long a poll waits.
 pub const POLL: Duration = Duration::from_millis(200);
 
-/// Makes clients, and knows what they did.
+/// Creates clients, and holds their history.
 #[derive(Clone)]
 pub struct Clients {
     pub recorder: Recorder,
@@ -38,12 +38,12 @@ pub struct Seen {
     pub source: Option<u64>,
 }
 
-/// Whether partitions have come or gone since somebody asked.
+/// Whether the assignment has changed since the last check.
 #[derive(Clone, Default)]
 pub struct Moves(Arc<AtomicBool>);
 
 impl Moves {
-    /// Writes down that there were some.
+    /// Records such a change in the history.
     pub fn note(&self, recording: &mut Recording) {
         if self.0.swap(false, Ordering::SeqCst) {
             recording.moved();
@@ -75,7 +75,7 @@ pub fn everywhere(topics: &[&str]) -> Vec<TopicPartition> {
     topics.iter().flat_map(of).collect()
 }
 
-/// Writes down what a poll gave.
+/// Records the result of a poll.
 pub fn note(recording: &mut Recording, records: &ConsumerRecords) {
     let record = |record: &vltava_client::ConsumerRecord| {
         let place: Place = (record.partition.topic.to_string(), record.partition.partition);
@@ -95,7 +95,7 @@ impl Clients {
         }
     }
 
-    /// Where the node is reached.
+    /// The bootstrap servers.
     pub fn servers(&self) -> &str {
         &self.servers
     }
@@ -132,7 +132,7 @@ impl Clients {
         Producer::new(ProducerConfig::new(self.servers.as_str())).expect("a valid configuration")
     }
 
-    /// A producer that is ready for transactions, whatever the one before with this id has left.
+    /// A producer that is ready for transactions, whatever its predecessor with this id has left open.
     pub async fn transactional(&self, id: &str) -> Producer {
         loop {
             let config = ProducerConfig::new(self.servers.as_str()).transactional_id(id.to_owned());
@@ -143,7 +143,7 @@ impl Clients {
         }
     }
 
-    /// Can a consumer go on after this error? One that cannot should not have come to that.
+    /// Whether a consumer can continue after this error. A fatal error is unexpected.
     pub fn passes(&self, error: &ConsumerError) -> bool {
         if error.is_fatal() {
             self.recorder.complain(format!("a consumer was given up: {error}"));
@@ -151,7 +151,7 @@ impl Clients {
         !error.is_fatal()
     }
 
-    /// The ends of partitions, once no transaction is open in them any more.
+    /// The end offsets of the partitions, once they have no open transaction.
     pub async fn ends(&self, topics: &[&str]) -> Option<BTreeMap<TopicPartition, i64>> {
         let admin = self.admin();
         let list = async |isolation| {
@@ -163,10 +163,10 @@ impl Clients {
         (list(IsolationLevel::ReadCommitted).await? == all).then_some(all)
     }
 
-    /// Everything that is there when all is over; says so where that cannot be read in time.
+    /// Reads all records after the run. Records a complaint if that does not finish in time.
     pub async fn read_everything(&self) -> Vec<Seen> {
         let mut seen = Vec::new();
-        if tokio::time::timeout(PATIENCE, self.read_up_to_the_end(&mut seen)).await.is_err() {
+        if tokio::time::timeout(PROGRESS_TIMEOUT, self.read_up_to_the_end(&mut seen)).await.is_err() {
             self.recorder.complain("when all was over, not everything could be read".to_owned());
         }
         seen
@@ -196,7 +196,7 @@ impl Clients {
     }
 }
 
-/// Has it read its partitions up to these ends?
+/// Whether the consumer has read its partitions up to these end offsets.
 pub fn has_read(consumer: &Consumer, ends: &BTreeMap<TopicPartition, i64>) -> bool {
     let (mine, positions) = (consumer.assignment(), consumer.positions());
     let is_read = |partition: &TopicPartition| {

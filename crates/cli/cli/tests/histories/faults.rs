@@ -1,4 +1,4 @@
-//! What befalls the process, in an order that follows from a seed.
+//! The faults of the process, in an order that the seed decides.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ pub enum Fault {
     Pause,
     /// All connections are cut.
     Cut,
-    /// Somebody else takes all the room on the disk, and gives it back.
+    /// Another program fills the disk, and later frees the space.
     Full,
     /// The node's clock jumps, by half an hour at most: less than the times after which producers and offsets may be forgotten.
     Clock,
@@ -36,7 +36,7 @@ impl Faults {
         self.0.next_u64() % limit
     }
 
-    /// Does harm for so long; says how often what was done. Each fault comes at least once, where it is possible.
+    /// Injects faults for this time, and returns the count of each. Every possible fault occurs at least once.
     pub async fn run(
         self,
         process: &mut BrokerProcess,
@@ -44,7 +44,7 @@ impl Faults {
         disk: Option<&SmallDisk>,
         time: Duration,
     ) -> BTreeMap<Fault, usize> {
-        // Kills show the most.
+        // Kills reveal the most bugs.
         let mut drawn = vec![Fault::Kill, Fault::Kill, Fault::Pause, Fault::Cut];
         drawn.extend(disk.map(|_| Fault::Full));
         drawn.extend(HAS_CLOCK.then_some(Fault::Clock));

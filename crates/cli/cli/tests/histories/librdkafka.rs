@@ -1,5 +1,5 @@
-//! librdkafka beside this project's client: the same work, written into the same history. Each client is a process of Python that does what it
-//! is told (`interop/histories/client.py`).
+//! Runs the same workload with librdkafka, and records it in the same history. Each client is a Python process that
+//! executes the test's calls (`interop/histories/client.py`).
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -19,7 +19,7 @@ use crate::histories::load::Load;
 use crate::histories::{COPY, PARTITIONS, TOPIC};
 
 /// How many records a poll gives at most, and how many seconds it waits for the next.
-const MOST: usize = 200;
+const MAX_POLL_RECORDS: usize = 200;
 const POLL: f64 = 0.2;
 
 /// Creates the file to which all clients of a run log. It stays after the test.
@@ -37,7 +37,7 @@ struct Client {
 
 /// A call that did not succeed.
 struct Refused {
-    /// It may be made again.
+    /// The call may be retried.
     again: bool,
     /// The transaction has to be aborted.
     abort: bool,
@@ -45,7 +45,7 @@ struct Refused {
 
 impl Drop for Client {
     fn drop(&mut self) {
-        // One that has ended by itself needs no killing.
+        // The process may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -61,7 +61,7 @@ impl Client {
         Client { process, answers }
     }
 
-    /// Ends a transaction; says how, and whether the producer can go on.
+    /// Ends a transaction. Returns its outcome, and whether the producer can continue.
     fn end(&mut self, mut recording: Recording, commits: bool) -> (Outcome, bool) {
         let mut outcome = Outcome::Failed;
         if commits {
@@ -88,7 +88,7 @@ impl Client {
         match self.ask(name, arguments) {
             Ok(mut answer) if answer.get("ok").is_some() => Ok(answer["ok"].take()),
             Ok(answer) => Err(Refused { again: answer["again"] == true, abort: answer["abort"] == true }),
-            // It has ended itself, because the call took too long.
+            // The process has exited, because the call took too long.
             Err(_) => Err(Refused { again: false, abort: false }),
         }
     }
@@ -102,7 +102,7 @@ impl Client {
     }
 }
 
-/// What one client does, on a thread that may wait.
+/// One client's work, on a thread that may block.
 pub struct Work {
     pub clients: Clients,
     pub load: Load,
@@ -111,11 +111,12 @@ pub struct Work {
     pub log: Arc<File>,
 }
 
-/// What a poll gave.
+/// The result of a poll.
 struct Polled {
-    /// Partition, offset and value of each record since partitions last came or went. What came before is read again, by whoever has its partition now.
+    /// The partition, offset and value of each record since the last change of the assignment. The partitions' current
+    /// owners read the earlier records again.
     records: Vec<(i32, i64, u64)>,
-    /// Where the partitions ended that are the consumer's, if it has come to their ends.
+    /// The end offsets of the consumer's partitions, where it has reached them.
     ended: Vec<(i32, Option<i64>)>,
 }
 
@@ -140,7 +141,7 @@ impl Work {
     /// Writes in transactions, and aborts some of them.
     pub fn transact(self, id: &str) {
         while !self.load.is_given_up() {
-            // The last one ends what the one before may have left open.
+            // The last producer ends any transaction that its predecessor has left open.
             let Some(mut client) = self.producer(&[("transactional.id", id)]) else { continue };
             if self.load.is_over() {
                 return;
@@ -161,7 +162,7 @@ impl Work {
         }
     }
 
-    /// Reads as one of the group.
+    /// Reads as a member of the group.
     pub fn share(self) {
         while !self.load.is_over() {
             let mut client = self.consumer(READERS);
@@ -173,12 +174,12 @@ impl Work {
                 }
                 recording.end(Outcome::Done);
             }
-            // Others get its partitions at once, or after its session.
+            // The other members get its partitions at once, or after its session timeout.
             let _ = client.call("close", json!([]));
         }
     }
 
-    /// Copies every record once, together with the other copiers: the offsets go with the copies.
+    /// Copies every record once, together with the other copiers. The offsets are committed in the same transaction.
     pub fn copy(self, id: &str) {
         while !self.load.is_given_up() {
             let mut client = self.consumer(COPIERS);
@@ -201,7 +202,8 @@ impl Work {
                 let sent = client.call("begin", json!([])).is_ok()
                     && self.send(&mut client, &mut recording, COPY, &sources)
                     && client.call("send_offsets", json!([TOPIC, read])).is_ok();
-                // After a failure the consumer is ahead of what is committed: both begin anew.
+                // After a failure the consumer is ahead of the committed offsets, so the consumer and the producer both
+                // restart.
                 goes_on = client.end(recording, sent) == (Outcome::Done, true);
                 self.load.note_progress(if goes_on { sources.len() } else { 0 });
             }
@@ -212,7 +214,7 @@ impl Work {
         }
     }
 
-    /// Does nothing more come, and are these the ends of partitions?
+    /// Whether all writes have ended, and these are the partitions' end offsets.
     fn is_all(&self, ended: &[(i32, Option<i64>)]) -> bool {
         if !self.load.has_all() || ended.is_empty() {
             return false;
@@ -259,7 +261,7 @@ impl Work {
         client
     }
 
-    /// Writes a record for each source to a partition that is drawn; true where all of them are known to be there.
+    /// Writes a record for each source to a random partition. Returns true if all were acknowledged.
     fn send(&self, client: &mut Client, recording: &mut Recording, topic: &str, sources: &[Option<u64>]) -> bool {
         let (mut steps, mut records) = (Vec::new(), Vec::new());
         for source in sources {
@@ -276,9 +278,9 @@ impl Work {
         })
     }
 
-    /// `None` where the consumer is of no more use.
+    /// `None` if the consumer has failed for good.
     fn poll(&self, client: &mut Client, recording: &mut Recording) -> Option<Polled> {
-        let answer = client.call("poll", json!([MOST, POLL])).ok()?;
+        let answer = client.call("poll", json!([MAX_POLL_RECORDS, POLL])).ok()?;
         let mut records = Vec::new();
         let note = |recording: &mut Recording, records: &[(i32, i64, u64)]| {
             let placed = records.iter().map(|(number, offset, value)| ((TOPIC.to_owned(), *number), *offset, *value));

@@ -1,4 +1,4 @@
-//! All clients at work, and how they come to their end.
+//! Starts all clients, and ends them in order.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,12 +8,12 @@ use std::time::Duration;
 use runtime::Random;
 use tokio::task::JoinHandle;
 
-use crate::histories::PATIENCE;
+use crate::histories::PROGRESS_TIMEOUT;
 use crate::histories::clients::{Clients, READERS};
 use crate::histories::librdkafka::{Work, create_log};
 use crate::histories::state;
 
-/// What the clients know of the end. Clones are the same.
+/// The progress of the shutdown, as the clients see it. Clones share the state.
 #[derive(Clone, Default)]
 pub struct Load(Arc<Shared>);
 
@@ -27,7 +27,7 @@ struct Shared {
 
 /// A client's task.
 struct Worker {
-    /// What it is called when it does not end.
+    /// Its name in the report if it does not end.
     name: String,
     /// Its transactional id, if it has one.
     id: Option<String>,
@@ -39,12 +39,12 @@ impl Worker {
         Worker { name: name.to_owned(), id: None, task: tokio::spawn(work) }
     }
 
-    /// One that waits on a thread of its own.
+    /// A worker on a blocking thread of its own.
     fn blocking(name: &str, work: impl FnOnce() + Send + 'static) -> Worker {
         Worker { name: name.to_owned(), id: None, task: tokio::task::spawn_blocking(work) }
     }
 
-    /// One that is called by its transactional id.
+    /// A worker that is named after its transactional id.
     fn transactional(id: &str, work: impl Future<Output = ()> + Send + 'static) -> Worker {
         Worker { id: Some(id.to_owned()), ..Worker::start(id, work) }
     }
@@ -55,27 +55,27 @@ pub struct Running {
     load: Load,
     clients: Clients,
     writers: Vec<Worker>,
-    /// Those that come to their end when they have read everything.
+    /// The workers that end when they have read everything.
     followers: Vec<Worker>,
 }
 
 impl Load {
-    /// Shall nothing more be written?
+    /// Whether the writers must stop.
     pub fn is_over(&self) -> bool {
         self.0.is_over.load(Ordering::SeqCst)
     }
 
-    /// Has everything been written that ever will be?
+    /// Whether all writes have ended.
     pub fn has_all(&self) -> bool {
         self.0.has_all.load(Ordering::SeqCst)
     }
 
-    /// Has everybody had his time? Tasks are ended then; who works on a thread has to look.
+    /// Whether the time for finishing is over. Tasks are then aborted, but a worker on a thread must check this.
     pub fn is_given_up(&self) -> bool {
         self.0.is_given_up.load(Ordering::SeqCst)
     }
 
-    /// Somebody has got further with so many records.
+    /// Records that a client has processed this many records.
     pub fn note_progress(&self, records: usize) {
         self.0.progress.fetch_add(records, Ordering::SeqCst);
     }
@@ -119,7 +119,7 @@ impl Load {
 }
 
 impl Running {
-    /// Lets everybody finish what was begun. Who does not come to his end is stopped, and named.
+    /// Lets all clients finish their operations. One that does not end is stopped and reported.
     pub async fn finish(mut self) {
         self.load.0.is_over.store(true, Ordering::SeqCst);
         end_all(&self.load, &self.clients, std::mem::take(&mut self.writers)).await;
@@ -136,7 +136,7 @@ impl Drop for Running {
     }
 }
 
-/// Waits as long as somebody ends or gets further.
+/// Waits as long as any worker ends or makes progress.
 async fn end_all(load: &Load, clients: &Clients, mut workers: Vec<Worker>) {
     let (mut known, mut since) = (0, tokio::time::Instant::now());
     while !workers.is_empty() {
@@ -150,7 +150,7 @@ async fn end_all(load: &Load, clients: &Clients, mut workers: Vec<Worker>) {
         let progress = load.0.progress.load(Ordering::SeqCst);
         if progress != known {
             (known, since) = (progress, tokio::time::Instant::now());
-        } else if since.elapsed() > PATIENCE {
+        } else if since.elapsed() > PROGRESS_TIMEOUT {
             load.0.is_given_up.store(true, Ordering::SeqCst);
             return give_up(clients, workers).await;
         }
@@ -159,14 +159,14 @@ async fn end_all(load: &Load, clients: &Clients, mut workers: Vec<Worker>) {
 
 async fn give_up(clients: &Clients, workers: Vec<Worker>) {
     let names: Vec<&String> = workers.iter().map(|worker| &worker.name).collect();
-    let state = tokio::time::timeout(PATIENCE, state::tell(clients)).await;
+    let state = tokio::time::timeout(PROGRESS_TIMEOUT, state::tell(clients)).await;
     let state = state.unwrap_or_else(|_| "  the node does not answer".to_owned());
     clients.recorder.complain(format!("these clients do not come to their end: {names:?}\n{state}"));
     for Worker { id, task, .. } in workers {
         task.abort();
         let Some(id) = id else { continue };
-        // What it has left open would keep everybody else from reading to the end.
-        if tokio::time::timeout(PATIENCE, clients.transactional(&id)).await.is_err() {
+        // Its open transaction would keep all other clients from reading to the end.
+        if tokio::time::timeout(PROGRESS_TIMEOUT, clients.transactional(&id)).await.is_err() {
             clients.recorder.complain(format!("nobody can take over the transactions of {id}"));
         }
     }

@@ -10,7 +10,7 @@ use vltava_client::{Admin, GroupProtocol, IsolationLevel, OffsetSpec, TopicParti
 
 use crate::histories::clients::{Clients, everywhere};
 use crate::histories::load::Load;
-use crate::histories::{COPY, PATIENCE, TOPIC, state};
+use crate::histories::{COPY, PROGRESS_TIMEOUT, TOPIC, state};
 
 const SEED: u64 = 201;
 const PAUSE: Duration = Duration::from_millis(600);
@@ -32,10 +32,12 @@ async fn clients_see_no_anomaly_while_nodes_are_replaced() {
     clients.create_topics(3).await;
     // Until a new leader is ready, Apache Kafka can reject a producer's first batch and accept its second.
     let admin = clients.admin();
-    tokio::time::timeout(PATIENCE, ends(&admin, IsolationLevel::ReadUncommitted)).await.expect("the leaders are ready");
+    tokio::time::timeout(PROGRESS_TIMEOUT, ends(&admin, IsolationLevel::ReadUncommitted))
+        .await
+        .expect("the leaders are ready");
     let load = Load::start(&clients, SEED, python.as_deref());
     loop {
-        if tokio::time::timeout(PATIENCE, advance(&clients.admin())).await.is_err() {
+        if tokio::time::timeout(PROGRESS_TIMEOUT, advance(&clients.admin())).await.is_err() {
             panic!("the clients have stopped:\n{}", state::tell(&clients).await);
         }
         println!("\nload: running");

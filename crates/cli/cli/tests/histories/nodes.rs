@@ -10,7 +10,7 @@ use wire::{DescribeQuorumRequest, FindCoordinatorRequest, MetadataRequest, Reque
 
 use crate::histories::clients::COPIERS;
 use crate::histories::disks::TABLE;
-use crate::histories::{PATIENCE, TOPIC};
+use crate::histories::{PROGRESS_TIMEOUT, TOPIC};
 
 pub const NODES: usize = 3;
 /// Short enough that a fault of a few seconds causes fencing, an election and a smaller ISR.
@@ -173,7 +173,7 @@ impl Nodes {
             let partitions: BTreeSet<&String> = nodes.iter().flat_map(BTreeMap::keys).collect();
             assert!(nodes[0].get(&format!("{TOPIC}-0")).is_some_and(|it| !it.is_empty()), "no batch was read");
             let differences: Vec<String> = partitions.into_iter().filter_map(|name| difference(name, &nodes)).collect();
-            if differences.is_empty() || began.elapsed() > PATIENCE {
+            if differences.is_empty() || began.elapsed() > PROGRESS_TIMEOUT {
                 return differences;
             }
             tokio::time::sleep(Duration::from_millis(200)).await;

@@ -1,4 +1,4 @@
-//! Where the node stands when clients do not come to their end: partitions, transactions, groups.
+//! Describes the node's partitions, transactions and groups when clients do not finish.
 
 use std::fmt::{Debug, Write};
 
@@ -7,7 +7,7 @@ use vltava_client::{AdminError, IsolationLevel, ListedOffset, OffsetSpec};
 use crate::histories::clients::{COPIERS, Clients, READERS, everywhere};
 use crate::histories::{COPY, TOPIC};
 
-/// All of it, a line for each.
+/// The whole state, with one line for each item.
 pub async fn tell(clients: &Clients) -> String {
     let mut told = String::new();
     let mut line = |what: &dyn Debug, state: &dyn Debug| {

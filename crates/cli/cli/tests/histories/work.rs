@@ -1,4 +1,4 @@
-//! What clients do: write, one record after the other or in transactions, read, alone or in a group, and copy.
+//! The clients' workloads: writing with or without transactions, reading alone or in a group, and copying.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -74,11 +74,11 @@ impl Clients {
             }
             producer.close_within(Duration::from_secs(1)).await;
         }
-        // Ends what the last producer may have left open: readers would wait for its time-out.
+        // End any transaction that the last producer has left open, or readers would wait for its timeout.
         self.transactional(&id).await.close_within(Duration::from_secs(1)).await;
     }
 
-    /// Reads as one of a group; others take its place after a while.
+    /// Reads as a member of a group. A new member replaces it after a while.
     pub async fn share(self, load: Load, group: &str, stays: Duration) {
         while !load.is_over() {
             let (mut consumer, moves) = self.consumer(Some(group));
@@ -91,25 +91,25 @@ impl Clients {
                 moves.note(&mut recording);
                 match polled {
                     Ok(records) => note(&mut recording, &records),
-                    // What was read stays read.
+                    // The error is retriable, and the earlier reads remain valid.
                     Err(error) if self.passes(&error) => {}
                     Err(_) => break,
                 }
                 recording.end(Outcome::Done);
             }
-            // Others get its partitions at once, or after its session.
+            // The other members get its partitions at once, or after its session timeout.
             let _ = consumer.close().await;
         }
     }
 
-    /// Reads all partitions from the first record to the last, as one and the same consumer.
+    /// Reads all partitions from the first record to the last with a single consumer.
     pub async fn follow(self, load: Load) {
         let (mut consumer, _) = self.consumer(None);
         consumer.assign(everywhere(&[TOPIC])).expect("it reads nothing else");
         let process = self.recorder.process();
         loop {
             let mut recording = self.recorder.begin(process);
-            // An error passes; what was read stays read.
+            // Errors are temporary, and the earlier reads remain valid.
             if let Ok(records) = consumer.poll(POLL).await {
                 note(&mut recording, &records);
                 if records.is_empty() && self.last_ends(&load).await.is_some_and(|ends| has_read(&consumer, &ends)) {
@@ -121,12 +121,12 @@ impl Clients {
         }
     }
 
-    /// Where the partitions end, once nothing more comes.
+    /// The partitions' end offsets, once all writes have ended.
     async fn last_ends(&self, load: &Load) -> Option<BTreeMap<TopicPartition, i64>> {
         if load.has_all() { self.ends(&[TOPIC]).await } else { None }
     }
 
-    /// Copies every record once: the offsets go with the copies.
+    /// Copies every record once. The offsets are committed in the same transaction.
     pub async fn copy(self, load: Load, id: String, random: Random) {
         loop {
             let producer = self.transactional(&id).await;
@@ -160,7 +160,8 @@ impl Clients {
                 let member = consumer.group_metadata().expect("it is in a group");
                 let sent = producer.send_offsets_to_transaction(read, &member).await.is_ok();
                 let commits = sent && waiting.iter().all(|(_, sent)| sent.is_some());
-                // After a failure the consumer is ahead of what is committed: both begin anew.
+                // After a failure the consumer is ahead of the committed offsets, so the consumer and the producer both
+                // restart.
                 if !matches!(end(&producer, recording, waiting, commits).await, (Outcome::Done, true)) {
                     break false;
                 }
@@ -175,7 +176,7 @@ impl Clients {
     }
 }
 
-/// Ends a transaction; says how, and whether the producer can go on.
+/// Ends a transaction. Returns its outcome, and whether the producer can continue.
 async fn end(
     producer: &Producer,
     mut recording: Recording,

@@ -1,4 +1,5 @@
-//! What administrators ask for: topics without measure, settings that are none, rules for nobody, and questions whose answers would be huge.
+//! Invalid admin requests: oversized topics, invalid configs, ACLs without a principal, and requests with huge
+//! responses.
 
 use batch::{Codec, HEADER_LENGTH};
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use wire::{
 use crate::hostile::batches::bomb;
 use crate::hostile::stage::{Row, Stage, TOPIC, ask, code, row};
 
-/// Kafka's number for "any" in filters of rules.
+/// Kafka's number for "any" in ACL filters.
 const ANY: i8 = 1;
 const TOPICS: i8 = 2;
 const BROKERS: i8 = 4;

@@ -1,4 +1,4 @@
-//! Record batches: headers and records that contradict each other, bytes that unpack to far more than they are, sequences that jump.
+//! Record batches: headers that contradict their records, compression bombs, and gaps in sequence numbers.
 
 use batch::{BatchBuilder, Codec, Compression, HEADER_LENGTH, Header, LOG_OVERHEAD, with_producer};
 use bytes::Bytes;
@@ -17,7 +17,7 @@ const ATTRIBUTES: usize = 22;
 const LAST_OFFSET_DELTA: usize = 23;
 const COUNT: usize = 57;
 
-/// Nothing, as gzip packs it.
+/// The gzip encoding of empty input.
 const EMPTY_GZIP: &[u8] = b"\x1f\x8b\x08\0\0\0\0\0\x02\x03\x03\0\0\0\0\0\0\0\0\0";
 
 /// 2100, in milliseconds.
@@ -217,7 +217,7 @@ pub const ROWS: &[Row] = &[
     }),
 ];
 
-/// A batch of three records as it should be.
+/// A valid batch of three records.
 pub fn good() -> Bytes {
     let mut builder = BatchBuilder::new(0);
     for value in ["a", "b", "c"] {
@@ -226,14 +226,14 @@ pub fn good() -> Bytes {
     builder.build().expect("a batch")
 }
 
-/// The same with other bytes at a place that the checksum does not cover.
+/// The same with changed bytes at a position that the CRC does not cover.
 fn raw(at: usize, bytes: &[u8]) -> Bytes {
     let mut batch = good().to_vec();
     batch[at..at + bytes.len()].copy_from_slice(bytes);
     batch.into()
 }
 
-/// The same at a place that it does cover, with the right checksum.
+/// The same at a position that the CRC covers, with a valid CRC.
 fn changed(at: usize, bytes: &[u8]) -> Bytes {
     seal(raw(at, bytes).to_vec())
 }
@@ -254,7 +254,7 @@ pub fn packed(codec: Codec, bytes: &[u8]) -> Bytes {
     batch_of(1, 0, codec, bytes)
 }
 
-/// A batch that claims so many records and has this body, with the right checksum.
+/// A batch with this record count in its header, this body, and a valid CRC.
 pub fn batch_of(count: i32, last_offset_delta: i32, codec: Codec, body: &[u8]) -> Bytes {
     let mut batch = [&counted(count, last_offset_delta)[..HEADER_LENGTH], body].concat();
     let length = (batch.len() - LOG_OVERHEAD) as i32;
@@ -263,7 +263,7 @@ pub fn batch_of(count: i32, last_offset_delta: i32, codec: Codec, body: &[u8]) -
     seal(batch)
 }
 
-/// Gives a batch the checksum that it should have.
+/// Sets the correct CRC of a batch.
 pub fn seal(mut batch: Vec<u8>) -> Bytes {
     let (head, body) = batch.split_first_chunk_mut::<HEADER_LENGTH>().expect("a header");
     let mut header = Header::from_bytes(*head);

@@ -1,4 +1,4 @@
-//! `Bystander`: somebody who means no harm, and writes on one connection for as long as the table is played.
+//! `Bystander`: a well-behaved client that writes on one connection while the table runs.
 
 use std::net::SocketAddr;
 use std::thread::JoinHandle;
@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use testkit::{Client, produce_request};
 use tokio::sync::oneshot;
 
-use crate::hostile::stage::{PATIENCE, code};
+use crate::hostile::stage::{RESPONSE_TIMEOUT, code};
 
-/// The topic of those who mean no harm.
+/// The topic of the well-behaved clients.
 pub const OTHERS: &str = "others";
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// On a thread of its own, so that no row holds it up.
+/// It runs on a thread of its own, so that no row delays it.
 pub struct Bystander {
     stop: oneshot::Sender<()>,
     waits: JoinHandle<Result<Vec<Duration>, String>>,
@@ -55,7 +55,7 @@ impl Bystander {
 
 /// Writes a record.
 pub async fn write(client: &mut Client) -> Result<(), String> {
-    match tokio::time::timeout(PATIENCE, client.try_ask(9, &produce_request(OTHERS, 0, &["well"]))).await {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, client.try_ask(9, &produce_request(OTHERS, 0, &["well"]))).await {
         Ok(Ok(answer)) => match answer.responses[0].partition_responses[0].error_code {
             0 => Ok(()),
             number => Err(format!("others are refused with {}", code(number))),

@@ -1,4 +1,4 @@
-//! TLS: what is no handshake, handshakes that do not end or come again, and certificates that are worth nothing.
+//! TLS: invalid, unfinished and repeated handshakes, and invalid certificates.
 
 use std::net::SocketAddr;
 
@@ -15,7 +15,7 @@ const PAST: u64 = 1_577_836_800;
 const METADATA: i16 = 3;
 /// The beginning of a ClientHello: a record of 165 bytes.
 const HELLO: &[u8] = &[0x16, 3, 1, 0, 0xa5, 1, 0, 0, 0xa1, 3, 3];
-/// A whole record with a ClientHello that says nothing.
+/// A complete record with an empty ClientHello.
 const EMPTY_HELLO: &[u8] = &[0x16, 3, 1, 0, 4, 1, 0, 0, 0];
 
 pub const ROWS: &[Row] = &[
@@ -44,22 +44,22 @@ pub const ROWS: &[Row] = &[
         let mut client = Client::connect_tls(address, it.authority().client(None)).await.expect("a handshake");
         let before = metadata(&mut client).await;
         interject.send(EMPTY_HELLO.to_vec()).expect("the carrier is there");
-        // What is asked now comes behind it, or finds the connection closed.
+        // The next request arrives after those bytes, or finds the connection closed.
         let after = metadata(&mut client).await;
         format!("{before}, then {after}")
     }),
 ];
 
-/// What somebody is answered who shows this private key and certificate.
+/// The result for a client that presents this private key and certificate.
 async fn show(it: &Stage, pair: (String, String)) -> String {
-    // In TLS 1.3 a server refuses a certificate after the client believes that all is well.
+    // In TLS 1.3, the server rejects a certificate after the client has finished its handshake.
     match Client::connect_tls(it.encrypted(), it.authority().client_with(Some(pair))).await {
         Ok(mut client) => metadata(&mut client).await,
         Err(_) => "closed".to_owned(),
     }
 }
 
-/// Somebody between a client and the node, who carries what both say, and once puts bytes among those for the node.
+/// A proxy between a client and the node, which injects bytes once into the stream to the node.
 async fn carrier(it: &Stage) -> (SocketAddr, oneshot::Sender<Vec<u8>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
     let (address, node) = (listener.local_addr().expect("it has an address"), it.encrypted());
@@ -70,7 +70,7 @@ async fn carrier(it: &Stage) -> (SocketAddr, oneshot::Sender<Vec<u8>>) {
         let (mut from_node, mut to_node) = TcpStream::connect(node).await.expect("the node listens").into_split();
         let forth = async {
             let said = tokio::select! {
-                // First: what the client says afterwards must come behind it.
+                // The injection has priority, so that the client's later bytes follow it.
                 biased;
                 said = interjection => said.unwrap_or_default(),
                 _ = tokio::io::copy(&mut from_client, &mut to_node) => return,

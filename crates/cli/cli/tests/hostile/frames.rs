@@ -1,4 +1,4 @@
-//! Frames and headers: lengths that lie, other protocols, versions and APIs that are not there, connections that never read.
+//! Frames and headers: wrong lengths, other protocols, unknown versions and APIs, and connections that never read.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -117,7 +117,7 @@ pub const ROWS: &[Row] = &[
     row!("a client id that writes lines into the log", "answered", async |it: &Stage| {
         let id = b"\x1b[31m\r\n2030-01-01 ERROR forged\0";
         let named = [&(id.len() as u16).to_be_bytes()[..], id].concat();
-        // One that is answered and one that is not, which is worth a line.
+        // One request gets a response. The other does not, and is logged.
         it.send(&frame(METADATA, 99, &[&named[..], &[0; 8]].concat())).await;
         it.send(&frame(METADATA, 1, &[&named[..], &[0; 4]].concat())).await
     }),
@@ -187,19 +187,19 @@ pub const ROWS: &[Row] = &[
         for _ in 0..100 {
             let gone = TcpStream::connect(it.address()).await.expect("the node listens");
             gone.try_write(&frame(METADATA, 1, &[0xff; 6]).repeat(100)).expect("sent");
-            // What has come and was not read makes the system reset it.
+            // Closing a socket with unread data makes the kernel reset the connection.
             gone.readable().await.expect("an answer");
         }
         it.others().await
     }),
 ];
 
-/// What has been seen, each kind of it once.
+/// Joins the distinct results.
 fn one_of(seen: BTreeSet<String>) -> String {
     seen.into_iter().collect::<Vec<_>>().join(", ")
 }
 
-/// Sends a request of a kind, cut off at every byte behind its header; the frame's length fits.
+/// Sends a request of one type, truncated at every byte after its header, each time with a matching frame length.
 async fn cut<R: Request>(it: &Stage, seen: &mut Vec<String>) {
     let version = *R::API.stable_versions().end();
     let whole =

@@ -1,4 +1,5 @@
-//! Groups and transactions: members that are none, offsets that cannot be, patterns that would never end, ids of others.
+//! Groups and transactions: unknown members, invalid offsets, patterns that would never terminate, and other clients'
+//! ids.
 
 use bytes::Bytes;
 use testkit::Client;
@@ -239,7 +240,7 @@ pub const ROWS: &[Row] = &[
 ];
 
 fn member(group: &str) -> JoinGroupRequest {
-    // The metadata of a consumer in a version to come.
+    // A consumer's metadata in a future version.
     let metadata = Bytes::from_static(&[0x7f, 0xff, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff]);
     JoinGroupRequest {
         group_id: format!("hostile-{group}").into(),
@@ -251,7 +252,7 @@ fn member(group: &str) -> JoinGroupRequest {
     }
 }
 
-/// In a version in which a new member is let in at once.
+/// Uses a version in which a new member is admitted at once.
 async fn join(it: &Stage, request: JoinGroupRequest) -> String {
     it.ask(3, &request, |answer| answer.error_code).await
 }
@@ -308,11 +309,11 @@ async fn begin(it: &Stage, transactional_id: &str, transaction_timeout_ms: i32) 
     it.ask(4, &starting(transactional_id, transaction_timeout_ms), |answer| answer.error_code).await
 }
 
-/// The producer that a transactional id is given.
+/// The producer id and epoch that a transactional id gets.
 async fn producer(client: &mut Client, transactional_id: &str) -> i64 {
     let request = starting(transactional_id, 60_000);
     let mut given = client.ask(4, &request).await;
-    // A coordinator may still be reading its log.
+    // The coordinator may still be loading.
     while given.error_code != 0 {
         given = client.ask(4, &request).await;
     }

@@ -1,4 +1,4 @@
-//! Logins: mechanisms that are cut short, mixed up or turned round, and what is said in between.
+//! Authentication: truncated, mixed and reordered SASL exchanges, and other requests during an exchange.
 
 use bytes::Bytes;
 use security::sasl::{MIN_ITERATIONS, ScramClient, ScramHash};
@@ -136,7 +136,7 @@ pub const ROWS: &[Row] = &[
     }),
 ];
 
-/// The answer to the name of a mechanism.
+/// The response to a SaslHandshake for this mechanism.
 pub async fn handshake(client: &mut Client, mechanism: &str) -> String {
     ask(client, 1, &SaslHandshakeRequest { mechanism: mechanism.into() }, |answer| answer.error_code).await
 }
@@ -148,7 +148,7 @@ async fn shaken(it: &Stage, mechanism: &str) -> Client {
     client
 }
 
-/// The answer to a token of the mechanism.
+/// The response to a token of the mechanism.
 pub async fn say(client: &mut Client, token: &[u8]) -> String {
     let request = SaslAuthenticateRequest { auth_bytes: Bytes::copy_from_slice(token), ..Default::default() };
     ask(client, 2, &request, |answer| answer.error_code).await
@@ -167,7 +167,7 @@ fn sams(password: &str) -> ScramClient {
     ScramClient::new(ScramHash::Sha256, "sam", password, NONCE)
 }
 
-/// How a login of `sam` ends, whose password is `one`, where `change` makes something else of the client's last message.
+/// The result of authenticating as `sam`, whose password is `one`. `change` modifies the client's last message.
 async fn sam(it: &Stage, mut scram: ScramClient, change: impl Fn(&str) -> String) -> String {
     let mut admin = it.connect().await;
     let salted = ScramHash::Sha256.salted_password("one", SALT, MIN_ITERATIONS);
@@ -196,7 +196,7 @@ async fn sam(it: &Stage, mut scram: ScramClient, change: impl Fn(&str) -> String
     say(&mut client, change(&String::from_utf8_lossy(&last)).as_bytes()).await
 }
 
-/// The answer to what only those may ask who are known.
+/// The response to a request that needs authentication.
 pub async fn metadata(client: &mut Client) -> String {
     ask(client, 9, &MetadataRequest { topics: None, ..Default::default() }, |answer| answer.error_code).await
 }

@@ -1,10 +1,10 @@
-//! Input that means harm, or comes from a broken program: one table, played against the running program.
+//! Malicious and malformed input: one table of cases, run against a real process.
 //!
-//! A row says what is sent and what must be seen: the code of the answer, or that the connection ends. It must leave the files as they were, unless it
-//! says where it writes. All the while a bystander is served. After each row the node must take new connections and have no more memory than it is
-//! allowed to have, and in the end it must not have panicked. Where Apache Kafka answers otherwise, the row says that too;
-//! `HOSTILE=plain,sasl,controller` (three addresses) plays the table against a broker that runs already and belongs to Kafka, as
-//! `interop/security/test_codes.py` does.
+//! A row has the input and the expected result: an error code, or a closed connection. It must leave the files
+//! unchanged, unless it declares where it writes. A bystander is served throughout. After each row the node must accept
+//! new connections and stay within its memory limit, and it must never panic. If Apache Kafka responds differently, the
+//! row has that result too. `HOSTILE=plain,sasl,controller` (three addresses) runs the table against a running Kafka
+//! broker, as `interop/security/test_codes.py` does.
 #![allow(clippy::disallowed_methods, reason = "tests touch real files and processes")]
 
 mod administration;
@@ -69,11 +69,11 @@ const LARGE: &[&str] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_comes_is_answered_as_it_deserves_and_nobody_else_notices() {
+async fn invalid_input_gets_its_error_and_affects_no_other_client() {
     let stage = Stage::open().await;
     let bystander = (!stage.is_kafka()).then(|| Bystander::at(stage.address()));
     let mut wrong = Vec::new();
-    // What is a matter of quantity is not for Kafka: it would have to be started again after each.
+    // Kafka skips the rows that test quantities, because it would need a restart after each.
     let is_played =
         |row: &&Row| !stage.is_kafka() || (row.seen != OTHERS_ARE_SERVED && row.by_kafka != Some(OUT_OF_MEMORY));
     let own: &[&[Row]] = if stage.is_kafka() { &[] } else { OWN };

@@ -1,4 +1,5 @@
-//! Compressed batches: frames that lie about themselves, records that go on where they should have ended, and a hundred million of them in 64 KiB.
+//! Compressed batches: frames with wrong headers, records that exceed their length, and a hundred million records in 64
+//! KiB.
 
 use batch::{BatchBuilder, Codec, Compression, HEADER_LENGTH};
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use crate::hostile::stage::{Row, Stage, UNPACKED, row};
 
 /// A record with nothing in it.
 const RECORD: [u8; 7] = [12, 0, 0, 0, 1, 1, 0];
-/// The header of an LZ4 frame behind its magic number: independent blocks of 64 KiB, and its checksum.
+/// The header of an LZ4 frame after its magic number: independent blocks of 64 KiB, and the header checksum.
 const LZ4: [u8; 3] = [0x60, 0x40, 0x82];
 /// The end of the frame.
 const END: [u8; 4] = [0; 4];
@@ -44,7 +45,7 @@ pub const ROWS: &[Row] = &[
     row!("a batch within a batch", "INVALID_RECORD", async |it: &Stage| it.produce(lz4(&LZ4, &good(), &END)).await),
     row!("snappy's frames in a version to come", "NONE", writes("t"), async |it: &Stage| {
         let mut batch = of_zeros(Codec::Snappy, 100).to_vec();
-        // Behind eight bytes of magic stand the version and the lowest one that can read it.
+        // The version and the lowest compatible version follow the eight magic bytes.
         batch[HEADER_LENGTH + 8..HEADER_LENGTH + 12].copy_from_slice(&99i32.to_be_bytes());
         it.produce(seal(batch)).await
     }),
@@ -71,7 +72,7 @@ pub const ROWS: &[Row] = &[
     }),
 ];
 
-/// A batch with a single record, which is what this frame unpacks to.
+/// A batch with a single record, which this frame decompresses to.
 fn lz4(header: &[u8], block: &[u8], end: &[u8]) -> Bytes {
     packed(Codec::Lz4, &frame(header, block, end))
 }
@@ -88,7 +89,7 @@ fn of_zeros(codec: Codec, count: usize) -> Bytes {
     builder.build().expect("a batch")
 }
 
-/// 700 MB of empty records as zstd packs them: the first, and then block by block "seven bytes ago", 128 KiB at a time.
+/// 700 MB of empty records in zstd: the first record, and then blocks of 128 KiB that repeat the last seven bytes.
 fn empty_records() -> Bytes {
     const BLOCK: usize = 128 << 10;
     /// Whole records end with a block after every seventh.

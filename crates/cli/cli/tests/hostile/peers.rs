@@ -1,4 +1,4 @@
-//! What only nodes of the cluster say, said by somebody else; and readers who know offsets, epochs and sessions that never were.
+//! Requests between nodes that a client sends, and fetches with offsets, epochs and sessions that never existed.
 
 use testkit::Client;
 use types::{Str, Uuid};
@@ -14,7 +14,7 @@ use crate::hostile::batches::good;
 use crate::hostile::quorum::{self, NODE, distinct, send};
 use crate::hostile::stage::{Row, Stage, TOPIC, UNPACKED, ask, frame, reaction, row};
 
-/// Who says that he is this replica may read what is not committed yet, as far as his rights go.
+/// A fetch with this replica id may read uncommitted records, if its ACLs allow that.
 const DEBUGGING: i32 = -2;
 const ANOTHER_CLUSTER: &str = "another-cluster";
 
@@ -217,7 +217,7 @@ pub async fn id_of(client: &mut Client, topic: &str) -> Uuid {
     client.ask(12, &MetadataRequest { topics: Some(vec![topic]), ..Default::default() }).await.topics[0].topic_id
 }
 
-/// The end of a transaction of a producer that nobody knows.
+/// A transaction marker for an unknown producer.
 fn marker(producer_epoch: i16) -> Marker {
     let topic = markers::Topic { name: TOPIC.into(), partition_indexes: vec![0], ..Default::default() };
     Marker { producer_id: 9_000_001, producer_epoch, topics: vec![topic], ..Default::default() }

@@ -1,4 +1,4 @@
-//! The same thing named again and again in one request: a few bytes each time, and what is said of it could be long.
+//! Requests that name one resource many times. Each mention takes a few bytes, but its response could be large.
 
 use wire::{
     ConsumerGroupDescribeRequest, DescribeConfigsRequest, DescribeGroupsRequest, DescribeLogDirsRequest,
@@ -10,7 +10,7 @@ use wire::{
 
 use crate::hostile::stage::{Row, Stage, TOPIC, code, row};
 
-/// So often it is named.
+/// How often the resource is named.
 const TIMES: usize = 1_000;
 const TOPICS: i8 = 2;
 const BROKERS: i8 = 4;
@@ -130,7 +130,7 @@ fn resource(resource_type: i8, name: &str) -> configs::Resource {
     configs::Resource { resource_type, resource_name: name.into(), configuration_keys: None, ..Default::default() }
 }
 
-/// The code for each resource of the answer.
+/// The error code of each resource in the response.
 async fn settings(it: &Stage, resources: Vec<configs::Resource>) -> Vec<String> {
     let request = DescribeConfigsRequest { resources, ..Default::default() };
     it.connect().await.ask(4, &request).await.results.iter().map(|result| code(result.error_code)).collect()

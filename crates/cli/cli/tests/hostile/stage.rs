@@ -1,4 +1,4 @@
-//! `Stage`: the process that the rows are played against, and what they need to play.
+//! `Stage`: the process that the rows run against, and their helpers.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -26,49 +26,50 @@ use crate::hostile::written::Written;
 pub const TOPIC: &str = "t";
 /// A compacted topic.
 pub const COMPACTED: &str = "compacted";
-/// A topic that keeps its batches unpacked.
+/// A topic that stores its batches uncompressed.
 pub const UNPACKED: &str = "unpacked";
 
-/// Whose coordinator is asked for.
+/// The key type of a group's coordinator.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 
 /// `vltava.request.memory.bytes`: what received requests may take together.
 const REQUEST_MEMORY: u64 = 128 << 20;
-/// The memory that the node may have: twice its budget for requests, and room for itself.
+/// The node's memory limit: twice its request budget, and a margin for everything else.
 const MEMORY: u64 = 2 * REQUEST_MEMORY + (256 << 20);
 /// The allocator keeps about this much for each worker thread. [`MEMORY`] includes two.
 const WORKER_MEMORY: u64 = 4 << 20;
-/// Nobody waits longer for an answer, or for the end of a connection.
-pub const PATIENCE: Duration = testkit::DEADLINE;
+/// The timeout for a response, or for the close of a connection.
+pub const RESPONSE_TIMEOUT: Duration = testkit::DEADLINE;
 
 const PROTOCOLS: &str = "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,SSL:SSL,SASL_SSL:SASL_SSL,\
     CONTROLLER:PLAINTEXT,CONTROLLER_SASL:SASL_PLAINTEXT";
 const USERS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"alice-secret\";";
 
-/// What stands in a file that the node's own configuration may look into, and that no request may bring to light.
+/// The content of a file that the node's own configuration may read, and that no request may reveal.
 const SECRETS: &str = "threads=2\nname=never-shown\n";
 /// The secret in it.
 pub const SECRET: &str = "never-shown";
 const PROVIDERS: &str = "org.apache.kafka.common.config.provider";
 
-/// What rows see that are a matter of quantity.
+/// The expected result of the rows that test quantities.
 pub const OTHERS_ARE_SERVED: &str = "others are served";
-/// What some rows do to Apache Kafka. It does not always get over that.
+/// The result of some rows on Apache Kafka, which does not always recover from it.
 pub const OUT_OF_MEMORY: &str = "out of memory";
 
-/// What is sent, and what must be seen.
+/// One case: its input and its expected result.
 pub struct Row {
     pub name: &'static str,
     pub seen: &'static str,
-    /// Where Apache Kafka shows something else.
+    /// Apache Kafka's result, if it differs.
     pub by_kafka: Option<&'static str>,
-    /// The topics that are not the same on disk afterwards.
+    /// The topics whose files the row changes.
     pub writes: &'static str,
     pub play: for<'a> fn(&'a Stage) -> Pin<Box<dyn Future<Output = String> + 'a>>,
 }
 
-/// A row: a name, what must be seen, what Apache Kafka shows where that is something else, where it writes if anywhere, and the steps.
+/// Declares a row: its name, the expected result, Apache Kafka's result if it differs, the topics that it writes, and
+/// the steps.
 macro_rules! row {
     ($name:literal, $seen:literal, kafka($kafka:literal), writes($writes:literal), $steps:expr) => {
         row!(@ $name, $seen, Some($kafka), $writes, $steps)
@@ -94,12 +95,13 @@ macro_rules! row {
 }
 pub(crate) use row;
 
-/// What a row has seen, as text.
+/// A row's result as text.
 pub fn seen(what: impl Into<String>) -> String {
     what.into()
 }
 
-/// How many connections make a crowd: ten thousand, where the node takes so many and some more. It gives them half of its descriptors.
+/// The number of connections in a crowd: ten thousand, if the node accepts somewhat more than that. It gives
+/// connections half of its file descriptors.
 pub fn crowd_size() -> u64 {
     (runtime::raise_open_file_limit() * 19 / 40).min(10_000)
 }
@@ -109,7 +111,7 @@ pub fn code(number: i16) -> String {
     ErrorCode::from_code(number).name().to_owned()
 }
 
-/// The process that the rows are played against.
+/// The process that the rows run against.
 pub struct Stage {
     process: Option<BrokerProcess>,
     plain: SocketAddr,
@@ -118,11 +120,11 @@ pub struct Stage {
     own: Option<Own>,
 }
 
-/// What only a node has that this test has started: certificates, an identity provider, files.
+/// The parts that exist only if this test has started the node: certificates, an identity provider and files.
 struct Own {
-    /// Who signs certificates that are believed.
+    /// The CA that the node trusts.
     authority: Authority,
-    /// With which tokens are signed that are believed.
+    /// The signing key whose tokens the node trusts.
     key: SigningKey,
     encrypted: SocketAddr,
     for_tokens: SocketAddr,
@@ -131,8 +133,8 @@ struct Own {
 }
 
 impl Stage {
-    /// Starts the program, with listeners for TLS, passwords and tokens beside the others and access control: who connects without any of them
-    /// may do everything, and `alice` nothing.
+    /// Starts the program with an authorizer, and with further listeners for TLS, passwords and tokens. An
+    /// unauthenticated client may do everything, and `alice` nothing.
     pub async fn open() -> Stage {
         let stage = match std::env::var("HOSTILE") {
             Ok(addresses) => {
@@ -160,7 +162,7 @@ impl Stage {
         ];
         let request = CreateTopicsRequest { topics, timeout_ms: 10_000, ..CreateTopicsRequest::default() };
         client.ask(5, &request).await;
-        // Apache Kafka answers before it leads them.
+        // Apache Kafka responds before it leads the new partitions.
         for name in [TOPIC, COMPACTED, UNPACKED, OTHERS] {
             let partitions = vec![offsets::Partition { timestamp: -1, ..Default::default() }];
             let topics = vec![offsets::Topic { name: name.into(), partitions, ..Default::default() }];
@@ -191,7 +193,7 @@ impl Stage {
         let identity = file("node.pem", &(private + &certificate));
         let trusted = file("trusted.pem", &authority.certificate());
         let keys = format!("file://{}", file("keys.json", &jwk_set(&[&key])));
-        // The node does not start unless its providers find what stands there.
+        // The node starts only if its config providers resolve this value.
         let threads = format!("${{file:{}:threads}}", file("secrets.properties", SECRETS));
         let [from_files, from_environment] =
             ["File", "EnvVar"].map(|provider| format!("{PROVIDERS}.{provider}ConfigProvider"));
@@ -233,7 +235,7 @@ impl Stage {
             ("connection.failed.authentication.delay.ms", "0"),
             ("group.initial.rebalance.delay.ms", "0"),
             ("auto.create.topics.enable", "false"),
-            // Nothing is written but what a row writes: nothing expires, no log is padded.
+            // Only the rows may change files, so nothing expires and no log is padded.
             ("log.retention.ms", "-1"),
             ("offsets.retention.check.interval.ms", "3600000"),
             ("group.consumer.session.timeout.ms", "1800000"),
@@ -254,7 +256,7 @@ impl Stage {
         Stage { process: Some(process), plain, sasl, controller, own }
     }
 
-    /// Is it Apache Kafka that is played against?
+    /// Whether the table runs against Apache Kafka.
     pub fn is_kafka(&self) -> bool {
         self.process.is_none()
     }
@@ -264,9 +266,9 @@ impl Stage {
         !self.is_kafka() && runtime::gss::load().is_ok()
     }
 
-    /// Do others get their records written, and has the node no more memory than it may have?
+    /// Checks that other clients can write, and that the node is within its memory limit.
     pub async fn is_well(&self) -> Result<(), String> {
-        let connected = tokio::time::timeout(PATIENCE, Client::try_connect(self.plain)).await;
+        let connected = tokio::time::timeout(RESPONSE_TIMEOUT, Client::try_connect(self.plain)).await;
         bystander::write(&mut connected.ok().flatten().ok_or("others cannot connect")?).await?;
 
         let forced_workers = std::env::var("TOKIO_WORKER_THREADS").ok().and_then(|count| count.parse().ok());
@@ -278,17 +280,17 @@ impl Stage {
         }
     }
 
-    /// The same as something that a row can see, while it still holds what it has opened.
+    /// The same check as a row's result, while the row's connections are still open.
     pub async fn others(&self) -> String {
         self.is_well().await.map_or_else(|harm| harm, |()| OTHERS_ARE_SERVED.to_owned())
     }
 
-    /// What the node has on disk, and what lies beside its data; nothing for Apache Kafka, which writes when it likes.
+    /// The node's files, and those beside its data. `None` for Apache Kafka, which writes at arbitrary times.
     pub fn written(&self) -> Option<Written> {
         Some(Written::below(self.process.as_ref()?.data().parent()?))
     }
 
-    /// Returns when this stands in the node's log.
+    /// Waits until the node's log contains this text.
     pub async fn logs(&self, text: &str) {
         let process = self.process.as_ref().expect("the log of a node that the test has started");
         eventually("it is logged", async || process.log().contains(text)).await;
@@ -310,7 +312,7 @@ impl Stage {
         Client::connect(self.plain).await
     }
 
-    /// A connection on which one is.
+    /// A connection that needs a password.
     pub async fn connect_sasl(&self) -> Client {
         Client::connect(self.sasl).await
     }
@@ -325,7 +327,7 @@ impl Stage {
         Client::connect(self.own().controller_sasl).await
     }
 
-    /// Where no password is needed.
+    /// The address of the listener that needs no password.
     pub fn address(&self) -> SocketAddr {
         self.plain
     }
@@ -334,17 +336,17 @@ impl Stage {
         self.own.as_ref().expect("such rows are for a node that the test has started")
     }
 
-    /// Where TLS is spoken, and a certificate says who somebody is.
+    /// The address of the TLS listener, where the certificate determines the principal.
     pub fn encrypted(&self) -> SocketAddr {
         self.own().encrypted
     }
 
-    /// Who signs certificates that are believed there.
+    /// The CA that this listener trusts.
     pub fn authority(&self) -> &Authority {
         &self.own().authority
     }
 
-    /// A connection on which a token of the identity provider is asked for.
+    /// A connection that needs a token of the identity provider.
     pub async fn connect_for_tokens(&self) -> Client {
         let trusting = self.authority().client(None);
         Client::connect_tls(self.own().for_tokens, trusting).await.expect("a handshake")
@@ -375,7 +377,7 @@ impl Stage {
         self.send(&frame(key, version, &[&[0xff, 0xff, 0], body].concat())).await
     }
 
-    /// The code in the answer to a request, or `closed`.
+    /// The error code in the response to a request, or `closed`.
     pub async fn ask<R: Request>(&self, version: i16, request: &R, find: impl Fn(&R::Response) -> i16) -> String {
         ask(&mut self.connect().await, version, request, find).await
     }
@@ -396,14 +398,14 @@ impl Stage {
     }
 }
 
-/// The code in the answer to a request on this connection, or `closed`.
+/// The error code in the response to a request on this connection, or `closed`.
 pub async fn ask<R: Request>(
     client: &mut Client,
     version: i16,
     request: &R,
     find: impl Fn(&R::Response) -> i16,
 ) -> String {
-    match tokio::time::timeout(PATIENCE, client.try_ask(version, request)).await {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, client.try_ask(version, request)).await {
         Ok(Ok(answer)) => code(find(&answer)),
         Ok(Err(ClientError::Closed)) => "closed".to_owned(),
         Ok(Err(ClientError::Answer(reason))) => format!("an answer that cannot be read: {reason}"),
@@ -414,7 +416,7 @@ pub async fn ask<R: Request>(
 /// What happens to a connection that sends this.
 pub async fn reaction(client: &mut Client, bytes: &[u8]) -> String {
     client.send_raw(bytes).await;
-    match tokio::time::timeout(PATIENCE, client.receive_raw()).await {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, client.receive_raw()).await {
         Ok(Some(_)) => "answered".to_owned(),
         Ok(None) => "closed".to_owned(),
         Err(_) => "silence".to_owned(),

@@ -1,4 +1,5 @@
-//! Tokens of an identity provider (OAUTHBEARER): signed by nobody or by somebody else, for others, too early and too late; and who becomes another on the way.
+//! OAUTHBEARER tokens: unsigned, signed with another key, for another audience, not yet valid and expired. Also
+//! re-authentication as another user.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ use wire::SaslAuthenticateRequest;
 use crate::hostile::logins::{handshake, metadata, say};
 use crate::hostile::stage::{Row, Stage, ask, row};
 
-/// Longer than clocks may differ, in seconds.
+/// Longer than the allowed clock skew, in seconds.
 const LONG: i64 = 3_600;
 
 pub const ROWS: &[Row] = &[
@@ -105,7 +106,7 @@ fn now() -> i64 {
     Clock::system().now_ms() / 1_000
 }
 
-/// What a good token says, with these claims instead of its own; null leaves one out.
+/// The claims of a valid token, with these overrides. A null removes a claim.
 fn claims(instead: &Value) -> String {
     let mut claims = json!({ "iss": ISSUER, "aud": AUDIENCE, "sub": "alice", "iat": now(), "exp": now() + LONG });
     let all = claims.as_object_mut().expect("claims have names");
@@ -122,7 +123,7 @@ async fn with_groups(it: &Stage, count: usize) -> String {
     changed(it, json!({ "groups": (0..count).map(|number| number.to_string()).collect::<Vec<_>>() })).await
 }
 
-/// A connection that has agreed on tokens.
+/// A connection that has negotiated OAUTHBEARER.
 async fn shaken(it: &Stage) -> Client {
     let mut client = it.connect_for_tokens().await;
     assert_eq!(handshake(&mut client, "OAUTHBEARER").await, "NONE");
@@ -133,8 +134,8 @@ async fn show(it: &Stage, token: &str) -> String {
     shown(&mut shaken(it).await, token).await
 }
 
-/// What somebody is answered who shows this token. A refusal is told in the words of the mechanism first; its code comes when the client has
-/// taken note.
+/// The result for a client that presents this token. A rejection first comes as the mechanism's own error, and the
+/// error code follows once the client has acknowledged that.
 async fn shown(client: &mut Client, token: &str) -> String {
     let first = bearer_token(token, &BTreeMap::new()).expect("it can be sent");
     let request = SaslAuthenticateRequest { auth_bytes: first.into(), ..Default::default() };
@@ -147,14 +148,14 @@ async fn shown(client: &mut Client, token: &str) -> String {
     if is_refused.get() { say(client, BEARER_NOTED).await } else { seen }
 }
 
-/// A connection that a good token has opened.
+/// A connection that has authenticated with a valid token.
 async fn opened(it: &Stage) -> Client {
     let mut client = shaken(it).await;
     assert_eq!(shown(&mut client, &it.key().sign(&claims(&json!({})))).await, "NONE");
     client
 }
 
-/// Shows a token for this user on a connection that is `alice`'s; and then, if that has failed, what can be asked on it.
+/// Presents a token for this user on a connection of `alice`. If that fails, also tries a request on the connection.
 async fn again(it: &Stage, user: &str) -> String {
     let mut client = opened(it).await;
     until_agreed(&mut client, "OAUTHBEARER").await;

@@ -1,4 +1,4 @@
-//! Fields: counts and lengths that lie, numbers written longer than they need be, what must not be null, names that are none.
+//! Fields: wrong counts and lengths, overlong varints, nulls in non-nullable fields, and invalid names.
 
 use types::Uuid;
 use wire::{

@@ -1,11 +1,12 @@
-//! `Written`: what a node has on disk, so that a row shows what it has changed there.
+//! `Written`: a listing of a node's files, which shows what a row has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use crate::hostile::bystander::OTHERS;
 
-/// Every folder and file below a directory, with the length of each log. What a node derives from its logs, whenever it likes, is left out.
+/// Every folder and file below a directory, with the length of each log. It omits the files that a node derives from
+/// its logs at arbitrary times.
 pub struct Written(BTreeMap<PathBuf, u64>);
 
 impl Written {
@@ -28,7 +29,7 @@ impl Written {
         Written(found)
     }
 
-    /// The topics in which something is not as it was before, and whatever else is, by name.
+    /// The names of the topics and other files that have changed since `before`.
     pub fn since(&self, before: &Written) -> String {
         let changed = self.0.keys().chain(before.0.keys()).filter(|path| self.0.get(*path) != before.0.get(*path));
         let names: BTreeSet<String> = changed.map(|path| topic_of(path)).filter(|name| name != OTHERS).collect();

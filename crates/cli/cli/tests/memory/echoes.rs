@@ -1,4 +1,4 @@
-//! Each of these is one small request that says something once, and whose answer would repeat it until it is larger than the budget.
+//! Small requests whose responses would repeat one of their values until they exceed the budget.
 
 use testkit::Client;
 use types::{ErrorCode, Str};

@@ -1,4 +1,4 @@
-//! Each of these sends the same on many connections, which stay open, and would take more than the budget if the node let it.
+//! Floods: each sends the same request on many connections that stay open, and would exceed the budget without a limit.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,17 +17,17 @@ use wire::{
 use crate::memory::remembered::COMMITTER;
 use crate::memory::{PARTITIONS, REPACKED, REPACKED_PARTITIONS, TOPIC, creation};
 
-pub const MOST_CONNECTIONS: usize = 5_000;
-/// A node that has not taken the bytes after so long does not want them.
+pub const MAX_CONNECTIONS: usize = 5_000;
+/// After this time, the client assumes that the node will not read the bytes.
 const SENDING: Duration = Duration::from_secs(3);
 
 type Open = Vec<TcpStream>;
 
-/// What a connection does when it has sent.
+/// What a connection does after it has sent its request.
 #[derive(Clone, Copy, PartialEq)]
 enum Then {
     Nothing,
-    /// It waits until an answer begins or the node closes it, and reads no further.
+    /// It waits for the start of a response or for the close, and reads no further.
     AwaitsAnswer,
 }
 
@@ -62,7 +62,7 @@ fn unfinished(announced: i32, sent: usize) -> Vec<u8> {
 
 pub async fn short_frames(address: SocketAddr) -> Open {
     let bytes = [&frame(0, &ApiVersionsRequest::default())[..], &unfinished(64_000, 60_000)].concat();
-    flood(address, MOST_CONNECTIONS, bytes, Then::AwaitsAnswer).await
+    flood(address, MAX_CONNECTIONS, bytes, Then::AwaitsAnswer).await
 }
 
 pub async fn long_frames(address: SocketAddr) -> Open {
@@ -131,7 +131,7 @@ fn packed() -> BatchBuilder {
     BatchBuilder::new(0).compression(Compression::new(Codec::Zstd))
 }
 
-/// One record with two million empty headers, to a topic that packs it anew.
+/// One record with two million empty headers, to a topic that recompresses it.
 pub async fn headers(address: SocketAddr) -> Open {
     let mut builder = packed();
     builder.append_record(1, None, None, std::iter::repeat_n((&[][..], None), 2_000_000));
@@ -166,7 +166,7 @@ pub async fn wrong_records(address: SocketAddr) -> Open {
     flood(address, 1, frame(9, &request), Then::AwaitsAnswer).await
 }
 
-/// Each topic that could be made is answered with all its settings.
+/// The response has all configs of each topic that could be created.
 pub async fn trial_topics(address: SocketAddr) -> Open {
     let mut request = creation((0..1_800).map(|number| (number.to_string(), 1)));
     request.validate_only = true;

@@ -1,6 +1,6 @@
-//! The program stays within `vltava.memory.bytes`, whatever is sent: first everything that it remembers is filled until it refuses, then
-//! one flood after the other comes on top. After each step the system is asked for the most that the process has ever had, and a client that has
-//! been there all the time writes a record.
+//! The program stays within `vltava.memory.bytes`, whatever clients send. The test first fills each kind of state until
+//! the node rejects more, and then adds one flood after the other. After each step it checks the process's peak memory,
+//! and a client that has been connected throughout writes a record.
 
 mod echoes;
 mod floods;
@@ -12,9 +12,9 @@ use testkit::{BrokerProcess, Client, eventually_eq, produce_request};
 use wire::create_topics_request::{Config, Topic};
 use wire::{CreateTopicsRequest, FindCoordinatorRequest};
 
-/// The smallest budget that there is.
+/// The smallest allowed budget.
 const BUDGET: u64 = 256 << 20;
-/// What the code of a release takes at the most; that of a build for tests is several times as large.
+/// The maximum code size of a release build. That of a test build is several times as large.
 const CODE: u64 = 20 << 20;
 /// Twice as many as a node with so little memory has: each can take memory at the same moment.
 const THREADS: usize = 4;
@@ -25,7 +25,7 @@ const PARTITIONS: i32 = 100;
 /// A topic with a compression of its own.
 const REPACKED: &str = "repacked";
 const REPACKED_PARTITIONS: i32 = 1_000;
-/// The topic of the client that means no harm.
+/// The topic of the well-behaved client.
 const OTHERS: &str = "others";
 
 struct Watched {
@@ -130,7 +130,7 @@ async fn restart_takes_no_memory_for_the_history_of_the_metadata_log() {
 async fn fill_and_flood(with_slow_steps: bool) {
     let mut node = Watched::start().await;
     if node.process.most_resident_data_bytes().is_none()
-        || runtime::raise_open_file_limit() < 2 * floods::MOST_CONNECTIONS as u64
+        || runtime::raise_open_file_limit() < 2 * floods::MAX_CONNECTIONS as u64
     {
         return testkit::skipped("this system does not tell the memory of a process, or allows too few connections");
     }

@@ -1,4 +1,4 @@
-//! Each of these makes the node remember things of one kind until it refuses.
+//! Each function fills one kind of the node's state until the node rejects more.
 
 use batch::BatchBuilder;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use crate::memory::{PARTITIONS, TOPIC, creation};
 /// Groups with offsets have this name, and a number.
 pub const COMMITTER: &str = "committer";
 
-/// Takes steps until one is answered with this code. They would take several times the budget.
+/// Repeats a step until it fails with this code. All steps together would take several times the budget.
 async fn until(refusal: ErrorCode, steps: usize, mut step: impl AsyncFnMut(usize) -> i16) {
     for number in 0..steps {
         match ErrorCode::from_code(step(number).await) {

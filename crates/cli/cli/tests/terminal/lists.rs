@@ -57,7 +57,7 @@ async fn topics_sort_by_size_and_a_short_history_lists_none_as_unused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_id_commands_no_terminal() {
+async fn control_characters_in_a_client_id_are_escaped() {
     let user = User::with_orders(&[("vltava.history.enable", "true")]).await;
     user.write("client.properties", "client.id=evil\\u001b[2J\n");
     user.write("line", "a\n");

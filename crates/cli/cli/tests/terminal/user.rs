@@ -59,7 +59,7 @@ impl User {
         std::fs::write(self.path(name), content).expect("a file can be written");
     }
 
-    /// A command that is not told where the broker is. Its words are separated by single spaces.
+    /// A command without the broker's address. Its words are separated by single spaces.
     pub(crate) fn bare(&self, line: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_vltava"));
         command.args(line.split(' ')).current_dir(self.directory.path()).stdin(Stdio::null());
