@@ -91,7 +91,7 @@ enum Pattern {
     Prefixed,
 }
 
-/// What entries are about: `ResourcePattern`, and its filter.
+/// The resource of an ACL: Kafka's `ResourcePattern`, or its filter.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct About {
     kind: AclResourceType,
@@ -99,7 +99,7 @@ struct About {
     pattern: Pattern,
 }
 
-/// Who may or may not do what, and from where: `AccessControlEntry`.
+/// The principal, host, operation and permission of an ACL: Kafka's `AccessControlEntry`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
     principal: String,
@@ -135,7 +135,7 @@ fn kind_name(kind: AclResourceType) -> &'static str {
     }
 }
 
-/// Entries by what they are about.
+/// ACL entries by resource.
 type Entries = BTreeMap<About, Vec<Entry>>;
 
 impl Acls {
@@ -233,7 +233,7 @@ impl Acls {
         Ok(entries)
     }
 
-    /// What is to be added or removed.
+    /// The ACLs to add or remove.
     fn wanted(&self) -> Result<Entries, Failure> {
         use AclOperation::*;
         let about = self.about();

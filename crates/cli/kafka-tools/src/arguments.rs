@@ -1,5 +1,5 @@
-//! Kafka's ways with arguments: long flags may be shortened, may have one hyphen, and the last of a repeated flag counts. A
-//! wrong call ends with exit code 1.
+//! Kafka's argument conventions: long flags may be abbreviated or have one hyphen, and the last of a repeated flag
+//! wins. A usage error has exit code 1.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -11,9 +11,9 @@ use terminal::exit::Failure;
 
 use super::deprecated;
 
-/// The version of Apache Kafka whose flags and output these are; scripts ask for it, and compare it as a whole.
+/// The version of Apache Kafka whose flags and output the tools follow. Scripts compare the whole string.
 const KAFKA_VERSION: &str = "4.4.0";
-/// What Kafka's admin gives a call.
+/// The default API timeout of Kafka's admin client.
 const KAFKA_TIMEOUT_MS: u64 = 60_000;
 
 /// Connection options for most tools.
@@ -61,7 +61,7 @@ impl EitherBootstrap {
     }
 }
 
-/// A connection with Kafka's patience.
+/// Connects with Kafka's default timeout.
 pub(crate) fn connect(
     bootstrap_server: Option<String>,
     bootstrap_controller: Option<String>,
@@ -78,12 +78,12 @@ pub(crate) fn connect(
     }
 }
 
-/// A tool as a command, with Kafka's ways.
+/// A tool's clap command, with Kafka's conventions.
 pub(crate) fn command<T: CommandFactory>(name: &'static str) -> Command {
     T::command().name(name).infer_long_args(true).args_override_self(true)
 }
 
-/// Reads the arguments of a tool; the code to end with where they are wrong, or where only help was wanted.
+/// Parses a tool's arguments. Returns the exit code instead if they are invalid or only request the help.
 pub(crate) fn read<T: CommandFactory + FromArgMatches>(
     name: &'static str,
     arguments: Vec<OsString>,
@@ -111,7 +111,7 @@ fn parse(
     let parsed = command.try_get_matches_from_mut(words).and_then(|matches| take(&matches));
     parsed.map_err(|error| {
         let code = if error.use_stderr() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
-        // Nobody listens: there is nobody to tell either.
+        // If the output is closed, the error cannot be reported either.
         let _ = error.print();
         code
     })?;

@@ -97,7 +97,7 @@ const RESOURCES: [(&str, ConfigResourceKind); 5] = [
     ("groups", ConfigResourceKind::Group),
 ];
 
-/// What the tool is about.
+/// The kind of entity that the call addresses.
 enum Subject {
     Settings(Entity),
     Quotas(quotas::Owner),

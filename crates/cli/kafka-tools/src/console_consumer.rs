@@ -70,7 +70,7 @@ impl ConsoleConsumer {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
         let formatter = self.formatting.formatter()?.for_standard_output();
         let config = self.config()?;
-        // What a group reads is committed unless that was turned off; then it is only what was printed.
+        // A group commits its offsets unless that was turned off, and then only for the records that were printed.
         let commits = config.auto_commit && self.partition.is_none();
         let mut consumer = Consumer::new(ConsumerConfig { auto_commit: false, ..config })?;
         warn_while_unreachable(consumer.admin());
@@ -163,7 +163,7 @@ impl ConsoleConsumer {
             (Some(group), _) => set(&mut pairs, "group.id", group),
             (None, Some(_)) => {}
             (None, None) => {
-                // A group that nobody reads in again: its offsets would only be in the way.
+                // This group is never used again, so its offsets would only be clutter.
                 set(&mut pairs, "group.id", &format!("console-consumer-{}", Random::system().next_u64() % 100_000));
                 default(&mut pairs, "enable.auto.commit", "false");
             }

@@ -85,7 +85,7 @@ pub(crate) struct ConsoleProducer {
 }
 
 const LINE_READER: &str = "org.apache.kafka.tools.LineMessageReader";
-/// Kafka's default for a batch to wait.
+/// The default `linger.ms` of Kafka's tool.
 const LINGER_MS: &str = "1000";
 
 impl ConsoleProducer {
@@ -119,7 +119,7 @@ impl ConsoleProducer {
                 Err(Unread::TooLong(words)) => Err(Failure::new(words)),
                 Ok(Err(words)) | Err(Unread::Failed(words)) => break Some(Failure::new(words)),
             };
-            // Without --sync a record that cannot be sent does not keep the others from it, as in Kafka's tool.
+            // Without --sync, a record that fails does not stop the others, as in Kafka's tool.
             let settled = match (sent, self.sync) {
                 (Ok(()), true) => sending.settle(&mut stop).await,
                 (outcome, _) => outcome,

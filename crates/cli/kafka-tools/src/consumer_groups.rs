@@ -1,6 +1,6 @@
-//! `kafka-consumer-groups`: what it can be asked. What it answers is in `consumer_groups/`.
+//! `kafka-consumer-groups`: its flags. The output is built in `consumer_groups/`.
 //!
-//! Like Kafka's tool it ends with exit code 0 even where the cluster refuses; only a wrong call ends with 1.
+//! As in Kafka's tool, the exit code is 0 even if the cluster returns an error. Only a usage error gives 1.
 
 pub(super) mod describe;
 pub(super) mod offsets;
@@ -223,7 +223,7 @@ impl ConsumerGroups {
     }
 }
 
-/// Why the tool stops: called wrongly, or refused by the cluster.
+/// Why the tool stops: a usage error, or an error from the cluster.
 enum Trouble {
     Call(String),
     Cluster(String),

@@ -73,7 +73,7 @@ pub(crate) struct ConsumerPerfTest {
 pub(super) const POLL: Duration = Duration::from_millis(100);
 pub(super) const MEGABYTE: f64 = 1024.0 * 1024.0;
 
-/// What has been read.
+/// The totals of the records read.
 #[derive(Clone, Copy, Default)]
 struct Read {
     records: u64,
@@ -111,7 +111,7 @@ impl ConsumerPerfTest {
         Ok(Printed::new())
     }
 
-    /// What was read, and how long it took until there was something to read.
+    /// Returns the totals, and the time until there was something to read.
     async fn read(&self, consumer: &mut Consumer, clock: &Clock) -> Result<(Read, Duration), Failure> {
         let (began, mut joining) = (Instant::now(), None);
         let (mut read, mut reported) = (Read::default(), Read::default());

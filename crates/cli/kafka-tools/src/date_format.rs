@@ -10,7 +10,7 @@ pub(crate) struct DateFormat(String);
 const LETTERS: &str = "yMdHmsS";
 
 impl DateFormat {
-    /// Reads a format; a letter that is not known is refused.
+    /// Parses a format, and rejects unknown letters.
     pub(crate) fn parse(text: &str) -> Result<DateFormat, String> {
         let mut quoted = false;
         for letter in text.chars() {

@@ -120,7 +120,7 @@ impl DelegationTokens {
     }
 }
 
-/// A negative time is the server's own.
+/// A negative time selects the server's default.
 fn period(ms: i64) -> Option<Duration> {
     u64::try_from(ms).ok().map(Duration::from_millis)
 }

@@ -1,6 +1,7 @@
-//! Flags that Kafka renamed: the old names still work, and the tool says the new one on standard output, as Kafka's does.
+//! Flags that Kafka has renamed. The old names still work, and the tool prints the new one on standard output, as
+//! Kafka's does.
 //!
-//! To the parser an old name is an alias; which of the names was used is only in the words themselves.
+//! The parser treats an old name as an alias, so only the raw arguments show which name was used.
 
 use std::ffi::OsString;
 
@@ -9,7 +10,7 @@ struct Renamed {
     tool: &'static str,
     old: &'static str,
     now: &'static str,
-    /// What stands before and after the old name.
+    /// The warning's text before and after the old name.
     says: (&'static str, &'static str),
 }
 
@@ -42,7 +43,7 @@ const fn row(tool: &'static str, old: &'static str, now: &'static str, says: (&'
     Renamed { tool, old, now, says }
 }
 
-/// What the tool says of the old names among the words.
+/// The warnings for the old names among the arguments.
 pub(super) fn warnings(tool: &str, words: &[OsString]) -> Vec<String> {
     let used = |old: &str| {
         words.iter().filter_map(|word| word.to_str()).any(|word| word.split('=').next().is_some_and(|flag| flag == old))
@@ -59,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_old_name_is_told_once_and_only_by_its_tool() {
+    fn an_old_name_gets_one_warning_and_only_from_its_tool() {
         let words = ["--property", "a=b", "--property=c=d", "--topic", "x"].map(OsString::from);
         assert_eq!(
             warnings("kafka-console-consumer", &words),

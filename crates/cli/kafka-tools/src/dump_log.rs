@@ -65,7 +65,7 @@ pub(crate) struct DumpLog {
     value_decoder_class: Option<String>,
 }
 
-/// What does not fit, by file, for the end of the output.
+/// The mismatches of each file, for the end of the output.
 #[derive(Default)]
 struct Mismatches {
     index: BTreeMap<PathBuf, Vec<(i64, i64)>>,
@@ -182,7 +182,7 @@ impl DumpLog {
                 let (key, value) = self.decoder().texts(record.key.as_ref(), record.value.as_ref());
                 let has_key = key.is_some();
                 key.iter().for_each(|key| line.push_str(&format!("key: {key}")));
-                // What follows a key or the fields in front stands behind a space of its own.
+                // A separate space precedes whatever follows a key or the leading fields.
                 if has_key {
                     line.push(' ');
                 } else if value.is_none() {

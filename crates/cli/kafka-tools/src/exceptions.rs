@@ -8,7 +8,7 @@ use super::printed::message;
 /// The package of the exceptions.
 const PACKAGE: &str = "org.apache.kafka.common.errors";
 
-/// The exception's class for a code. Most are called like the code.
+/// The exception class of an error code. Most are named after the code.
 pub(crate) fn class(code: ErrorCode) -> String {
     use ErrorCode::*;
     let name = match code {

@@ -1,4 +1,4 @@
-//! `kafka-features`, and the two verbs that `kafka-storage` shares with it.
+//! `kafka-features`, and the two subcommands that `kafka-storage` shares with it.
 
 use std::collections::BTreeMap;
 
@@ -112,7 +112,7 @@ async fn describe(admin: &Admin, node: Option<i32>, printed: &mut Printed) -> Re
     Ok(())
 }
 
-/// Kafka's words for a version that is none.
+/// Kafka's message for an unknown version.
 fn unknown_version(name: &str) -> Failure {
     let known: Vec<&str> = MetadataVersion::all().map(MetadataVersion::name).collect();
     Failure::new(format!("Unknown metadata.version {name}. Supported metadata.version are {}", known.join(", ")))

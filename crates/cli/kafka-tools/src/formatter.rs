@@ -13,7 +13,7 @@ pub(crate) const DEFAULT: &str = "org.apache.kafka.tools.consumer.DefaultMessage
 /// A formatter with its properties.
 #[derive(Clone, Debug)]
 pub(crate) enum Formatter {
-    /// What the properties ask for.
+    /// Prints the columns that the properties select.
     Default(Box<Columns>),
     /// The same, also logged.
     Logging(Box<Columns>),
@@ -115,12 +115,12 @@ impl Formatter {
         match self {
             Formatter::NoOp => Ok(()),
             Formatter::Coordinator(log, kinds) => {
-                // Markers of transactions never come here, and what has no key is no record of a coordinator.
+                // Transaction markers never get here, and every coordinator record has a key.
                 let Some(key) = &record.key else { return Ok(()) };
                 let told = document(*log, kinds, key, record.value.as_ref());
                 let told =
                     told.map_err(|error| format!("Could not read record at offset {} due to: {error}", record.offset))?;
-                // No line's end, as with Kafka's.
+                // Kafka's formatters print no line break here.
                 output.extend(terminal::json(told.unwrap_or_default()).into_bytes());
                 Ok(())
             }
@@ -188,7 +188,8 @@ impl Columns {
     }
 
     fn print(&self, record: &ConsumerRecord, delivery: Option<i16>, output: &mut Vec<u8>) -> Result<(), String> {
-        // Each column that is printed, in Kafka's order; between two stands the separator, behind the last the line's end.
+        // The printed columns, in Kafka's order. The key separator goes between them, and the line separator after the
+        // last.
         let printed = [
             self.timestamp,
             self.partition,
@@ -291,7 +292,7 @@ impl Deserializer {
             Deserializer::Long => i64::from_be_bytes(exactly(bytes).ok_or_else(|| wrong(8))?).to_string(),
             Deserializer::Float => {
                 let number = f32::from_be_bytes(exactly(bytes).ok_or_else(|| wrong(4))?);
-                // By way of its own digits: widened, 0.1 is 0.10000000149011612.
+                // Convert through the decimal digits, because widening turns 0.1 into 0.10000000149011612.
                 decimal(number.to_string().parse().unwrap_or(f64::from(number)))
             }
             Deserializer::Double => decimal(f64::from_be_bytes(exactly(bytes).ok_or_else(|| wrong(8))?)),
@@ -341,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_stand_in_kafkas_order() {
+    fn columns_are_in_kafkas_order() {
         let all = [
             ("print.timestamp", "true"),
             ("print.partition", "true"),
@@ -421,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_said() {
+    fn undecodable_input_is_reported() {
         let long = [("value.deserializer", "LongDeserializer")];
         assert!(print(&long, &record()).is_err_and(|why| why.contains("not 8")));
         assert!(print(&[("key.deserializer", "com.example.Mine")], &record()).is_err());

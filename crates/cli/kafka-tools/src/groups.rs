@@ -33,8 +33,8 @@ pub(crate) struct Groups {
     protocol: Option<String>,
 }
 
-/// No column is narrower.
-const NARROWEST: usize = 20;
+/// The minimum width of a column.
+const MIN_COLUMN_WIDTH: usize = 20;
 
 impl Groups {
     pub(crate) async fn run(self) -> Result<Printed, Failure> {
@@ -49,9 +49,9 @@ impl Groups {
         let groups = listed.found.into_iter().filter(|group| self.fits(group)).collect();
         let groups =
             java::in_hash_order(groups, java::ANY_SIZE, |group: &GroupListing| java::string_hash(&group.group_id));
-        // One width for all columns, and a space behind each cell but those of the header.
+        // All columns have one width, and a space follows each cell except in the header.
         let lengths = groups.iter().flat_map(|group| [&group.group_id, &group.protocol_type]).map(String::len);
-        let width = lengths.max().unwrap_or(0).max(NARROWEST);
+        let width = lengths.max().unwrap_or(0).max(MIN_COLUMN_WIDTH);
         let mut printed = Printed::new();
         printed.line(format!("{:<width$} {:<width$} {:<width$}", "GROUP", "TYPE", "PROTOCOL"));
         for group in &groups {

@@ -1,13 +1,12 @@
-//! The order in which Java's hash maps give their entries back. Kafka's tools print some lists in it, and scripts have been
-//! written against that.
+//! The iteration order of Java's hash maps. Kafka's tools print some lists in this order, and scripts rely on it.
 //!
-//! An entry stands in the bucket that its hash code, with the upper half mixed into the lower, has in a table that doubles
-//! whenever it is three quarters full; within a bucket the first stays first.
+//! An entry's bucket follows from its hash code, with the upper half mixed into the lower. The table doubles when it is
+//! three quarters full. Entries within a bucket keep their insertion order.
 
 pub(crate) use commands::log::described::double;
 use types::{SharedSort, TopicPartition};
 
-/// Buckets of a map that was made without a size.
+/// The number of buckets in a map with the default capacity.
 pub(crate) const ANY_SIZE: usize = 16;
 
 /// `String.hashCode()`.
@@ -21,7 +20,7 @@ pub(crate) fn partition_hash(key: &TopicPartition) -> i32 {
     first.wrapping_mul(31).wrapping_add(string_hash(&key.topic))
 }
 
-/// The items as a hash map gives them back that took them in this order. `size` is what the map was made for.
+/// The items in the iteration order of a hash map into which they were inserted. `size` is its initial capacity.
 pub(crate) fn in_hash_order<T>(items: Vec<T>, size: usize, hash: impl Fn(&T) -> i32) -> Vec<T> {
     let order = bucket_order(items.iter().map(hash).collect(), size);
     let mut items: Vec<Option<T>> = items.into_iter().map(Some).collect();
@@ -42,18 +41,18 @@ fn bucket_order(hashes: Vec<i32>, size: usize) -> Vec<usize> {
     order
 }
 
-/// The items as the copy of a hash map gives them back: a copy is made for a third more than it takes.
+/// The items in the iteration order of a hash map's copy, whose capacity is a third more than its size.
 pub(crate) fn copied<T>(items: Vec<T>, hash: impl Fn(&T) -> i32) -> Vec<T> {
     let size = items.len() * 4 / 3 + 1;
     in_hash_order(items, size, hash)
 }
 
-/// Texts as a map of texts gives them back.
+/// Strings in the iteration order of a hash map.
 pub(crate) fn texts<T: AsRef<str>>(items: Vec<T>) -> Vec<T> {
     in_hash_order(items, ANY_SIZE, |text| string_hash(text.as_ref()))
 }
 
-/// Partitions as a map of partitions gives them back.
+/// Partitions in the iteration order of a hash map.
 pub(crate) fn partitions(items: Vec<TopicPartition>) -> Vec<TopicPartition> {
     in_hash_order(items, ANY_SIZE, partition_hash)
 }
@@ -85,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn small_keys_stand_in_the_order_of_their_buckets() {
+    fn small_keys_are_in_bucket_order() {
         let order = texts(vec!["p", "b", "a", "q"]);
         // p is 112 and in the bucket 0, q is 113 and in bucket 1 like a (97), which came first.
         assert_eq!(order, ["p", "a", "q", "b"]);

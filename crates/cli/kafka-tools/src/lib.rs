@@ -1,7 +1,7 @@
 //! Apache Kafka's own tools under their own names: `vltava kafka-topics …`, or a link named `kafka-topics` or `kafka-topics.sh`.
 //!
-//! Flags, output and exit codes are Kafka's; what is done is done by the same code as for Vltava's own verbs. One file per
-//! tool, one row per tool in `TOOLS`.
+//! The flags, output and exit codes are Kafka's. The work is done by the same code as in Vltava's own subcommands. Each
+//! tool has one file, and one row in `TOOLS`.
 
 mod acls;
 mod arguments;
@@ -111,7 +111,7 @@ tools! {
     "kafka-verifiable-share-consumer" verifiable_share_consumer::VerifiableShareConsumer,
 }
 
-/// Runs the tool that the program was called as, or that its first argument names; `None` where that is no tool.
+/// Runs the tool that the program's name or its first argument names. Returns `None` if neither names a tool.
 pub fn run(words: &[OsString]) -> Option<ExitCode> {
     let (own_name, first) = (words.first(), words.get(1));
     let called = own_name.and_then(|path| tool(Path::new(path).file_name()?.to_str()?)).map(|tool| (tool, 1));
@@ -156,7 +156,8 @@ mod tests {
         commands().for_each(|command| command.debug_assert());
     }
 
-    /// Every flag of Apache Kafka 4.4.0's tools, a line for each tool and for each of its verbs. `--version` is not a flag to the parser.
+    /// Every flag of Apache Kafka 4.4.0's tools, with a line for each tool and each subcommand. `--version` is not a
+    /// flag to the parser.
     const FLAGS: &str = include_str!("flags.txt");
 
     #[test]

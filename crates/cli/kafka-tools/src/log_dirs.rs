@@ -66,7 +66,7 @@ impl LogDirs {
     }
 }
 
-/// The fields stand in the order in which Kafka's tool writes them.
+/// The fields are in the order in which Kafka's tool writes them.
 fn document(directories: Each<String, LogDir>, topics: &BTreeSet<String>) -> String {
     let paths: Vec<String> = java::texts(directories.keys().cloned().collect());
     let told = paths.iter().filter_map(|path| Some((path, directories.get(path)?))).map(|(path, directory)| {

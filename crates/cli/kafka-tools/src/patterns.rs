@@ -1,4 +1,5 @@
-//! Topics by patterns, as Kafka's tools take them: a regular expression that must fit the whole name, where a comma is an "or".
+//! Topic patterns as in Kafka's tools: a regular expression that must match the whole name, in which a comma means
+//! "or".
 
 use regex::Regex;
 use terminal::exit::Failure;
@@ -7,7 +8,7 @@ use terminal::exit::Failure;
 pub(crate) fn include_list(text: &str) -> Result<Regex, Failure> {
     let pattern = text.trim().replace(',', "|").replace(' ', "");
     let pattern = pattern.trim_matches(['"', '\'']);
-    // Checked alone first: what is put around it must not close a group that it has left open.
+    // Check the pattern alone first, because the wrapper must not close a group that the pattern has left open.
     let whole = Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
     whole.map_err(|_| Failure::new(format!("{text} is an invalid regex.")))
 }

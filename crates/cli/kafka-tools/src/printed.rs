@@ -1,4 +1,4 @@
-//! What a tool of Kafka prints, and how it ends.
+//! The output and the exit code of a Kafka tool.
 
 use std::fmt::Display;
 use std::process::ExitCode;
@@ -13,11 +13,11 @@ pub(crate) struct Printed {
     out: String,
     err: String,
     failed: bool,
-    /// Is what has gathered printed from time to time?
+    /// Whether the buffer is flushed whenever it is full.
     streams: bool,
 }
 
-/// So much gathers before it is printed, where a tool has much to say.
+/// The buffer size at which a streaming tool prints.
 const GATHERED_BYTES: usize = 64 * 1024;
 
 impl Printed {
@@ -34,7 +34,7 @@ impl Printed {
     pub(crate) fn line(&mut self, line: impl Display) {
         self.out.push_str(&format!("{line}\n"));
         if self.streams && self.out.len() >= GATHERED_BYTES {
-            // What cannot be written now cannot be written at the end either, and is told there.
+            // If this write fails, the final one fails too and reports the error.
             let _ = terminal::print(&terminal::data(&self.out));
             self.out.clear();
         }
@@ -81,11 +81,11 @@ impl Printed {
 
 fn eprint_all(text: &str) {
     use std::io::Write;
-    // Nobody listens: there is nobody to tell either.
+    // If standard error is closed, the error cannot be reported either.
     let _ = std::io::stderr().write_all(text.as_bytes());
 }
 
-/// The words of an error for Kafka's tools: the server's own where it gave some. They do not advise: that is said of our verbs.
+/// An error's text for Kafka's tools: the server's message, if there is one. Only Vltava's own subcommands add advice.
 pub(crate) fn message(error: &AdminError) -> String {
     match error {
         AdminError::Refused { message: Some(message), .. } if !message.is_empty() => terminal::name(message),

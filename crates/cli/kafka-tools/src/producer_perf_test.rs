@@ -85,9 +85,9 @@ enum KeyDistribution {
     Random,
 }
 
-/// Where transactions are committed if no duration is given.
+/// The duration of a transaction if none is given.
 const TRANSACTION_MS: u64 = 3_000;
-/// Records whose time is kept, so that memory does not grow with the number of records.
+/// The maximum number of latency samples, so that memory does not grow with the number of records.
 const SAMPLES: u64 = 500_000;
 const MEGABYTE: f64 = 1024.0 * 1024.0;
 
@@ -158,7 +158,7 @@ impl ProducerPerfTest {
             let (done, warmup) = (done.clone(), number < self.warmup_records);
             tokio::spawn(async move {
                 match delivery.await {
-                    // The measurement may have ended with an error: then nobody counts any more.
+                    // The receiver is gone if the measurement has ended with an error.
                     Ok(_) => drop(done.send(Done { latency: sent.elapsed(), bytes, warmup })),
                     Err(error) => terminal::error(&error.to_string()),
                 }
@@ -229,9 +229,9 @@ impl ProducerPerfTest {
 /// The largest `--payload-file`, which is held in memory.
 const MAX_PAYLOAD_BYTES: usize = 512 * 1024 * 1024;
 
-/// What records hold.
+/// The source of record values.
 enum Payloads {
-    /// Capital letters by chance, the same in every run.
+    /// Random capital letters, the same in every run.
     Letters(Vec<u8>, Random),
     /// One of these.
     OneOf(Vec<Vec<u8>>, Random),
@@ -258,7 +258,7 @@ impl Payloads {
     }
 }
 
-/// Counts what is acknowledged, prints the numbers of each interval, and gives the summary back.
+/// Counts the acknowledged records, prints the figures of each interval, and returns the summary.
 async fn measure(
     mut results: mpsc::UnboundedReceiver<Done>,
     expected: u64,
@@ -272,7 +272,7 @@ async fn measure(
     let mut steady = !has_warmup;
     while let Some(done) = results.recv().await {
         if !steady && !done.warmup {
-            // The measurement begins with the first record behind the warm-up.
+            // The measurement begins with the first record after the warm-up.
             (all, window, steady) = (Window::new(), Window::new(), true);
         }
         all.add(&done);
@@ -349,7 +349,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn payloads_are_what_was_asked_for() {
+    fn payloads_follow_the_flags() {
         let mut letters = Payloads::Letters(vec![0; 11], Random::seeded(0));
         assert!(letters.next(0).iter().all(u8::is_ascii_uppercase));
         assert_eq!(Payloads::Numbers(Vec::new()).next(7), b"7");

@@ -1,5 +1,5 @@
-//! `kafka-reassign-partitions`: what it can be asked. Carrying plans out is in `execute.rs`, looking at them in `verify.rs`,
-//! throttles in `throttles.rs`.
+//! `kafka-reassign-partitions`: its flags. `execute.rs` runs plans, `verify.rs` checks them, and `throttles.rs` sets
+//! throttles.
 
 mod execute;
 mod throttles;
@@ -101,7 +101,7 @@ impl ReassignPartitions {
                 execute::cancel(&self, &admin, &plan, &directories, &mut printed).await
             }
         };
-        // Kafka's tool says even this on standard output.
+        // Kafka's tool prints even this error on standard output.
         if let Err(failure) = done {
             printed.line(failure);
             printed.fail();
@@ -169,7 +169,7 @@ fn topics(bytes: &[u8]) -> Result<BTreeSet<String>, String> {
     Ok(topics)
 }
 
-/// Where the partitions of these topics are.
+/// The current replicas of these topics' partitions.
 async fn assignment_of(admin: &Admin, topics: BTreeSet<String>) -> Result<Plan, Failure> {
     let mut current = Plan::new();
     for (name, outcome) in admin.describe_topics(topics).await {
@@ -180,7 +180,7 @@ async fn assignment_of(admin: &Admin, topics: BTreeSet<String>) -> Result<Plan, 
     Ok(current)
 }
 
-/// The directory of each replica, as far as its broker tells.
+/// The directory of each replica, if its broker reports it.
 async fn directories_of(admin: &Admin, plan: &Plan) -> Directories {
     let brokers: BTreeSet<i32> = plan.values().flatten().copied().collect();
     let mut directories = Directories::new();

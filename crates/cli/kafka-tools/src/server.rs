@@ -32,7 +32,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     },
 ];
 
-/// Where a node in the background writes what it has to say; Kafka's variable and file.
+/// Kafka's variable and file for the output of a node in the background.
 const LOG_DIR: &str = "LOG_DIR";
 const CONSOLE_FILE: &str = "kafkaServer.out";
 
@@ -79,9 +79,9 @@ pub(super) fn in_background(name: &str, arguments: &[&OsStr]) -> Result<(), Fail
         Failure::new(format!("cannot write {}: {error}; set ${LOG_DIR} to a writable directory", path.display()))
     })?;
     let mut process = Process::new(std::env::current_exe()?);
-    // The program may have the name of this tool, which would be taken for what is to be done.
+    // The program may have been called by this tool's name, which would select the tool again.
     process.arg0("vltava").args(arguments);
-    // A process group of its own: Ctrl-C in this terminal is not meant for it.
+    // In its own process group, the node does not get this terminal's Ctrl-C.
     process.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).process_group(0).spawn()?;
     Ok(())
 }
@@ -151,7 +151,7 @@ struct Node {
 }
 
 impl Node {
-    /// Of each key the last value counts. `None` where its file cannot be read: nobody knows which node it is then.
+    /// The last value of a key wins. `None` if the node's file cannot be read, so that the node cannot be identified.
     fn settings(&self) -> Option<Vec<(String, String)>> {
         let Some(file) = &self.file else { return Some(self.set.clone()) };
         let directory = Path::new("/proc").join(&self.pid).join("cwd");

@@ -55,7 +55,7 @@ impl Storage {
     }
 }
 
-/// What Kafka's tool says about directories that it has formatted, in the order of its map.
+/// Prints the message of Kafka's tool for the formatted directories, in the order of its hash map.
 fn tell(formatted: &Formatted, printed: &mut Printed) {
     if formatted.directories.is_empty() {
         return printed.line("All of the log directories are already formatted.");
@@ -74,7 +74,7 @@ fn tell(formatted: &Formatted, printed: &mut Printed) {
     }
 }
 
-/// The records that a cluster begins with, as Java prints them. What could be used to log in is hidden, which Kafka's tool does not do.
+/// The bootstrap records as Java prints them. Unlike Kafka's tool, this hides the credentials.
 fn bootstrap(bootstrap: &Bootstrap) -> String {
     let level = bootstrap.metadata_version.level();
     let mut features: Vec<(&str, i16)> =
@@ -106,7 +106,7 @@ fn random_uuid() -> Uuid {
     }
 }
 
-/// A directory's problems are told all at once; with any the tool ends with exit code 1.
+/// Reports all problems of a directory at once. Any problem gives exit code 1.
 fn info(config: &Path, printed: &mut Printed) -> Result<(), Failure> {
     let (settings, _) = config_file::load(Some(config), &[])?;
     let mut paths: BTreeSet<&str> = settings.log_dirs().iter().map(String::as_str).collect();
@@ -165,7 +165,7 @@ mod tests {
     use records::UserScramCredentialRecord;
 
     #[test]
-    fn what_a_cluster_begins_with_is_printed_as_java_does_and_without_keys() {
+    fn bootstrap_records_are_printed_as_in_java_and_without_keys() {
         let user = UserScramCredentialRecord {
             name: "a".into(),
             mechanism: 1,

@@ -125,7 +125,7 @@ impl Topics {
         Ok(printed)
     }
 
-    /// Flags that do not go together.
+    /// Rejects flags that exclude each other.
     fn check(&self) -> Result<(), Failure> {
         let unwell = self.unwell().asked();
         let alone = |set: bool, flag: &str, fits: bool| match set && !fits {
@@ -208,7 +208,7 @@ impl Topics {
         Ok(())
     }
 
-    /// The names that fit, sorted.
+    /// The matching names, sorted.
     async fn matching(&self, admin: &Admin) -> Result<Vec<String>, String> {
         let pattern: Option<Regex> = match &self.topic {
             Some(text) => Some(include_list(text).map_err(|_| format!("{text} is an invalid regex."))?),
@@ -264,7 +264,7 @@ impl Topics {
                 let names = self.existing(admin).await?;
                 let size = names.len();
                 let found = gather(admin, &names).await.map_err(|error| message(&error))?;
-                // Kafka's client has a map of answers to come, a copy of it, and a map of those that came.
+                // Kafka's client passes the results through a map of futures, a copy of that map, and a map of results.
                 let hash = |(name, _): &(String, _)| java::string_hash(name);
                 let asked = java::in_hash_order(found.into_iter().collect(), size, hash);
                 let came = java::in_hash_order(java::copied(asked, hash), size, hash);

@@ -144,7 +144,7 @@ async fn list(admin: &Admin, filter: &TransactionFilter, printed: &mut Printed) 
         return Err(failed(error));
     }
     let ids: Vec<&str> = listed.found.iter().map(|it| it.transactional_id.as_str()).collect();
-    // The list does not say who coordinates; the descriptions do.
+    // The listing lacks the coordinators, which only the descriptions have.
     let described = admin.describe_transactions(ids).await;
     let coordinator = |id: &str| described.get(id)?.as_ref().ok()?.coordinator;
     let rows = listed.found.iter().map(|it| {

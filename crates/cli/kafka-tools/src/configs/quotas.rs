@@ -13,14 +13,14 @@ use crate::exceptions::class;
 use crate::java;
 use crate::printed::{Printed, message};
 
-/// The types that have quotas, and what they are called in them.
+/// The entity types that have quotas, each with its kind in the quota APIs.
 pub(super) const TYPES: [(&str, QuotaEntityKind); 3] =
     [("users", QuotaEntityKind::User), ("clients", QuotaEntityKind::ClientId), ("ips", QuotaEntityKind::Ip)];
 
-/// The rounds that Kafka's tool asks for.
+/// The minimum iterations that Kafka's tool requires.
 const FEWEST_ITERATIONS: u32 = 4_096;
 
-/// Whose quotas: types in the order of the command line, each with its name; the empty name is the default.
+/// A quota entity: its types in command-line order, each with its name. The empty name is the default.
 #[derive(Debug)]
 pub(super) struct Owner(Vec<(&'static str, QuotaEntityKind, Option<String>)>);
 
@@ -31,7 +31,7 @@ pub(super) struct Changes {
 }
 
 impl Owner {
-    /// Reads types and names; none where a type is among them that has no quotas.
+    /// Reads types and names. Returns `None` if one of the types has no quotas.
     pub(super) fn of(types: &[&str], names: &[String]) -> Result<Option<Owner>, Failure> {
         let known = |kind: &&str| TYPES.into_iter().find(|(name, _)| name == kind);
         if !types.iter().any(|kind| known(kind).is_some()) {
@@ -64,7 +64,7 @@ impl Owner {
         QuotaFilter { parts: parts.collect(), is_strict: true }
     }
 
-    /// Are these users alone, who may have credentials?
+    /// Whether the entity consists only of a user, and so may have credentials.
     fn is_users(&self) -> bool {
         matches!(self.0[..], [(_, QuotaEntityKind::User, _)])
     }
@@ -143,7 +143,7 @@ impl Owner {
     }
 }
 
-/// An entity as the tool calls it.
+/// An entity's name in the output of Kafka's tool.
 fn words(entity: &QuotaEntity) -> String {
     let parts = entity.0.iter().map(|(kind, name)| {
         let kind = match kind {
@@ -175,7 +175,7 @@ async fn describe_credentials(admin: &Admin, user: Option<&str>, printed: &mut P
                 let credentials = credentials.join(", ");
                 printed.line(format!("SCRAM credential configs for user-principal '{user}' are {credentials}"));
             }
-            // A user without credentials is nothing to speak of.
+            // A user without credentials is no error.
             Err(error) if error.code() == Some(types::ErrorCode::ResourceNotFound) => {}
             Err(error) => {
                 let class = error.code().map(class).unwrap_or_default();
@@ -204,7 +204,7 @@ async fn alter_credentials(admin: &Admin, user: &str, changes: &Changes) -> Resu
     outcomes.into_values().try_for_each(|outcome| outcome.map_err(|error| failed(&error)))
 }
 
-/// `iterations=8192,password=…`; without the first part the fewest rounds. No message repeats the password.
+/// Parses `iterations=8192,password=…`. The iterations default to the minimum. No message repeats the password.
 fn credential(mechanism: ScramMechanism, text: &str) -> Result<(u32, Secret), String> {
     let name = mechanism.name();
     let wrong = || format!("Invalid credential property {name}: expected iterations=NUMBER,password=PASSWORD");

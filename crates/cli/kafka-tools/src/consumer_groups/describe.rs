@@ -9,8 +9,8 @@ use vltava_client::{Admin, Each, GroupDescription, GroupMember, Node, PartitionL
 use super::{ConsumerGroups, Trouble, complain, unless_share};
 use crate::printed::Printed;
 
-/// Most columns are no narrower.
-const NARROWEST: usize = 15;
+/// The minimum width of most columns.
+const MIN_COLUMN_WIDTH: usize = 15;
 
 pub(super) async fn run(tool: &ConsumerGroups, admin: &Admin, printed: &mut Printed) -> Result<(), Trouble> {
     let names = tool.groups(admin).await?;
@@ -51,7 +51,7 @@ fn displayed(group: &GroupDescription) -> GroupDescription {
     group
 }
 
-/// Says what is to be known of the group's state; whether there is anything more to show.
+/// Prints the note about the group's state. Returns whether there is more to show.
 fn announce(group: &GroupDescription, rows: usize, printed: &mut Printed) -> bool {
     let id = terminal::visible(&group.group_id);
     match group.state.as_str() {
@@ -66,14 +66,14 @@ fn announce(group: &GroupDescription, rows: usize, printed: &mut Printed) -> boo
     rows > 0
 }
 
-/// A partition, and who reads it.
+/// A partition, and the member that reads it.
 struct Row<'a> {
     key: TopicPartition,
     lag: PartitionLag,
     member: Option<&'a GroupMember>,
 }
 
-/// First the partitions of members, those with the most first, then those that nobody reads.
+/// The assigned partitions come first, starting with the members that have the most. The unassigned ones follow.
 fn rows<'a>(group: &'a GroupDescription, lags: Each<TopicPartition, PartitionLag>) -> Result<Vec<Row<'a>>, Trouble> {
     let mut known: BTreeMap<TopicPartition, PartitionLag> = BTreeMap::new();
     for (key, lag) in lags {
@@ -100,10 +100,10 @@ fn rows<'a>(group: &'a GroupDescription, lags: Each<TopicPartition, PartitionLag
 }
 
 fn offsets(group: &GroupDescription, rows: &[Row<'_>], verbose: bool, printed: &mut Printed) {
-    let widest = |length: &dyn Fn(&Row<'_>) -> usize| rows.iter().map(length).max().unwrap_or(0).max(NARROWEST);
+    let widest = |length: &dyn Fn(&Row<'_>) -> usize| rows.iter().map(length).max().unwrap_or(0).max(MIN_COLUMN_WIDTH);
     let of_member =
         |text: fn(&GroupMember) -> &str| move |row: &Row<'_>| row.member.map_or(1, |member| text(member).len());
-    let id = group.group_id.len().max(NARROWEST);
+    let id = group.group_id.len().max(MIN_COLUMN_WIDTH);
     let topic = widest(&|row| row.key.topic.len());
     let consumer = widest(&of_member(|member| &member.member_id));
     let host = widest(&of_member(|member| &member.host));
@@ -150,11 +150,11 @@ fn members(group: &GroupDescription, verbose: bool, goes_on: bool, printed: &mut
     let shown: &[GroupMember] = if goes_on { &group.members } else { &[] };
     let widest =
         |least: usize, length: fn(&GroupMember) -> usize| shown.iter().map(length).max().unwrap_or(0).max(least);
-    let id = group.group_id.len().max(NARROWEST);
-    let consumer = widest(NARROWEST, |member| member.member_id.len());
+    let id = group.group_id.len().max(MIN_COLUMN_WIDTH);
+    let consumer = widest(MIN_COLUMN_WIDTH, |member| member.member_id.len());
     let instance = widest(17, |member| member.instance_id.as_ref().map_or(0, String::len));
-    let host = widest(NARROWEST, |member| member.host.len());
-    let client = widest(NARROWEST, |member| member.client_id.len());
+    let host = widest(MIN_COLUMN_WIDTH, |member| member.host.len());
+    let client = widest(MIN_COLUMN_WIDTH, |member| member.client_id.len());
     let with_instances = shown.iter().any(|member| member.instance_id.is_some());
     let current = shown.iter().map(|member| partitions(&member.assignment).len()).max().unwrap_or(0).max(20);
     let wanted = |member: &GroupMember| partitions(member.target.as_deref().unwrap_or_default()).len();
@@ -211,7 +211,7 @@ pub(crate) fn partitions(keys: &[TopicPartition]) -> String {
 fn state(group: &GroupDescription, nodes: &[Node], verbose: bool, printed: &mut Printed) {
     let coordinator = nodes.iter().find(|node| Some(node.id) == group.coordinator);
     let coordinator = coordinator.map_or_else(|| "-".to_owned(), |node| format!("{}  ({})", node.address(), node.id));
-    let (id, width) = (group.group_id.len().max(NARROWEST), coordinator.len().max(25));
+    let (id, width) = (group.group_id.len().max(MIN_COLUMN_WIDTH), coordinator.len().max(25));
     let mut line = |cells: [&str; 7]| {
         let [group, node, assignor, state, epoch, target, count] = cells;
         let epochs = if verbose { format!(" {epoch:<15} {target:<25}") } else { String::new() };

@@ -1,4 +1,4 @@
-//! `--execute` and `--cancel`: moves are begun and taken back.
+//! `--execute` and `--cancel`: starts and cancels reassignments.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use super::verify::{Move, directory_moves};
 use super::{Directories, ReassignPartitions, assignment_of, directories_of, names, plan_text, throttles};
 use crate::printed::{Printed, message};
 
-/// A replica that just came to a broker cannot be moved to a directory yet: so often it is tried again.
-const TRY_AGAIN: Duration = Duration::from_millis(100);
+/// The retry interval for a replica that is new on its broker and cannot move to a directory yet.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 const BUSY: &str = "Cannot execute because there is an existing partition assignment.  Use --additional to override this \
     and create a new partition assignment in addition to the existing one. The --additional flag can also be used to \
@@ -74,7 +74,7 @@ fn refused<'a>(title: &str, errors: impl Iterator<Item = (&'a TopicPartition, &'
     }
 }
 
-/// Begins the moves between directories; a replica that is not on its broker yet is waited for.
+/// Starts the moves between directories. Waits for replicas that are not on their brokers yet.
 async fn move_directories(
     tool: &ReassignPartitions,
     admin: &Admin,
@@ -114,7 +114,7 @@ async fn move_directories(
                 left.join(",")
             )));
         }
-        sleep(TRY_AGAIN).await;
+        sleep(RETRY_INTERVAL).await;
     }
     Ok(())
 }

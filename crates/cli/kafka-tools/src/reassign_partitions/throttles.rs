@@ -1,4 +1,4 @@
-//! Limits on how fast replicas move: set with a plan, and taken away when it is done (KIP-73).
+//! Replication throttles (KIP-73): they are set with a plan, and removed when it is complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ const DIRECTORY_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
 const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
-/// From where to where a partition moves.
+/// The sources and the destinations of a partition's move.
 #[derive(Default)]
 struct Route {
     sources: BTreeSet<i32>,
@@ -53,7 +53,7 @@ pub(super) async fn set(
     Ok(())
 }
 
-/// The routes of the plan, and of what moves besides.
+/// The routes of the plan, and of the other reassignments in progress.
 fn routes(
     moving: &BTreeMap<TopicPartition, Reassignment>,
     plan: &Plan,
@@ -92,8 +92,8 @@ fn topic_changes(routes: &BTreeMap<TopicPartition, Route>) -> Vec<(ConfigResourc
     changes.collect()
 }
 
-/// Takes all throttles of the brokers and of the plan's topics away. Which brokers an earlier plan had is not known, so all of
-/// them are looked at.
+/// Removes the throttles of the brokers and of the plan's topics. The brokers of an earlier plan are unknown, so this
+/// covers all brokers.
 pub(super) async fn clear(admin: &Admin, plan: &Plan, printed: &mut Printed) -> Result<(), Failure> {
     let mut brokers: BTreeSet<i32> = admin.nodes().await?.into_iter().map(|node| node.id).collect();
     brokers.extend(plan.values().flatten());

@@ -1,4 +1,4 @@
-//! `--verify`: how far the moves of a plan are.
+//! `--verify`: the progress of a plan's moves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Tells of each partition; whether anything moves, be it in the plan or not.
+/// Prints the state of each partition. Returns whether any reassignment is in progress, also outside the plan.
 async fn partitions(admin: &Admin, plan: &Plan, printed: &mut Printed) -> Result<bool, Failure> {
     let moving = admin.list_partition_reassignments(None).await?;
     let still: BTreeSet<&str> = plan.keys().filter(|key| !moving.contains_key(key)).map(|key| &*key.topic).collect();
@@ -64,9 +64,9 @@ async fn partitions(admin: &Admin, plan: &Plan, printed: &mut Printed) -> Result
     Ok(!moving.is_empty())
 }
 
-/// How far a move to another directory is.
+/// The state of a move to another directory.
 pub(super) enum Move {
-    /// The broker does not tell of the replica at all.
+    /// The broker does not report the replica.
     NoReplica,
     /// It moves, to this directory.
     Active { current: String, future: String },
@@ -101,7 +101,7 @@ impl Move {
     }
 }
 
-/// How far each of these moves is, by broker first as Kafka's tool orders them.
+/// The state of each of these moves, sorted by broker first as in Kafka's tool.
 pub(super) async fn directory_moves(admin: &Admin, targets: &Directories) -> BTreeMap<TopicPartitionReplica, Move> {
     let brokers: BTreeSet<i32> = targets.keys().map(|replica| replica.broker).collect();
     let (mut current, mut future) = (Directories::new(), Directories::new());
