@@ -1,4 +1,4 @@
-//! What control records say, in the words of Kafka's dump tool: markers of transactions, and the quorum's own records.
+//! Formats control records as Kafka's dump tool does: transaction markers, and the quorum's own records.
 
 use batch::EndTransactionMarker;
 use records::control::ControlRecord;
@@ -6,7 +6,7 @@ use serde_json::json;
 use types::Uuid;
 use wire::DecodeError;
 
-/// What a control record says, in Kafka's words.
+/// A control record as text, in Kafka's format.
 pub fn control(record: &batch::Record) -> String {
     match read(record) {
         Ok(Said::Marker(marker)) => {
@@ -32,7 +32,7 @@ pub(crate) fn document(record: &batch::Record) -> String {
     format!(r#"{{"type":"{name}","data":{data}}}"#)
 }
 
-/// A control record, by who wrote it.
+/// A control record, by its origin.
 enum Said {
     Marker(EndTransactionMarker),
     OfQuorum(ControlRecord),
@@ -60,7 +60,7 @@ fn control_text(record: &ControlRecord) -> String {
     }
 }
 
-/// Kafka's name of a record of the quorum, and its fields as JSON; nothing for what is none or is not known.
+/// Kafka's name for a quorum record, and its fields as JSON. `None` for any other or unknown record.
 fn fields(record: &ControlRecord) -> Option<(&'static str, String)> {
     Some(match record {
         ControlRecord::SnapshotHeader(it) => (
@@ -92,7 +92,7 @@ fn fields(record: &ControlRecord) -> Option<(&'static str, String)> {
     })
 }
 
-/// Who voted, as the record's version names it.
+/// A voter, in the form that the record's version uses.
 fn elector(id: i32, directory: Uuid, version: i16) -> String {
     match version {
         0 => format!(r#"{{"voterId":{id}}}"#),
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_is_told_with_the_fields_of_the_records_version() {
+    fn leader_change_is_printed_with_the_fields_of_its_version() {
         let change = |version| {
             control_text(&ControlRecord::LeaderChange(LeaderChangeMessage {
                 version,

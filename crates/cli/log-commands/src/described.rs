@@ -17,7 +17,7 @@ use super::member::with_members;
 pub enum Decoder {
     /// Keys and values as text.
     Text,
-    /// Records of the metadata log, without passwords and what stands for them.
+    /// Records of the metadata log, without passwords and the secrets derived from them.
     ClusterMetadata,
     /// Records of the metadata log as Kafka's tool prints them. Only the settings of mirrors are hidden.
     ClusterMetadataWithSecrets,
@@ -45,7 +45,7 @@ impl Decoder {
         self == Decoder::Text && !value.is_some_and(is_mirror_setting)
     }
 
-    /// Key and value of a record as text; what is not there is left out.
+    /// The key and the value of a record as text. A missing one is omitted.
     pub fn texts(self, key: Option<&Bytes>, value: Option<&Bytes>) -> (Option<String>, Option<String>) {
         let plain = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         match self {
@@ -138,8 +138,9 @@ fn coordinator(log: CoordinatorLog, key: Option<&Bytes>, value: Option<&Bytes>) 
     }
 }
 
-/// A record of a coordinator's log as Kafka's formatters of console consumers have it:
-/// `{"key":{"type":1,"data":{…}},"value":{"version":3,"data":{…}}}`. Nothing for kinds that are not wanted, or not known; no `kinds` means all.
+/// A coordinator record in the format of Kafka's console consumer:
+/// `{"key":{"type":1,"data":{…}},"value":{"version":3,"data":{…}}}`. Unknown kinds and those outside `kinds` are
+/// omitted. An empty `kinds` selects all.
 pub fn document(
     log: CoordinatorLog,
     kinds: &[i16],

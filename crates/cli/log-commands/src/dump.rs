@@ -1,4 +1,4 @@
-//! `vltava log dump PATH…`: what the files say.
+//! `vltava log dump PATH…`: prints the content of log files.
 
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -52,11 +52,11 @@ impl Dump {
         let out = BufWriter::new(io::stdout().lock());
         let mut printer = Printer { out, json: self.json, any: false, damages: Vec::new() };
         match self.print(&files, &mut printer) {
-            // Whoever read it had enough.
+            // The reader has closed the pipe.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
             Err(error) => Err(error.into()),
             Ok(()) => {
-                // What they are stands in the text, or in the document.
+                // The text or the JSON document already lists the corruptions.
                 match printer.damages.len() {
                     0 => return Ok(ExitCode::SUCCESS),
                     _ if self.json => {}
@@ -234,7 +234,7 @@ fn small(disk: &Disk, path: &Path, kind: FileKind, printer: &mut Printer<impl Wr
 struct Printer<W> {
     out: W,
     json: bool,
-    /// Has the present list an element already?
+    /// Whether the current list has an element already.
     any: bool,
     damages: Vec<(PathBuf, Corruption)>,
 }
@@ -262,7 +262,7 @@ impl<W: Write> Printer<W> {
         if self.json { write!(self.out, "]}}") } else { Ok(()) }
     }
 
-    /// The end of the document, with what is damaged.
+    /// Ends the document with the list of corruptions.
     fn end(&mut self) -> io::Result<()> {
         if self.json {
             let errors = self.damages.iter().map(|(path, damage)| {
@@ -282,7 +282,7 @@ impl<W: Write> Printer<W> {
             let comma = if std::mem::replace(&mut self.any, true) { "," } else { "" };
             write!(self.out, "{comma}\n  {document}")
         } else {
-            // What records hold commands no terminal, and begins no line of its own.
+            // Escape control characters, so that a record can neither control the terminal nor start a new line.
             writeln!(self.out, "  {}", terminal::visible(text))
         }
     }
@@ -360,7 +360,8 @@ impl<W: Write> Printer<W> {
             None if key.is_some() && record.value.is_none() => text.push_str(" (deleted)"),
             None => {}
         }
-        // What users wrote stays a text: as JSON, `null` would be a deletion and long numbers would be rounded.
+        // User data stays a string. Parsed as JSON, `null` would look like a tombstone and long numbers would be
+        // rounded.
         let parsed = |text: &Option<String>| match text {
             Some(text) if is_decoded => serde_json::from_str(text).unwrap_or(json!(text)),
             text => json!(text),

@@ -1,4 +1,4 @@
-//! Which files a path means: itself, or everything of Kafka's below it.
+//! Finds the Kafka files at or below a path.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -7,10 +7,10 @@ use runtime::Disk;
 use storage::inspect::{FileKind, relies_on_journal};
 use terminal::exit::Failure;
 
-/// Directories in directories in directories: a log directory has no more.
-const DEEPEST: usize = 3;
+/// The maximum depth of a log directory.
+const MAX_DEPTH: usize = 3;
 
-/// The files that these paths mean, in the order of their names. A file that was named must be one of Kafka's.
+/// The files at or below these paths, sorted by name. A file that is named explicitly must be a Kafka file.
 pub(super) fn find(paths: &[PathBuf]) -> Result<Vec<(PathBuf, FileKind)>, Failure> {
     let disk = Disk::os();
     let mut files = Vec::new();
@@ -59,7 +59,7 @@ fn walk(disk: &Disk, directory: &Path, depth: usize, files: &mut Vec<(PathBuf, F
     names.sort();
     for path in names {
         if path.is_dir() {
-            if depth < DEEPEST {
+            if depth < MAX_DEPTH {
                 walk(disk, &path, depth + 1, files)?;
             }
         } else if let Some(kind) = FileKind::of(&path) {
@@ -69,7 +69,7 @@ fn walk(disk: &Disk, directory: &Path, depth: usize, files: &mut Vec<(PathBuf, F
     Ok(())
 }
 
-/// Whose records a segment has, by the directory it is in: `orders` for `…/orders-0/….log`.
+/// The topic of a segment, from its directory: `orders` for `…/orders-0/….log`.
 pub(crate) fn topic_of(path: &Path) -> Option<String> {
     // A file may be named from within its directory.
     let path = std::path::absolute(path).ok()?;

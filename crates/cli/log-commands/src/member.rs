@@ -1,6 +1,6 @@
-//! What consumers wrote into their group's record: subscriptions and assignments, which to the coordinator are bytes.
+//! Decodes the consumers' subscriptions and assignments in a group's record. The coordinator treats them as bytes.
 //!
-//! A consumer's own words, version first; what cannot be read stays bytes.
+//! Each starts with its version. One that cannot be decoded stays bytes.
 
 use bytes::Bytes;
 use records::describe::Described;
@@ -9,7 +9,7 @@ use wire::consumer_protocol_assignment::ConsumerProtocolAssignment;
 use wire::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use wire::{Message, Reader};
 
-/// The fields of a group's record, with the words of its members where these are consumers.
+/// The fields of a group's record, with the members' data decoded if they are consumers.
 pub(super) fn with_members(fields: Described) -> Described {
     let Described::Fields(mut fields) = fields else { return fields };
     let consumers = |(name, value): &(String, Described)| {
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_consumers_or_cannot_be_read_stays_bytes() {
+    fn other_protocols_and_undecodable_data_stay_bytes() {
         for words in [group("connect", b"\0\0\0\0\0\0"), group("consumer", b"\0\0\0"), group("consumer", b"\0\x09")] {
             assert_eq!(with_members(words.clone()), words);
         }

@@ -1,4 +1,4 @@
-//! `vltava log verify PATH…`: are the files in order?
+//! `vltava log verify PATH…`: checks log files for corruption.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -52,7 +52,7 @@ impl Verify {
         let segments: BTreeSet<&PathBuf> =
             files.iter().filter(|(_, kind)| *kind == FileKind::Log).map(|(path, _)| path).collect();
         for (number, (path, kind)) in files.iter().enumerate() {
-            // An index is looked at together with its segment.
+            // An index is checked together with its segment.
             let is_index = matches!(kind, FileKind::OffsetIndex | FileKind::TimeIndex | FileKind::TxnIndex);
             if is_index && segments.contains(&path.with_extension("log")) {
                 continue;
@@ -134,7 +134,7 @@ fn check(disk: &Disk, path: &Path, kind: FileKind, of_all: &str) -> (Counted, Ve
             Ok((Counted { batches: report.batches, records: report.records, offsets: report.offsets }, corruptions))
         }),
         FileKind::Checkpoint => snapshot(disk, path),
-        // An index whose segment is not among the files, and everything that stands alone.
+        // An index whose segment is not among the files, or a file that is checked on its own.
         kind => read_small(disk, path, kind).map(|(_, corruptions)| {
             (Counted::default(), corruptions.into_iter().map(|damage| (path.to_owned(), damage)).collect())
         }),
@@ -145,7 +145,7 @@ fn check(disk: &Disk, path: &Path, kind: FileKind, of_all: &str) -> (Counted, Ve
     })
 }
 
-/// A snapshot of the metadata: whole batches, records that are known, and the footer.
+/// Checks a metadata snapshot: complete batches, known records, and the footer.
 fn snapshot(disk: &Disk, path: &Path) -> std::io::Result<(Counted, Vec<(PathBuf, Corruption)>)> {
     let (mut counted, mut corruptions) = (Counted::default(), Vec::new());
     let mut is_complete = false;
@@ -183,7 +183,7 @@ fn ends_with_footer(control_batch: &Bytes) -> bool {
     last.is_some_and(|it| control_record_type(it.key.as_deref()) == Ok(Some(ControlRecordType::SnapshotFooter)))
 }
 
-/// Records of the metadata that no version of ours knows.
+/// Finds the metadata records that this version cannot decode.
 fn undecodable(disk: &Disk, path: &Path) -> std::io::Result<Vec<(PathBuf, Corruption)>> {
     let mut corruptions = Vec::new();
     let mut file = BatchFile::open(disk, path)?;
