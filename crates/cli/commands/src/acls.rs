@@ -1,4 +1,4 @@
-//! `vltava acls list|add|remove|explain`: who may do what.
+//! `vltava acls list|add|remove|explain`: manages ACLs.
 
 mod explain;
 mod remove;
@@ -121,7 +121,7 @@ pub fn operation(text: &str) -> Result<Granted, String> {
     })
 }
 
-/// Kafka's name of what an entry is about.
+/// Kafka's name for an ACL's operation.
 pub fn operation_name(granted: Granted) -> &'static str {
     match granted {
         Granted::All => "ALL",
@@ -150,7 +150,7 @@ impl Resources {
         all
     }
 
-    /// The same where there must be some.
+    /// The same, but fails if there is none.
     fn some(&self) -> Result<Vec<(AclResourceType, &str)>, Failure> {
         match self.all() {
             all if all.is_empty() => {
@@ -269,7 +269,7 @@ fn tell(report: &mut Report, acls: &[Acl], empty: &str) {
     report.set("acls", acls.iter().map(document).collect::<Vec<_>>());
 }
 
-/// A beginning of names ends with an ellipsis.
+/// A prefixed name ends with an ellipsis.
 fn shown_name(acl: &Acl) -> String {
     if acl.pattern == PatternType::Prefixed { format!("{}…", acl.name) } else { acl.name.to_string() }
 }

@@ -1,4 +1,4 @@
-//! `vltava api-versions`: what each node speaks.
+//! `vltava api-versions`: the API versions that each node supports.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `vltava certs dev`: an authority of one's own for development, and what it signs.
+//! `vltava certs dev`: a CA for development, and the certificates that it signs.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -109,7 +109,7 @@ impl Dev {
         Ok(report)
     }
 
-    /// A certificate for a name, valid from yesterday: clocks differ.
+    /// A certificate for a name. It is valid from yesterday, to allow for clock skew.
     fn params(&self, name: &str, hosts: Vec<String>) -> Result<CertificateParams, Failure> {
         let mut params = CertificateParams::new(hosts)?;
         params.distinguished_name = DistinguishedName::new();
@@ -135,7 +135,7 @@ impl Dev {
     }
 }
 
-/// Keys are for nobody else to read.
+/// The directory holds private keys, so only its owner may read it.
 fn make_directory(path: &Path) -> io::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)

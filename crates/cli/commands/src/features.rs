@@ -134,7 +134,7 @@ pub fn level_text(feature: &str, level: i16) -> String {
     version.map_or_else(|| level.to_string(), |version| version.name().to_owned())
 }
 
-/// Every feature that is known on one side or the other.
+/// Every feature that is supported or finalized.
 pub(crate) fn names(features: &ClusterFeatures) -> BTreeSet<&str> {
     features.supported.keys().chain(features.finalized.keys()).map(String::as_str).collect()
 }

@@ -1,7 +1,8 @@
 //! Vltava's own client commands.
 //!
-//! `vltava <noun> <verb>` is `<noun>/<verb>.rs`, or `<noun>.rs` for a small family. A subcommand calls the client library
-//! and returns a report, which is printed as text or as JSON. The other public items are shared with `kafka-tools`.
+//! `vltava <noun> <subcommand>` is `<noun>/<subcommand>.rs`, or `<noun>.rs` for a small family. A subcommand calls the
+//! client library and returns a report, which is printed as text or as JSON. The other public items are shared with
+//! `kafka-tools`.
 
 pub mod acls;
 pub mod api_versions;

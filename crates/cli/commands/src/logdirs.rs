@@ -48,7 +48,7 @@ impl LogDirs {
     }
 }
 
-/// These brokers, or without any all that there are.
+/// The given brokers, or all brokers if none is given.
 pub(crate) async fn brokers(admin: &Admin, named: &[i32]) -> Result<Vec<i32>, Failure> {
     match named {
         [] => Ok(admin.nodes().await?.into_iter().map(|node| node.id).collect()),

@@ -93,7 +93,7 @@ struct Changes {
     delete: Vec<String>,
 }
 
-/// What Kafka can limit.
+/// Kafka's quota keys.
 const KEYS: [&str; 5] = [
     "producer_byte_rate",
     "consumer_byte_rate",

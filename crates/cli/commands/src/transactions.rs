@@ -189,7 +189,7 @@ impl Describe {
     }
 }
 
-/// The transaction that begins at this offset of the partition, as its producer is known there.
+/// The transaction that begins at this offset, from the partition's producer state.
 pub async fn beginning_at(
     admin: &Admin,
     partition: &TopicPartition,
@@ -202,7 +202,7 @@ pub async fn beginning_at(
         partition: partition.clone(),
         producer_id: it.producer_id,
         producer_epoch: i16::try_from(it.producer_epoch).unwrap_or(i16::MAX),
-        // Where there was never a marker, that of the first coordinator.
+        // A producer without any marker gets the first coordinator epoch.
         coordinator_epoch: it.coordinator_epoch.unwrap_or(0),
     }))
 }
@@ -248,7 +248,7 @@ impl FindHanging {
         let now_ms = Clock::system().now_ms();
         let (hanging, failed) = admin.find_hanging_transactions(partitions, now_ms, self.longer_than_ms).await?;
         for (key, error) in failed {
-            // A partition that went away while it was looked at has no transactions.
+            // A partition that was deleted during the search has no transactions.
             if error.code() != Some(ErrorCode::UnknownTopicOrPartition) {
                 report.fail("partition", key, &error);
             }

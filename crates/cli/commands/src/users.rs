@@ -1,4 +1,4 @@
-//! `vltava users list|set|delete`: who can log in with a password (SCRAM).
+//! `vltava users list|set|delete`: manages SCRAM credentials.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -25,7 +25,7 @@ impl Connections {
         let clients: Vec<Admin> = (0..self.count).map(|_| connect.admin()).collect::<Result<_, _>>()?;
         let mut report = Report::new();
         report.set("connections", self.count);
-        // The first question opens the connection, the second finds it open.
+        // The first request opens the connection, and the second reuses it.
         for (what, key) in [("connected and got a response", "connect"), ("got a second response", "ask")] {
             let began = Instant::now();
             let times = ask_each(&clients).await?;

@@ -17,8 +17,8 @@ use vltava_client::{CommittedOffset, Consumer, ConsumerConfig, RebalanceListener
 
 use super::Subject;
 
-/// A group that has not settled by then has a problem that no measurement solves.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// The timeout for a group to become stable. A slower group has a fault, so measuring it is pointless.
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(100);
 
 /// Measure rebalance time when a group forms, when a member joins and when a member leaves.
@@ -45,7 +45,7 @@ struct Member {
 impl Groups {
     pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
         let mut subject = self.subject.clone();
-        // Every member shall have something.
+        // Every member must get at least one partition.
         subject.partitions = subject.partitions.max(i32::try_from(self.members + 1).unwrap_or(i32::MAX));
         subject
             .with_topic(connect, async |topic| {
@@ -115,26 +115,28 @@ impl Groups {
 }
 
 async fn leave(member: Member) -> Result<(), Failure> {
-    // Where it has ended already, its own failure says why.
+    // If the member has ended already, its own error gives the cause.
     let _ = member.leave.send(());
     member.running.await?
 }
 
-/// Waits until every member has a part, and the parts make up the whole.
+/// Waits until every member has a partition, and all partitions are assigned.
 async fn settle(shares: &Shares, partitions: usize) -> Result<(), Failure> {
     let mut shares = shares.subscribe();
     let settled =
         shares.wait_for(|shares| shares.values().all(|&it| it > 0) && shares.values().sum::<usize>() == partitions);
-    match tokio::time::timeout(PATIENCE, settled).await {
+    match tokio::time::timeout(REBALANCE_TIMEOUT, settled).await {
         Ok(settled) => {
             settled?;
             Ok(())
         }
-        Err(_) => Err(Failure::new(format!("the group did not become stable within {} s", PATIENCE.as_secs()))),
+        Err(_) => {
+            Err(Failure::new(format!("the group did not become stable within {} s", REBALANCE_TIMEOUT.as_secs())))
+        }
     }
 }
 
-/// Says how many partitions a member has, whenever that changes.
+/// Reports a member's number of partitions whenever it changes.
 struct Watched {
     number: u64,
     shares: Shares,

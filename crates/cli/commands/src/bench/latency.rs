@@ -14,10 +14,10 @@ use super::consume::all_partitions;
 use super::produce::{EVERY, positive};
 use super::{Subject, Times};
 
-/// The first records find connections that are not made yet: they are sent, and not counted.
+/// The first records include the connection setup, so they are sent but not counted.
 const WARM_UP: Duration = Duration::from_secs(1);
-/// A record that has not come by then is lost.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// A record that has not arrived after this time counts as lost.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// A record carries the moment at which it should have been sent.
 const MOMENT_BYTES: usize = 8;
 
@@ -50,7 +50,7 @@ impl Latency {
         self.subject
             .with_topic(connect, async |topic| {
                 let mut consumer = self.consumer(connect, topic).await?;
-                // A consumer that has found the ends of its partitions hears of the first record.
+                // Once the consumer has found its partitions' end offsets, it cannot miss the first record.
                 for partition in consumer.assignment() {
                     consumer.position(&partition).await?;
                 }
@@ -118,10 +118,10 @@ async fn receive(consumer: &mut Consumer, warm_up: u64, total: u64, began: Insta
     let (mut times, mut received) = (Times::new()?, 0);
     let mut told = Duration::ZERO;
     while received < total {
-        let records = consumer.poll(PATIENCE).await?;
+        let records = consumer.poll(ARRIVAL_TIMEOUT).await?;
         let now = began.elapsed();
         if records.is_empty() {
-            let seconds = PATIENCE.as_secs();
+            let seconds = ARRIVAL_TIMEOUT.as_secs();
             return Err(Failure::new(format!(
                 "received {received} of {total} records, and none in the last {seconds} s"
             )));
@@ -131,7 +131,7 @@ async fn receive(consumer: &mut Consumer, warm_up: u64, total: u64, began: Insta
             terminal::progress(&format!("{received} of {total} records received"));
         }
         for record in &records {
-            // Somebody else's records do not count.
+            // Skip the records of other producers.
             let Some(moment) = record.value.as_ref().and_then(|value| value.first_chunk::<MOMENT_BYTES>()) else {
                 continue;
             };

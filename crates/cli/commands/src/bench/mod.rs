@@ -1,17 +1,17 @@
-//! `vltava bench …`: what a cluster does, measured from here.
+//! `vltava bench …`: measures a cluster's performance from this machine.
 //!
-//! Each verb makes a topic of its own, works, and removes it again; one that is named with `--topic` is used as it is and stays.
-//! Everything goes through the client library, as it would in a program. To compare Vltava with Apache Kafka there is a harness of
-//! its own in the sources (`bench/`).
+//! Each subcommand creates its own topic and deletes it afterwards. A topic named with `--topic` is used as it is and
+//! kept. All traffic goes through the client library, as in an application. The harness in `bench/` compares Vltava
+//! with Apache Kafka.
 //!
-//! | verb | measures |
+//! | subcommand | measures |
 //! |---|---|
 //! | `produce` | records written a second, and how long each waits for its acknowledgement |
 //! | `consume` | records read a second |
 //! | `latency` | from the moment a record should be sent until a consumer has it |
-//! | `connections` | clients that come at once, and what they then ask |
+//! | `connections` | clients that connect at once, and their first requests |
 //! | `partitions` | how soon a topic of many partitions can be used |
-//! | `groups` | how soon a group settles when members come and go |
+//! | `groups` | how soon a group is stable after members join and leave |
 
 mod connections;
 mod consume;
@@ -94,7 +94,7 @@ impl Subject {
         Ok(connect.settings(&self.client)?.pairs)
     }
 
-    /// Works on the topic. One that was made for it is removed in the end, also when the work is interrupted.
+    /// Runs the work on the topic. A topic that was created for it is deleted afterwards, also after an interruption.
     async fn with_topic<T>(
         &self,
         connect: &Connect,
@@ -115,7 +115,7 @@ async fn with_own_topic<T>(
     let admin = connect.admin()?;
     let name = format!("vltava-bench-{}", Uuid::from_random(Random::system().next_16()));
     let topic = NewTopic { partitions: Some(partitions), ..NewTopic::with_defaults(&name) };
-    // Heard from here on, so that a topic which is being made is removed as well.
+    // Listen for signals from here on, so that a topic that is being created is deleted too.
     let mut stop = Stop::new()?;
     create(&admin, topic).await?;
     let outcome = tokio::select! {
@@ -137,7 +137,7 @@ async fn create(admin: &Admin, topic: NewTopic) -> Result<(), Failure> {
     Ok(())
 }
 
-/// So many a second, in the words of the text and in the document.
+/// Adds the rates per second to the text and to the JSON document.
 fn rates(report: &mut Report, count: u64, bytes: u64, seconds: f64) {
     let seconds = seconds.max(f64::MIN_POSITIVE);
     let (records, megabytes) = (count as f64 / seconds, bytes as f64 / seconds / 1e6);

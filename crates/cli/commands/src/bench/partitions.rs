@@ -12,7 +12,7 @@ use vltava_client::{IsolationLevel, OffsetSpec};
 use super::consume::all_partitions;
 use super::with_own_topic;
 
-/// Between two looks at partitions that cannot be read yet.
+/// The pause between two checks of partitions that are not readable yet.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Measure how quickly a new topic with many partitions becomes usable.
@@ -32,7 +32,7 @@ impl Partitions {
             let created = began.elapsed().as_secs_f64();
             let admin = connect.admin()?;
             loop {
-                // A broker that hears of the topic a moment later does not know it yet.
+                // A broker whose metadata lags does not know the topic yet.
                 if let Ok(partitions) = all_partitions(connect, topic).await {
                     let asked = partitions.into_iter().map(|partition| (partition, OffsetSpec::Latest));
                     let offsets = admin.list_offsets(asked, IsolationLevel::ReadUncommitted).await;

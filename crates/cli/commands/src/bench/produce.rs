@@ -15,9 +15,9 @@ use vltava_client::{Delivery, Producer, ProducerConfig, ProducerRecord};
 
 use super::{Subject, Times, rates};
 
-/// Acknowledgements that are waited for at a time; the producer's own memory is the closer limit.
+/// The maximum number of pending acknowledgements. The producer's own memory limit is usually reached first.
 const AHEAD: usize = 100_000;
-/// How often the terminal hears how far it has come.
+/// The interval between progress updates on the terminal.
 pub(super) const EVERY: Duration = Duration::from_millis(500);
 
 /// Measure producer throughput and acknowledgement latency.
@@ -134,7 +134,7 @@ impl One {
             };
             let delivery = self.producer.send(ProducerRecord::to(&self.topic).value(&value)).await?;
             sent.fetch_add(1, Ordering::Relaxed);
-            // Nobody listens where a record has failed: the reason comes from there.
+            // The receiver is gone if a record has failed, and it reports the cause.
             if ahead.send((moment, delivery)).await.is_err() {
                 break;
             }

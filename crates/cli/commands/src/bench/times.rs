@@ -1,4 +1,4 @@
-//! `Times`: how long things took, as the part of them that was no slower.
+//! `Times`: a histogram of durations, for percentiles.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
 
-/// Longer ones count as this long.
+/// Longer durations are recorded as this value.
 const LONGEST_US: u64 = 3_600_000_000;
 const PARTS: [(&str, f64); 4] = [("p50", 0.5), ("p95", 0.95), ("p99", 0.99), ("p99.9", 0.999)];
 
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn most_and_longest_are_told_apart() {
+    fn percentiles_differ_from_the_maximum() {
         let mut times = Times::new().expect("bounds");
         (0..999).for_each(|_| times.add(Duration::from_millis(2)));
         times.add(Duration::from_secs(1));

@@ -1,4 +1,4 @@
-//! `vltava configs …`: one file per verb.
+//! `vltava configs …`: one file per subcommand.
 
 pub(crate) mod alter;
 pub(crate) mod describe;

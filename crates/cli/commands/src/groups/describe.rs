@@ -152,7 +152,7 @@ fn offsets(group: &GroupDescription, lags: &Each<TopicPartition, Position>) -> T
 
 fn members(group: &GroupDescription) -> Table {
     let columns = ["MEMBER", "INSTANCE", "HOST", "CLIENT", "PARTITIONS", "EPOCH", "SHALL HAVE"];
-    // Members of classic groups have no epoch, and what they shall have is what they have.
+    // Members of classic groups have no epoch, and their target assignment equals the current one.
     let shown = match group.kind {
         GroupKind::Share => columns.len() - 1,
         _ if group.epoch.is_some() => columns.len(),

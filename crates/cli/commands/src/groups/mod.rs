@@ -1,4 +1,4 @@
-//! `vltava groups …`: one file per verb.
+//! `vltava groups …`: one file per subcommand.
 
 pub mod csv;
 pub(crate) mod delete;
@@ -54,7 +54,7 @@ impl Groups {
     }
 }
 
-/// The ids of these groups, or without any of all that there are; brokers that do not answer are reported.
+/// The given group ids, or all groups if none is given. Brokers that do not respond are reported.
 async fn named_or_all(admin: &Admin, names: &[String], report: &mut Report) -> Result<Vec<String>, Failure> {
     if !names.is_empty() {
         return Ok(names.to_vec());

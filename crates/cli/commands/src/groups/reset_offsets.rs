@@ -1,4 +1,4 @@
-//! `vltava groups reset-offsets GROUP …`: read again, or skip. Without `--execute` it only says what would be.
+//! `vltava groups reset-offsets GROUP …`: moves a group's offsets. Without `--execute`, it only prints a preview.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -95,7 +95,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// The target that all partitions share; `None` where a file says one for each.
+    /// The target that all partitions share; `None` if a file gives one for each.
     pub fn shared(&self, now_ms: i64) -> Option<OffsetTarget> {
         let offset = self.to_offset.map(OffsetTarget::Offset);
         let time = self.to_datetime.or(self.by_duration.map(|ms| now_ms - ms)).map(OffsetTarget::Timestamp);
@@ -110,7 +110,7 @@ impl Target {
     }
 }
 
-/// An offset that is to be set, or was.
+/// One offset of the plan or of the result.
 struct Row {
     group: String,
     key: TopicPartition,
@@ -207,7 +207,7 @@ impl ResetOffsets {
         Ok(rows)
     }
 
-    /// A mistyped name creates a group, so the user is told.
+    /// A mistyped name would create a group, so the report points out a new one.
     fn tell_of_new_group(&self, report: &mut Report, group: &str, is_new: bool) {
         report.set("new_group", is_new);
         let group = terminal::visible(group);

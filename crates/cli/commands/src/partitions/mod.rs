@@ -1,4 +1,4 @@
-//! `vltava partitions …`: one file per verb.
+//! `vltava partitions …`: one file per subcommand.
 
 pub mod elect;
 pub mod reassign;

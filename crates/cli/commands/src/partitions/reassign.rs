@@ -1,4 +1,4 @@
-//! `vltava partitions reassign`: move partitions to other nodes, see what moves, take a move back.
+//! `vltava partitions reassign`: starts, lists and cancels reassignments.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,8 +12,8 @@ use terminal::{input, parse};
 use types::TopicPartition;
 use vltava_client::{Admin, Each};
 
-/// How often `--wait` looks.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// The polling interval of `--wait`.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Reassign partitions to other brokers.
 #[derive(Debug, Args)]
@@ -110,7 +110,7 @@ impl Reassign {
     }
 }
 
-/// The moves under way, as a table.
+/// The reassignments in progress, as a table.
 async fn under_way(admin: &Admin, only: Option<&[TopicPartition]>, report: &mut Report) -> Result<(), Failure> {
     let mut table = Table::new(&["TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING"]);
     let mut rows = Vec::new();
@@ -141,11 +141,11 @@ async fn wait(admin: &Admin, partitions: &[TopicPartition]) -> Result<(), Failur
             return Ok(());
         }
         terminal::progress(&format!("{left} of {} partitions are still being reassigned", partitions.len()));
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// What a plan's file says.
+/// The content of a plan file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlanFile {
     /// The nodes of each partition.

@@ -14,7 +14,7 @@ const MAX_PARENTS: usize = 6;
 /// The files that a schema imports, directly or not.
 #[derive(Default)]
 pub(crate) struct Imports {
-    /// Each file stands behind those that it imports.
+    /// Each file comes after those that it imports.
     files: Vec<Import>,
     direct: Vec<String>,
     /// The paths that were visited. The compiler reports a cycle.

@@ -153,7 +153,7 @@ pub(crate) enum Purpose {
     Filter,
 }
 
-/// A place in a partition.
+/// A position in a partition.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Point {
     Offset(i64),
@@ -311,7 +311,7 @@ impl Consume {
         let isolation = if self.committed || self.is_lookup() { "read_committed" } else { "read_uncommitted" };
         let flags = [
             ("default.api.timeout.ms", settings.timeout_ms.map(|ms| ms.to_string())),
-            // Commits name what was printed; nothing else may commit.
+            // Only the command commits, and only for records that it has printed.
             ("enable.auto.commit", Some("false".to_owned())),
             ("isolation.level", Some(isolation.to_owned())),
             ("group.id", self.group.clone()),
@@ -388,7 +388,8 @@ impl Consume {
         }
         match self.to {
             Some(Point::Spec(OffsetSpec::Timestamp(before_ms))) => {
-                // Records need not be in the order of their times: both the first that is too young and the present end count.
+                // Timestamps need not be in order, so reading ends at the first record that is too new or at the
+                // current end.
                 ends.before_ms = Some(before_ms).filter(|_| !tests_times);
                 ends.at_present_end = true;
             }
@@ -401,7 +402,7 @@ impl Consume {
         Ok((consumer, ends))
     }
 
-    /// The partitions of the topics; all must be there.
+    /// The partitions of the topics. Fails if one does not exist.
     async fn partitions(&self, admin: &Admin) -> Result<Vec<TopicPartition>, Failure> {
         let mut partitions = Vec::new();
         for (topic, outcome) in admin.describe_topics(self.topics.clone()).await {
@@ -459,7 +460,7 @@ impl Consume {
                 }
                 let mut ends = consumer.end_offsets(all()).await?;
                 let place = |(partition, listed): (TopicPartition, Option<vltava_client::ListedOffset>)| {
-                    // Where no record is that young, the end is where the next one will be.
+                    // If no record is that recent, start at the end, where the next one will be.
                     let offset = listed.and_then(|listed| listed.offset).or_else(|| ends.remove(&partition));
                     (partition, offset.unwrap_or(0))
                 };

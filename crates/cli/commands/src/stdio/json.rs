@@ -20,7 +20,7 @@ use super::line_format::{Headers, Outgoing};
 use super::produce::Origin;
 use super::registry::{Decoded, Encoding};
 
-/// An object with its values as they were written: read and written again, numbers would lose digits and fields their order.
+/// An object whose values keep their source text. Parsing them would lose digits of numbers and the order of fields.
 pub(super) type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
 /// A record that was read.
@@ -56,8 +56,8 @@ pub(super) fn line(record: &ConsumerRecord, delivery_count: Option<i16>, parts: 
     line + "\n"
 }
 
-/// A record to be sent. Texts are taken as they are, what is neither text nor `base64` as the JSON that it is.
-/// A key or a value that has a schema stays JSON text.
+/// Parses a record to send. A string is taken as it is, and any other value except `base64` as its JSON text. A key or
+/// a value that has a schema stays JSON text.
 pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<(Outgoing, Origin), String> {
     let document: &RawValue = serde_json::from_slice(line).map_err(|error| format!("invalid JSON: {error}"))?;
     let fields: Fields<'_> = from_str(document.get()).map_err(|_| "expected an object: {\"key\": …, \"value\": …}")?;
@@ -97,7 +97,7 @@ pub(super) fn to_record(line: &[u8], encoding: &Encoding) -> Result<(Outgoing, O
             _ if let Some(header) = name.strip_prefix("header.") => {
                 record.headers.extend(to_bytes(value)?.map(|bytes| (header.to_owned(), Some(bytes))));
             }
-            // Where a record was says nothing of where it goes.
+            // These fields describe the record's source, and do not affect its destination.
             "topic" | "offset" | "timestamp_type" | "leader_epoch" | "delivery_count" | "transaction" | "columns" => {}
             other => {
                 let known = ["key", "value", "headers", "partition", "timestamp_ms"];

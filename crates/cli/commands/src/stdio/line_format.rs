@@ -6,7 +6,7 @@
 
 use config::text::excerpt;
 
-/// What stands where in a line.
+/// The layout of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LineFormat {
     /// Is there a key?
@@ -21,9 +21,9 @@ pub struct LineFormat {
     pub headers_separator: String,
     /// Between a header's key and its value.
     pub headers_key_separator: String,
-    /// A text that stands for nothing: null.
+    /// The text that stands for null.
     pub null_marker: Option<String>,
-    /// Is a line that does not fit taken as far as it does?
+    /// Whether a malformed line is parsed as far as possible, instead of being rejected.
     pub ignore_error: bool,
 }
 
@@ -56,7 +56,7 @@ pub struct Outgoing {
 }
 
 impl LineFormat {
-    /// Separators that could not be told apart are refused.
+    /// Rejects separators that are ambiguous.
     pub fn check(&self) -> Result<(), String> {
         let parts = [
             ("headers.delimiter", &self.headers_delimiter),
@@ -89,7 +89,7 @@ impl LineFormat {
         Ok(Outgoing { key: key.and_then(owned), value: owned(value), headers, ..Outgoing::default() })
     }
 
-    /// What stands before the separator, where something shall stand there, and the rest.
+    /// Splits off the field before the separator, if that field is enabled. Also returns the rest.
     fn cut<'l>(
         &self,
         wanted: bool,

@@ -1,4 +1,4 @@
-//! Notices that the reader of a pipe has left, as `head` does. The pipe has then taken records that nobody has used.
+//! Notices that the reader of a pipe has exited, as `head` does. The pipe then holds records that were never read.
 //!
 //! The first records are written one at a time, so a reader that wants only those is not given more.
 

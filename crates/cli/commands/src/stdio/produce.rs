@@ -42,7 +42,7 @@ use super::registry::{Encoding, Registry, SchemaFlags};
 use super::sending::{Sending, Written};
 use super::template::unescaped;
 
-/// The progress is shown and saved after so many records.
+/// The progress is shown and saved after this many records.
 pub(super) const PROGRESS: u64 = 10_000;
 
 /// Names of codecs.

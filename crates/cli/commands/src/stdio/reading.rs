@@ -1,12 +1,13 @@
-//! Records on their way to standard output: where reading ends, and what is committed.
+//! Prints records to standard output: where reading ends, and which offsets are committed.
 //!
 //! ```text
 //! poll ─▶ print into memory ─▶ one write to standard output ─▶ commit what was written ─▶ poll …
 //! ```
 //!
-//! **What is committed has been printed**: a commit names the record after the last one whose bytes standard output took. A reader
-//! that went away, Ctrl-C and a record that cannot be printed leave the offsets where the last whole write was. A partition that
-//! brought nothing keeps, at the end, the place where it was to begin: records that come while nobody reads are not missed.
+//! **Only printed records are committed**: a commit names the record after the last one that standard output has
+//! accepted. After a closed pipe, Ctrl-C or an unprintable record, the offsets stay at the last complete write. At the
+//! end, a partition without records gets a commit of its start position, so that the next run does not miss the records
+//! that arrive in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -24,13 +25,13 @@ use super::pipe::Pipe;
 
 /// How long one poll waits.
 pub(super) const POLL: Duration = Duration::from_millis(200);
-/// A member that has no partitions for so long leaves them to the others of its group.
+/// A member that has no partitions for this long assumes that the other members have them all.
 const WITHOUT_PARTITIONS: Duration = Duration::from_secs(10);
 
 /// Where reading ends.
 #[derive(Clone, Debug, Default)]
 pub struct Ends {
-    /// After so many records.
+    /// After this many records.
     pub count: Option<u64>,
     /// Before these offsets; a partition that is not here has no end.
     pub offsets: BTreeMap<TopicPartition, i64>,
@@ -40,16 +41,16 @@ pub struct Ends {
     pub before_ms: Option<i64>,
     /// Records with other timestamps are left out, and end nothing.
     pub times_ms: Option<std::ops::Range<i64>>,
-    /// When nothing came for so long.
+    /// When no record has arrived for this long.
     pub idle: Option<Duration>,
 }
 
-/// What came of reading.
+/// The result of reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outcome {
     /// Records that were printed.
     pub printed: u64,
-    /// Nothing came for longer than was to be waited.
+    /// The idle timeout has expired.
     pub idle: bool,
     /// Standard output was closed by its reader, or took nothing more after Ctrl-C.
     pub unread: bool,
@@ -99,7 +100,7 @@ pub(super) async fn run_selected(
             }
             records = next => records,
         };
-        // What passes by itself the consumer keeps to itself.
+        // The consumer handles retriable errors internally.
         let records = match records {
             Ok(records) => records,
             Err(failure) => break Err(failure),
@@ -180,7 +181,7 @@ pub(super) async fn run_selected(
         if commits && !uncommitted.is_empty() {
             match stop.finish(consumer.commit_offsets(uncommitted.clone())).await {
                 Some(Ok(())) => uncommitted.clear(),
-                // Not tried again: it would take back what another member has committed since.
+                // Do not retry, because that could undo what another member has committed since.
                 Some(Err(CommitError::Fenced(_))) => {
                     terminal::warn(
                         "this consumer is no longer a member of the group: the last printed records will be read \
@@ -188,7 +189,8 @@ pub(super) async fn run_selected(
                     );
                     uncommitted.clear();
                 }
-                // The next poll tells what is still this member's. That is committed then, and others print the rest again.
+                // The next poll shows which partitions this member keeps, and those are committed then. Other members
+                // print the rest again.
                 Some(Err(CommitError::Rebalancing)) => {}
                 Some(Err(error)) => break Err(error.into()),
                 None => {
@@ -230,7 +232,7 @@ pub(super) async fn run_selected(
     result.and(ended).map(|()| outcome)
 }
 
-/// Notices that the cluster has stopped responding. Even an idle partition answers its fetches.
+/// Notices that the cluster has stopped responding. Even the fetches of an idle partition get responses.
 #[derive(Default)]
 struct Silence {
     responses: u64,
@@ -254,12 +256,12 @@ impl Silence {
     }
 }
 
-/// Has the group taken this consumer in?
+/// Whether this consumer has joined its group.
 fn is_member(consumer: &Consumer) -> bool {
     consumer.group_metadata().is_some_and(|member| member.generation_id >= 0)
 }
 
-/// Commits where the partitions begin that brought no record, and what could not be committed before.
+/// Commits the start positions of the partitions without records, and the offsets whose commit has failed before.
 async fn keep_places(
     consumer: &mut Consumer,
     touched: &BTreeSet<TopicPartition>,
@@ -315,8 +317,8 @@ impl Ends {
     }
 }
 
-/// Writes all of it; `false` where nobody reads any more. A full pipe holds up another thread, and not the lock of standard output: heartbeats
-/// go on, and Ctrl-C is heard.
+/// Writes all bytes. Returns false if the reader has closed the pipe. A full pipe blocks another thread, without
+/// holding the lock of standard output, so heartbeats continue and Ctrl-C still works.
 pub async fn write(bytes: Vec<u8>) -> io::Result<bool> {
     if bytes.is_empty() {
         return Ok(true);

@@ -1,4 +1,4 @@
-//! Records on their way: many at a time, and the first that fails ends it. Whatever ends it, what was sent is waited for.
+//! Sends records, many at a time, until the first one fails. However sending ends, it waits for the records in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
@@ -20,9 +20,9 @@ use vltava_client::{
 use super::line_format::Outgoing;
 use super::positions::Positions;
 
-/// Records that have been sent and not been answered yet.
-const UNANSWERED: usize = 10_000;
-/// How long a missing topic or partition may take to appear in the metadata before the user is told.
+/// The maximum number of unacknowledged records.
+const MAX_IN_FLIGHT: usize = 10_000;
+/// How long a missing topic or partition may take to appear in the metadata before that is reported.
 const APPEARS_WITHIN: Duration = Duration::from_millis(500);
 /// How long the lookup of the topic may delay the first record, unless `max.block.ms` is shorter.
 const MAX_LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,7 +40,7 @@ pub(super) struct Written {
     pub(super) is_uncertain: bool,
 }
 
-/// A producer and what it has under way.
+/// A producer and its records in flight.
 pub struct Sending {
     producer: Producer,
     topic: String,
@@ -76,7 +76,8 @@ impl Sending {
         })
     }
 
-    /// Sends a record; waits only where too many are under way, or nobody takes them. Not for long where somebody has asked to stop.
+    /// Sends a record. It waits only if too many are in flight or the producer accepts no more, and only briefly after
+    /// a stop signal.
     pub async fn send(&mut self, record: &Outgoing, stop: &mut Stop) -> Result<(), Failure> {
         stop.finish(self.hand_over(record)).await.unwrap_or_else(|| Err(interrupted()))
     }
@@ -131,7 +132,7 @@ impl Sending {
         };
         self.pending.push_back((self.position, delivery));
         self.position += 1;
-        if self.pending.len() > UNANSWERED {
+        if self.pending.len() > MAX_IN_FLIGHT {
             self.settle_oldest().await?;
         }
         Ok(())
@@ -175,8 +176,8 @@ impl Sending {
         entries.any(|entry| entry.name == "auto.create.topics.enable" && entry.value.as_deref() == Some("false"))
     }
 
-    /// Completes when a record that is under way fails, so that a command that waits for input notices it. It can be
-    /// cancelled at any time.
+    /// Completes when a record in flight fails, so that a command that waits for input notices it. It can be cancelled
+    /// at any time.
     pub async fn failure(&mut self) -> Failure {
         while !self.pending.is_empty() {
             if let Err(failure) = self.settle_oldest().await {
@@ -186,7 +187,7 @@ impl Sending {
         std::future::pending().await
     }
 
-    /// Waits for everything that is under way, with the same exception.
+    /// Waits for all records in flight, but only briefly after a stop signal.
     pub async fn settle(&mut self, stop: &mut Stop) -> Result<(), Failure> {
         stop.finish(self.settle_all()).await.unwrap_or_else(|| Err(interrupted()))
     }
@@ -214,8 +215,8 @@ impl Sending {
         Ok(())
     }
 
-    /// Ends, after everything under way was written or failed; who has asked to stop waits a moment for that. How many records are known
-    /// to be written, and what became of the others.
+    /// Waits until every record in flight is written or has failed, but only briefly after a stop signal. Returns the
+    /// number of acknowledged records, and the result for the others.
     pub async fn end(self, stop: &mut Stop) -> (u64, Result<(), Failure>) {
         let (written, settled) = self.finish(stop).await;
         (written.count, settled)

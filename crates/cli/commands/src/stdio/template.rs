@@ -1,4 +1,4 @@
-//! The words of `--format`: what is printed of a record, in kcat's notation.
+//! The placeholders of `--format`, which select the printed fields of a record in kcat's notation.
 //!
 //! ```text
 //! %t topic   %p partition   %o offset   %T timestamp in ms   %k key   %s value   %h headers   %K, %S length of key, value

@@ -1,4 +1,4 @@
-//! `vltava topics delete-records TOPIC:PARTITION=OFFSET…`: everything before an offset goes.
+//! `vltava topics delete-records TOPIC:PARTITION=OFFSET…`: deletes all records before an offset.
 
 use std::path::PathBuf;
 

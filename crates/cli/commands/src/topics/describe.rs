@@ -1,4 +1,4 @@
-//! `vltava topics describe [NAME…]`: where the partitions are, and which of them are not well.
+//! `vltava topics describe [NAME…]`: the replicas of each partition, and which partitions are unhealthy.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -66,7 +66,7 @@ pub struct DescribedTopic {
     pub moves: BTreeMap<TopicPartition, Reassignment>,
 }
 
-/// Which partitions are of interest; nothing set means all.
+/// The filters for unhealthy partitions. Without any, all partitions are shown.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Unwell {
     /// The ISR lacks a replica.
@@ -87,7 +87,7 @@ impl Unwell {
 }
 
 impl DescribedTopic {
-    /// Replicas that each partition shall have: those that are being added do not count yet.
+    /// The intended number of replicas. Those that a reassignment is adding do not count yet.
     pub fn replication_factor(&self) -> usize {
         self.topic.partitions.first().map_or(0, |partition| self.wanted_replicas(partition))
     }
@@ -107,7 +107,7 @@ impl DescribedTopic {
         entry.and_then(|entry| entry.value.as_ref()?.parse().ok()).unwrap_or(1)
     }
 
-    /// Is this partition of interest?
+    /// Whether the filters select this partition.
     pub fn is_chosen(&self, partition: &PartitionDescription, unwell: Unwell) -> bool {
         let in_sync = partition.isr.len();
         !unwell.asked()
@@ -148,7 +148,7 @@ async fn complete(
     let mut configs = admin.describe_configs(found, DescribeConfigs::default()).await;
     let moves = match admin.list_partition_reassignments(None).await {
         Ok(moves) => moves,
-        // Who may not see the moves may still see the topics.
+        // A user who may not list reassignments may still describe the topics.
         Err(AdminError::Refused {
             code: ErrorCode::ClusterAuthorizationFailed | ErrorCode::UnsupportedVersion,
             ..

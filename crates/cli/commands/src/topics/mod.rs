@@ -1,4 +1,4 @@
-//! `vltava topics …`: one file per verb.
+//! `vltava topics …`: one file per subcommand.
 
 pub(crate) mod alter;
 mod copy;
@@ -24,7 +24,8 @@ use vltava_client::Admin;
 pub(crate) use self::copy::TopicReader;
 pub use self::copy::{copy_through_file, copy_to_other_cluster};
 
-/// Marks the topics of `dev demo`, because Kafka's topics have no labels. The value is harmless, and nobody would choose it.
+/// Marks the topics of `dev demo`, because Kafka's topics have no labels. The value is harmless, and no user would
+/// choose it.
 pub(crate) const DEMO_MARK: (&str, &str) = ("segment.jitter.ms", "3141");
 
 /// Create, list, describe, alter, copy and delete topics; show offsets and delete records.
@@ -66,7 +67,7 @@ impl Topics {
     }
 }
 
-/// The topics of these names, or without names all that there are; internal ones only where they are named or asked for.
+/// The given topics, or all topics if none is given. Internal ones are included only by name or with `internal`.
 pub async fn named_or_all(admin: &Admin, names: &[String], internal: bool) -> Result<Vec<String>, Failure> {
     if !names.is_empty() {
         return Ok(names.to_vec());

@@ -1,4 +1,4 @@
-//! `vltava topics offsets [TOPIC[:PARTITION,…]]…`: how far partitions reach.
+//! `vltava topics offsets [TOPIC[:PARTITION,…]]…`: the start and end offsets of partitions.
 
 use std::collections::BTreeMap;
 
@@ -101,7 +101,7 @@ impl Offsets {
             let Some(first) = first.remove(&key) else { continue };
             match first.and_then(|first| Ok((first.offset, next?.offset))) {
                 Ok((first, next)) => {
-                    // What compaction and control records leave out is not known here.
+                    // This counts offsets, including those of compacted records and control records.
                     let between = first.zip(next).map(|(first, next)| next - first);
                     let place = [key.topic.to_string(), key.partition.to_string()];
                     table.row(place.into_iter().chain([dash(first), dash(next), dash(between)]));

@@ -6,7 +6,7 @@ use terminal::exit::Failure;
 
 const MAX_REPLY_BYTES: u64 = 4_096;
 
-/// True if all three standard streams are terminals, so that somebody sees the question and can reply.
+/// True if all three standard streams are terminals, so that a user sees the question and can reply.
 pub(crate) fn can_ask() -> bool {
     io::stdin().is_terminal() && terminal::is_displayed() && io::stderr().is_terminal()
 }

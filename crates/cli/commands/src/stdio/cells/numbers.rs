@@ -5,7 +5,7 @@ use super::Notation;
 const GROUP_SEPARATORS: [char; 7] = [',', '.', ' ', '\u{a0}', '\u{202f}', '\'', '’'];
 /// Spreadsheets show a longer integer rounded, as in 1.23457E+15, and save what they show.
 const MAX_SPREADSHEET_DIGITS: usize = 11;
-/// R and pandas write `1e+05`. Up to so many digits, a double has them all.
+/// R and pandas write `1e+05`. A double keeps every digit up to this number of digits.
 const MAX_DOUBLE_DIGITS: usize = 15;
 /// From here on, a double cannot hold every integer.
 const FIRST_ROUNDED: i128 = 1 << 53;

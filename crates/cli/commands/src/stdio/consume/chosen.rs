@@ -12,7 +12,7 @@ use crate::stdio::json;
 
 /// More members than this are data, such as the keys of a map, and no columns.
 const MAX_MEMBERS: usize = 2_000;
-/// Each kind of warning is printed for so many columns.
+/// Each kind of warning is printed for at most this many columns.
 const MAX_WARNED_COLUMNS: usize = 5;
 
 pub(super) struct Chosen {
@@ -295,7 +295,7 @@ impl Chosen {
     }
 }
 
-/// A time in ISO 8601 with so many digits in its fraction. `None` for other text.
+/// A time in ISO 8601 with this many digits in its fraction. `None` for other text.
 fn padded(text: &str, digits: usize) -> Option<String> {
     let time = text.trim_end_matches('Z');
     let (whole, fraction) = time.split_once('.').unwrap_or((time, ""));

@@ -10,9 +10,9 @@ use crate::stdio::lines::invalid;
 
 /// The delimiters. Of two that a header has equally often, the later one is taken.
 pub(super) const DELIMITERS: [char; 4] = [',', '|', ';', '\t'];
-/// After so many lines with one cell, they are no title, and the file has one column.
+/// After this many lines with one cell, they are no title, and the file has one column.
 pub(super) const MAX_TITLE_LINES: usize = 10;
-/// A title without delimiters or `#` may have so many lines.
+/// A title without delimiters or `#` may have this many lines.
 const MAX_PLAIN_TITLE_LINES: usize = 2;
 /// The limit for all lines, with the empty ones.
 const MAX_LINES_ABOVE_HEADER: usize = 1_000;

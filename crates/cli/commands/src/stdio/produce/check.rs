@@ -15,7 +15,7 @@ use crate::stdio::lines::{Reader, Source, Unread};
 use crate::stdio::positions::Positions;
 
 const MAX_SHOWN_ERRORS: usize = 5;
-/// The check looks for a signal after so many records.
+/// The check looks for a signal after this many records.
 const SIGNAL_INTERVAL: u64 = 256;
 
 #[derive(Debug, Default)]

@@ -20,7 +20,7 @@ pub(super) const PARTS: [&str; 2] = ["key", "value"];
 /// The headers that can hold the schema's GUID.
 pub(super) const ID_HEADERS: [&str; 2] = [KEY_HEADER, VALUE_HEADER];
 
-/// After so many warnings of undecoded records, the rest is not reported.
+/// After this many warnings of undecoded records, the rest is not reported.
 const MAX_WARNINGS: u32 = 3;
 
 /// What became of a key or a value.

@@ -12,7 +12,7 @@ use terminal::exit::Failure;
 use types::{ErrorCode, Offset, TopicPartition, Uuid};
 use vltava_client::{Admin, CommittedOffset, IsolationLevel, OffsetSpec};
 
-/// With so many ranges, the metadata stays below the default `offset.metadata.max.bytes` of 4096.
+/// With this many ranges, the metadata stays below the default `offset.metadata.max.bytes` of 4096.
 const MAX_RANGES: usize = 140;
 /// The last requests of a killed run may still be on their way. The end offsets count when they stay the same this long.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
