@@ -19,7 +19,7 @@ pub fn load(file: Option<&Path>, set: &[String]) -> Result<(Settings, Vec<Warnin
         pairs::set(&mut pairs, &key, &value);
     }
     let (settings, more) = check(pairs, &mut warnings)?;
-    // What a node without a file sets for itself is nobody's mistake.
+    // Do not warn about the keys that a node without a file sets itself.
     let is_users =
         |key: &str| file.is_some() || set.iter().any(|each| each.split('=').next().map(str::trim) == Some(key));
     warnings.extend(more.into_iter().filter(|warning| is_users(warning.key())));
@@ -41,7 +41,7 @@ pub fn check(mut pairs: Pairs, warnings: &mut Vec<Warning>) -> Result<(Settings,
     let written = pairs.clone();
     warnings.extend(look_up(&mut pairs)?);
     let (settings, more) = Settings::from_properties(&pairs).map_err(|errors| {
-        // What stands elsewhere may do so because nobody shall read it.
+        // A value from a config provider may be a secret.
         let is_shown = |key: &str| written.iter().zip(&pairs).all(|(before, now)| before.0 != key || before == now);
         Failure::all(errors.into_iter().map(|error| if is_shown(error.key()) { error } else { error.without_value() }))
     })?;
@@ -55,7 +55,7 @@ pub fn check(mut pairs: Pairs, warnings: &mut Vec<Warning>) -> Result<(Settings,
     Ok((settings, more))
 }
 
-/// The settings of a client in a properties file, with what stands elsewhere.
+/// The settings of a client in a properties file, with the variables of config providers resolved.
 pub fn client_properties(file: &Path) -> Result<Vec<(String, String)>, Failure> {
     let mut pairs = with_java_names(resolved(properties(file)?)?);
     login_file::add_to_client(&mut pairs)?;

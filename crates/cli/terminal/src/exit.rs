@@ -1,5 +1,5 @@
-//! How the program ends: 0 when everything went well, 1 when something failed, 2 when it was called wrongly. What went wrong is
-//! said on standard error, in words that name the thing and the remedy. Who asked for JSON has it on standard output as well.
+//! Exit codes: 0 for success, 1 for a failure, and 2 for a usage error. The message goes to standard error, with the
+//! cause and the remedy. With `--json`, it also goes to standard output.
 
 use std::fmt::Display;
 use std::process::ExitCode;
@@ -13,7 +13,7 @@ use crate::screen;
 /// Exit code of a wrong flag or value; clap uses the same.
 const WRONG_USE: u8 = 2;
 
-/// What went wrong, in words for people.
+/// An error message for the user.
 #[derive(Debug)]
 pub struct Failure {
     messages: Vec<String>,
@@ -37,7 +37,7 @@ impl Failure {
         }
     }
 
-    /// The program was called in a way that cannot work.
+    /// A usage error, with exit code 2.
     pub fn usage(message: impl Display) -> Failure {
         Failure { code: WRONG_USE, ..Failure::new(message) }
     }
@@ -50,7 +50,7 @@ impl Failure {
         ))
     }
 
-    /// The same, with what it is about in front.
+    /// The same failure, with its subject as a prefix.
     pub fn about(self, what: impl Display) -> Failure {
         let messages = self.messages.iter().map(|message| format!("{what}: {message}"));
         Failure { messages: messages.collect(), ..self }
@@ -64,7 +64,7 @@ impl Failure {
         ExitCode::from(self.code)
     }
 
-    /// The same for a program that waits for a document: `{"error": "…"}`.
+    /// The same for a caller that expects JSON: `{"error": "…"}`.
     pub fn report_as_json(self) -> ExitCode {
         screen::tell(&screen::json(format!("{}\n", json!({ "error": self.to_string() }))));
         self.report()
@@ -79,7 +79,7 @@ impl Display for Failure {
 
 impl<E: std::error::Error + 'static> From<E> for Failure {
     fn from(error: E) -> Failure {
-        // What a cluster refuses is said in the same words, whether it refuses all or a part.
+        // A cluster's error gets the same text whether the whole request has failed or only a part.
         let error: &(dyn std::error::Error + 'static) = &error;
         let failure =
             error.downcast_ref().map_or_else(|| Failure::new(error), |refused| Failure::new(explain(refused)));

@@ -1,7 +1,8 @@
-//! Logins in a file of Java's, named as Kafka's scripts take it: `KAFKA_OPTS=-Djava.security.auth.login.config=FILE`.
+//! Reads logins from a JAAS file, which is named as for Kafka's scripts:
+//! `KAFKA_OPTS=-Djava.security.auth.login.config=FILE`.
 //!
-//! As with Kafka it counts where no `sasl.jaas.config` does: for a node its section `<listener>.KafkaServer`, else `KafkaServer`, for a client
-//! `KafkaClient`.
+//! As in Kafka, the file applies only without `sasl.jaas.config`. A node uses the section `<listener>.KafkaServer` or
+//! else `KafkaServer`, and a client uses `KafkaClient`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -65,8 +66,8 @@ fn check_realm() -> Result<(), Failure> {
     }
 }
 
-/// Adds the login of a client that has none in its settings. Where the command line adds settings to those of a file, that is looked at
-/// once more.
+/// Adds the login of a client whose settings have none. It runs again if the command line adds settings to those of a
+/// file.
 pub fn add_to_client(pairs: &mut Vec<(String, String)>) -> Result<(), Failure> {
     add_from_file(pairs)?;
     crate::strimzi_options::add(pairs);
@@ -117,7 +118,7 @@ impl LoginFile {
         Ok(Some(LoginFile { sections: sections(&text).map_err(|error| failed(&error))?, options: options.clone() }))
     }
 
-    /// The login for a mechanism in the first of these sections that is there, as `sasl.jaas.config` has it.
+    /// The login for a mechanism in the first of these sections that exists, in the form of `sasl.jaas.config`.
     fn login(&self, names: &[&str], mechanism: Mechanism) -> Option<Result<String, Failure>> {
         let modules = names.iter().find_map(|name| self.sections.get(*name))?;
         let mut module = modules.iter().find(|module| module.class == mechanism.login_module())?.clone();

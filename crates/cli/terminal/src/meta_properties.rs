@@ -1,4 +1,4 @@
-//! `meta.properties`: whose a log directory is.
+//! `meta.properties`: the cluster and the node that a log directory belongs to.
 
 use std::path::Path;
 

@@ -63,7 +63,7 @@ pub fn look_up(pairs: &mut [(String, String)]) -> Result<Vec<Warning>, Failure> 
     resolve_variables(pairs, &ask).map_err(Failure::all)
 }
 
-/// What stands in the environment or in a file. The error is a sentence without its beginning.
+/// Reads a value from the environment or from a file. The error continues a sentence.
 pub fn ask(what: Elsewhere<'_>) -> Result<Vec<u8>, String> {
     match what {
         Elsewhere::Variable(name) => {

@@ -1,6 +1,6 @@
-//! Words of the command line that stand for more than a text: pairs, partitions, offsets, lists of nodes.
+//! Parsers for structured arguments: pairs, partitions, offsets and lists of nodes.
 //!
-//! A wrong word is refused by clap, with the flag's name and the reason that is given here.
+//! clap rejects an invalid argument with the flag's name and the reason that the parser returns.
 
 use std::collections::BTreeMap;
 use std::num::{NonZeroU16, NonZeroU32};
@@ -72,7 +72,7 @@ pub fn bytes(text: &str) -> Result<usize, String> {
     bytes.ok_or_else(|| "expected a size such as 100, 64KiB or 1MB".to_owned())
 }
 
-/// `KEY=VALUE`, where spaces of the value count: separators are given so.
+/// `KEY=VALUE` that keeps the value's spaces, as separators need.
 pub fn untrimmed_pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().to_owned(), value.to_owned())),

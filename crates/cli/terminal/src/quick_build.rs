@@ -1,5 +1,5 @@
-//! The profile `quick` optimizes only the broker's request paths. What else handles records says so, so that nobody takes its
-//! speed for Vltava's.
+//! The profile `quick` optimizes only the broker's request paths. Other parts that handle records print a note, so that
+//! users do not take their speed for that of a full build.
 
 use crate::screen::note;
 

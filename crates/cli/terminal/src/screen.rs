@@ -1,5 +1,4 @@
-//! Writing to the terminal, to a file or into a pipe: colours only for people, and a reader that went away ends the program
-//! quietly.
+//! Writes to a terminal, a file or a pipe. Only a terminal gets colours, and a closed pipe ends the program quietly.
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -16,7 +15,7 @@ const PLAIN: &str = "\x1b[0m";
 /// An error or warning may quote a value of any length. It is truncated to this number of bytes.
 const MAX_MESSAGE_BYTES: usize = 8 * 1024;
 
-/// Writes text to standard output. `head` of them got what they wanted and closed the pipe: that is no failure.
+/// Writes text to standard output. A pipe that its reader has closed, as `head` does, is no failure.
 pub fn print(text: &str) -> io::Result<()> {
     match write(text) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
@@ -26,7 +25,7 @@ pub fn print(text: &str) -> io::Result<()> {
     }
 }
 
-/// Writes text to standard output where the program has other things to do than to be read: a node goes on, whoever listens.
+/// Writes text to standard output and ignores errors, because a node must keep running without a reader.
 pub fn tell(text: &str) {
     let _ = write(text);
 }
@@ -37,17 +36,17 @@ fn write(text: &str) -> io::Result<()> {
     out.flush()
 }
 
-/// Says on standard error what went wrong.
+/// Prints an error to standard error.
 pub fn error(message: &str) {
     say("error:", message);
 }
 
-/// Says on standard error what should be known.
+/// Prints a warning to standard error.
 pub fn warn(message: &str) {
     say("warning:", message);
 }
 
-/// Says on standard error how far things are.
+/// Prints a note to standard error.
 pub fn note(message: &str) {
     // One write, so that stdout cannot get between the message and its line end. A failure cannot be reported.
     let _ = io::stderr().write_all(format!("{message}\n").as_bytes());
@@ -60,7 +59,7 @@ fn say(word: &str, message: &str) {
     note(&format!("{word} {}{more}", escaped(shown, |character| character != '\n' && is_invisible(character))));
 }
 
-/// Text from elsewhere as one line in which every character can be seen.
+/// Untrusted text as one line, with its control characters escaped.
 pub fn visible(text: &str) -> String {
     escape::visible(text).into_owned()
 }
@@ -105,7 +104,7 @@ pub fn append_escaped(output: &mut Vec<u8>, bytes: &[u8]) {
     }
 }
 
-/// How far a long work has come: a line on standard error that is written over, only where somebody looks.
+/// Overwrites the progress line on standard error, if that is a terminal.
 pub fn progress(message: &str) {
     let mut err = io::stderr().lock();
     if err.is_terminal() {
@@ -114,12 +113,13 @@ pub fn progress(message: &str) {
     }
 }
 
-/// Takes the line of [`progress`] away.
+/// Erases the line of [`progress`].
 pub fn end_progress() {
     progress("");
 }
 
-/// Does standard output go into a file? Behind a pipe somebody else may write to the terminal, whom a line of progress would disturb.
+/// Whether standard output is a file. Behind a pipe, another program may write to the terminal, and a progress line
+/// would disturb its output.
 pub fn output_is_file() -> bool {
     let output = io::stdout().as_fd().try_clone_to_owned().map(File::from);
     output.and_then(|output| output.metadata()).is_ok_and(|it| it.is_file())
@@ -135,7 +135,7 @@ pub fn has_colours() -> bool {
     colours(&io::stdout())
 }
 
-/// Columns of the terminal that standard output is; nothing where it is none.
+/// The width of the terminal on standard output; `None` if that is no terminal.
 pub fn width() -> Option<usize> {
     let stdout = io::stdout();
     let size = stdout.is_terminal().then(|| terminal_size::terminal_size_of(&stdout)).flatten();
@@ -147,7 +147,7 @@ pub fn height() -> Option<usize> {
     terminal_size::terminal_size_of(io::stdout()).map(|(_, height)| usize::from(height.0))
 }
 
-/// <https://no-color.org>: a terminal, and nobody who does not want it.
+/// Whether the stream is a terminal, and the user has not turned colours off (<https://no-color.org>).
 #[expect(clippy::disallowed_methods, reason = "the command line may read the environment")]
 fn colours(stream: &impl IsTerminal) -> bool {
     let refused = std::env::var("NO_COLOR").is_ok_and(|value| !value.is_empty());

@@ -1,4 +1,4 @@
-//! `Stop`: Ctrl-C and SIGTERM, for work that should end well.
+//! `Stop`: handles Ctrl-C and SIGTERM, for work that should end cleanly.
 
 use std::io;
 use std::pin::pin;
@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 
-/// Who has asked to stop waits no longer than this for a cluster that does not answer.
+/// After a stop signal, the command waits at most this long for the cluster.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// Hears whether somebody wants the program to stop.
+/// Listens for stop signals.
 pub struct Stop {
     interrupt: Signal,
     terminate: Signal,
@@ -35,7 +35,7 @@ impl Stop {
         Ok(Stop { hangup: hangup.transpose()?, ..self })
     }
 
-    /// Waits until somebody has asked.
+    /// Waits for a stop signal.
     pub async fn asked(&mut self) {
         if self.asked.is_none() {
             self.signal().await;
@@ -43,8 +43,8 @@ impl Stop {
         }
     }
 
-    /// Lets work come to its end that should not be broken off. `None` where somebody has asked to stop, and either asked again or
-    /// waited long enough.
+    /// Awaits work that should not be interrupted. Returns `None` if a stop signal is followed by a second one, or by
+    /// the end of the grace period.
     pub async fn finish<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
         tokio::select! {

@@ -24,7 +24,7 @@ fn add_from(pairs: &mut Vec<(String, String)>, variable: &dyn Fn(&str) -> Option
         };
         let Some(key) = prefix.map(|prefix| format!("{prefix}sasl.jaas.config")) else { continue };
         let mut modules = match settings.get(key.as_str()) {
-            // Whoever reads the login module reports one that is invalid.
+            // The code that uses the login module reports an invalid one.
             Some(text) => LoginModule::parse(text).unwrap_or_default(),
             None => vec![LoginModule { class: OAUTH_LOGIN_MODULE.to_owned(), options: BTreeMap::new() }],
         };

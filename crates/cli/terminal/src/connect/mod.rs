@@ -1,4 +1,4 @@
-//! Which cluster a verb talks to, and how it answers: the flags that all verbs of the cluster share.
+//! The flags that all cluster subcommands share: which cluster to connect to, and the output format.
 
 pub mod settings;
 
@@ -19,7 +19,7 @@ use crate::{login_file, parse, profiles, waiting};
 
 /// A command that keeps waiting for an unreachable cluster reports the cause after this time.
 const REPORT_AFTER: Duration = Duration::from_millis(500);
-/// A person waits; Kafka's default of a minute is for programs.
+/// Shorter than Kafka's default of a minute, because a person is waiting.
 pub const DEFAULT_TIMEOUT_MS: u64 = 15_000;
 
 /// Connection and output options.
@@ -56,7 +56,7 @@ pub struct Connect {
 }
 
 impl Connect {
-    /// Runs a verb against the cluster and prints its report.
+    /// Runs a subcommand against the cluster and prints its report.
     pub fn run(&self, verb: impl AsyncFnOnce(Admin) -> Result<Report, Failure>) -> Result<ExitCode, Failure> {
         let report = block_on(async { verb(self.admin()?).await })?;
         Ok(report.print(self.json)?)
@@ -72,7 +72,7 @@ impl Connect {
         settings.start_admin(config)
     }
 
-    /// The library speaks of keys; what came from a flag is called by the flag's name.
+    /// The library's errors name keys. If a key came from a flag, this names the flag instead.
     pub fn explain(&self, error: &ConfigError) -> Failure {
         let mut words = error.to_string();
         if self.bootstrap_server.is_some() {
@@ -134,7 +134,8 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, 
     run_on(&mut Builder::new_current_thread(), Box::pin(work))
 }
 
-/// Runs a future where tasks go on while it waits for a pipe or a terminal: producers and consumers have some.
+/// Runs a future on a runtime with workers, so that a producer's or consumer's tasks continue while it waits for a pipe
+/// or a terminal.
 pub fn block_on_workers<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     run_on(Builder::new_multi_thread().worker_threads(1), Box::pin(work))
 }

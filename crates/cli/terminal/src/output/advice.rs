@@ -1,4 +1,4 @@
-//! A refusal in words: what happened and what to do, beside the code that Kafka gives it.
+//! Explains an error of the cluster: its meaning and its remedy, beside Kafka's error code.
 
 use types::ErrorCode;
 use vltava_client::AdminError;
@@ -6,7 +6,7 @@ use vltava_client::AdminError;
 /// The error, with its meaning and a remedy where we know one.
 pub fn explain(error: &AdminError) -> String {
     let AdminError::Refused { code, message } = error else {
-        // The library speaks of keys, the command line of flags.
+        // The library's message names a key, and the command line has a flag for it.
         return error.to_string().replace("`bootstrap.controllers`", "--bootstrap-controller");
     };
     let said = match (meaning(*code), message) {
@@ -20,7 +20,7 @@ pub fn explain(error: &AdminError) -> String {
     }
 }
 
-/// What a code means, for servers that give no words.
+/// The meaning of an error code, for servers that send no message.
 pub fn meaning(code: ErrorCode) -> Option<&'static str> {
     use ErrorCode::*;
     Some(match code {
@@ -52,7 +52,7 @@ pub fn meaning(code: ErrorCode) -> Option<&'static str> {
     })
 }
 
-/// What a person can do about it.
+/// The remedy for an error code.
 fn remedy(code: ErrorCode) -> Option<&'static str> {
     use ErrorCode::*;
     Some(match code {

@@ -1,4 +1,4 @@
-//! What verbs say: a [`Report`] holds it once as a document and once as text, and prints whichever was asked for.
+//! The output of subcommands. A [`Report`] holds it both as JSON and as text, and prints the requested form.
 //!
 //! Data goes to standard output, everything else to standard error.
 
@@ -19,7 +19,7 @@ pub fn list<T: ToString>(items: &[T]) -> String {
     items.iter().map(T::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// What is not there is a dash.
+/// Prints a missing value as a dash.
 pub fn dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }

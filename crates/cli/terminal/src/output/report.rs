@@ -1,4 +1,4 @@
-//! What a verb found out: a document for programs, a text for people, and what failed, thing by thing.
+//! A subcommand's result: a JSON document for programs, a text for people, and a list of the items that failed.
 
 use std::fmt::Display;
 use std::io;
@@ -13,7 +13,7 @@ use crate::screen;
 /// The most partitions that one error names. The JSON document has all of them.
 const MAX_NAMED: usize = 10;
 
-/// What a verb has to say.
+/// The output of a subcommand.
 #[derive(Debug, Default)]
 pub struct Report {
     document: Map<String, Value>,
@@ -68,7 +68,7 @@ impl Report {
         self.document.insert(key.to_owned(), value.into());
     }
 
-    /// A line of the text. Names in it may be a client's choice: they command no terminal.
+    /// Adds a line to the text. Clients may have chosen the names in it, so control characters are escaped.
     pub fn line(&mut self, line: impl Display) {
         self.text.push_str(&screen::visible(&line.to_string()));
         self.text.push('\n');
@@ -84,7 +84,7 @@ impl Report {
         self.text.push_str(&format!("{line}\n"));
     }
 
-    /// A table of the text; one without rows is said in words.
+    /// Adds a table to the text, or the sentence `empty` if it has no rows.
     pub fn table(&mut self, table: &Table, empty: &str) {
         match table.is_empty() {
             true => self.line(empty),
@@ -92,13 +92,13 @@ impl Report {
         }
     }
 
-    /// Something failed.
+    /// Records an error from the cluster.
     pub fn fail(&mut self, kind: &'static str, name: impl Display, error: &AdminError) {
         let code = error.code().map(types::ErrorCode::name);
         self.failures.push(Trouble { kind, name: name.to_string(), code, message: explain(error) });
     }
 
-    /// Something is wrong that no cluster said.
+    /// Records a failure that the command itself has found.
     pub fn refuse(&mut self, kind: &'static str, name: impl Display, message: impl Display) {
         self.failures.push(Trouble { kind, name: name.to_string(), code: None, message: message.to_string() });
     }
@@ -108,7 +108,7 @@ impl Report {
         !self.failures.is_empty()
     }
 
-    /// Prints it, and says how the program ends.
+    /// Prints the report, and returns the exit code.
     pub fn print(mut self, as_json: bool) -> io::Result<ExitCode> {
         if as_json {
             let errors = self

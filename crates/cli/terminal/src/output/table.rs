@@ -1,7 +1,7 @@
 //! Tables that fit the terminal.
 //!
-//! Columns are as wide as their widest cell. Where the terminal is narrower, the widest columns give way and what is cut off
-//! ends in `…`; in a pipe or a file nothing is cut.
+//! Each column is as wide as its widest cell. On a narrower terminal, the widest columns shrink, and a truncated cell
+//! ends in `…`. Nothing is truncated in a pipe or a file.
 
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
@@ -11,7 +11,7 @@ use crate::screen;
 /// Between two columns.
 const GAP: usize = 2;
 /// No column gets narrower than this.
-const NARROWEST: usize = 8;
+const MIN_COLUMN_WIDTH: usize = 8;
 
 /// Rows under a header.
 #[derive(Clone, Debug)]
@@ -69,7 +69,7 @@ impl Table {
         self.cells(column).map(length).max().unwrap_or(0).max(length(self.header[column]))
     }
 
-    /// Numbers stand under each other at their ends.
+    /// Numeric columns are right-aligned.
     fn is_numeric(&self, column: usize) -> bool {
         let mut numbers = self.cells(column).filter(|cell| *cell != "-").peekable();
         numbers.peek().is_some()
@@ -91,7 +91,7 @@ fn shrink(widths: &mut [usize], width: usize) {
     loop {
         let total: usize = widths.iter().sum();
         let Some(widest) = widths.iter_mut().max() else { return };
-        if total <= available || *widest <= NARROWEST {
+        if total <= available || *widest <= MIN_COLUMN_WIDTH {
             return;
         }
         *widest -= 1;
@@ -146,19 +146,19 @@ mod tests {
         assert_eq!(table().text(Some(200)), expected);
     }
 
-    /// Clients choose the names of their groups and their own.
+    /// Clients choose their own ids and those of their groups.
     #[test]
-    fn no_cell_commands_the_terminal_or_begins_a_row_of_its_own() {
+    fn control_characters_and_line_breaks_in_cells_are_escaped() {
         let mut table = Table::new(&["NAME", "COUNT"]);
         table.row(["\x1b[2Ja\nb\rc", "7"]);
         assert_eq!(table.text(None), "NAME              COUNT\n\\u{1b}[2Ja\\nb\\rc      7\n");
     }
 
     #[test]
-    fn the_widest_column_gives_way_and_says_so() {
+    fn the_widest_column_is_truncated_with_an_ellipsis() {
         assert_eq!(table().text(Some(20)), "NAME           COUNT\na-rather-l…        7\nshort        1234567\n");
         let narrow = table().text(Some(1));
-        assert!(narrow.lines().all(|line| length(line) <= NARROWEST * 2 + GAP), "{narrow}");
+        assert!(narrow.lines().all(|line| length(line) <= MIN_COLUMN_WIDTH * 2 + GAP), "{narrow}");
     }
 
     #[test]
