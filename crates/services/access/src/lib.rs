@@ -1,5 +1,5 @@
-//! The front door of every service: its listeners, its TLS and its callers. It authenticates them as the cluster's users,
-//! and applies the cluster's ACLs.
+//! The HTTP entry point of every service: its listeners, its TLS and its access control. It authenticates callers as
+//! the cluster's users, and applies the cluster's ACLs.
 //!
 //! The crate reaches the cluster through the client only, so it also works with Apache Kafka. A service calls
 //! [`HttpSettings::from_properties`] when it reads its configuration, and then:

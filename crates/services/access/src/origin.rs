@@ -1,4 +1,4 @@
-//! Who has sent a request, for the history of changes. An instance that forwards a request passes this on in a header.
+//! The sender of a request, for the history of changes. An instance that forwards a request passes this on in a header.
 //!
 //! Any caller can send that header, so the receiver also keeps what it has verified itself.
 
