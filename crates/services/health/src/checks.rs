@@ -16,7 +16,7 @@ use crate::{ReadError, Style, remedies};
 /// A disk with less free space than this, in percent, is a warning or an error.
 const LOW_DISK_PERCENT: u64 = 10;
 const FULL_DISK_PERCENT: u64 = 2;
-/// The default `segment.bytes`. A large disk with more room than that still takes writes.
+/// The default `segment.bytes`. A large disk with more free space than that still takes writes.
 const FULL_DISK_BYTES: u64 = 1 << 30;
 
 /// Reads the whole cluster and runs all checks. Returns also what was read.

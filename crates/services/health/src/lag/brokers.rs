@@ -13,7 +13,7 @@ use wire::DescribeActivityRequest;
 /// A broker that hangs must leave time for a fetch from the others.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What lies behind one offset.
+/// The unread records from one offset on.
 #[derive(Clone, Debug)]
 pub struct Backlog {
     /// The offset of the oldest unread record, or the log's end.
