@@ -333,7 +333,7 @@ pub(super) async fn part(worker: &Connect, connector: &str, part: &str) -> Resul
     worker.call(Method::GET, &["connectors", connector, part], "", None).await
 }
 
-/// A plug-in that the worker no longer has leaves only the names of the keys to go by.
+/// If the worker no longer has the plug-in, only the names of the keys show which are secret.
 async fn masker(worker: &Connect, class: &str) -> Masker {
     let definitions = worker.call(Method::GET, &["connector-plugins", class, "config"], "", None).await;
     Masker::new(items(&definitions.unwrap_or_default()))

@@ -60,7 +60,7 @@ impl Recent<'_> {
         Peer { bytes_per_second, ..self.connector_of(user).map_or_else(client, Peer::of_connector) }
     }
 
-    /// Clients with one id share a box. An idle one gets a box only while the topic has room for it.
+    /// Clients with one id share a box. An idle one gets a box only while the topic is below its limit of boxes.
     fn add(&self, peers: &mut Vec<Peer>, peer: Peer, at_ms: i64) {
         let age_ms = self.uses.now_ms - at_ms;
         let has_room = age_ms < IDLE_MS || (age_ms < SHOWN_FOR_MS && peers.len() < MAX_PEERS);

@@ -52,7 +52,7 @@ pub struct ConsoleConfig {
 /// How users authenticate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Login {
-    /// The listener authenticates nobody, so all users are `User:ANONYMOUS`.
+    /// The listener has no authentication, so all users are `User:ANONYMOUS`.
     None,
     /// With one of these mechanisms.
     Sasl(Vec<Mechanism>),

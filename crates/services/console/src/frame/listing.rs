@@ -64,7 +64,7 @@ impl Listing {
         (self.page - 1) * PAGE_SIZE..self.page * PAGE_SIZE
     }
 
-    /// Sets the number of rows on all pages. A page behind the end becomes the last one.
+    /// Sets the number of rows on all pages. A page beyond the end becomes the last one.
     pub(crate) fn set_total(&mut self, total: usize) {
         self.total = total;
         self.pages = total.div_ceil(PAGE_SIZE).max(1);

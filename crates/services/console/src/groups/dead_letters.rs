@@ -15,7 +15,7 @@ use crate::frame::{Context, Error, Form, Outcome, fmt, url};
 use crate::pages::Pages;
 use crate::records::Letters;
 
-/// The records of one submission of the form. The next continues behind them.
+/// The records of one submission of the form. The next submission continues after them.
 const MAX_RECORDS: u64 = 10_000;
 /// The redrives and the counts that run at once on a node.
 const MAX_RUNNING: usize = 2;

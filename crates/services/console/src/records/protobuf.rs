@@ -23,7 +23,7 @@ use crate::frame::{Context, Form, Link, Outcome, fmt};
 /// For all files of one upload together.
 pub(super) const MAX_UPLOAD_BYTES: usize = 256 << 10;
 const MAX_FILES: usize = 32;
-/// The least recently used uploads make room for a new one.
+/// A new upload evicts the least recently used ones.
 const MAX_UPLOADS: usize = 64;
 const MAX_KEPT_BYTES: usize = 1 << 20;
 const MAX_LISTED_MESSAGES: usize = 200;

@@ -113,7 +113,7 @@ async fn paged_by_brokers(
     listing: &mut Listing,
     selection: DescribeActivityRequest,
 ) -> Result<Vec<Usage>, Error> {
-    // A page behind the end moves to the last one, which is then requested again.
+    // A page beyond the end moves to the last one, which is then requested again.
     loop {
         let (page, rows) = (listing.page, listing.rows());
         let (skip, limit) = (i32::try_from(rows.start).unwrap_or(i32::MAX), rows.len() as i32);

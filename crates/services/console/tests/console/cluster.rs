@@ -106,7 +106,7 @@ async fn open_and_hanging_transactions_are_told_apart() {
     support::create_topic(&support::admin(&broker), "t", 2).await;
     let mut open = TransactionalProducer::start(broker.address(), MARKUP, Versions::ONE).await;
     open.send("t", 1, &["open"]).await.expect("a write");
-    // The coordinator is not told of this partition.
+    // The producer does not add this partition to the transaction.
     let mut stray = TransactionalProducer::start(broker.address(), "stray", Versions::ONE).await;
     stray.write("t", 0, &["a", "b"]).await.expect("a write");
 

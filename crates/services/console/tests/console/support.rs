@@ -38,7 +38,7 @@ pub async fn open() -> (TestBroker, Browser) {
     (broker, browser)
 }
 
-/// The console of a broker from `TestBroker::secured_with`. Nobody is logged in.
+/// The console of a broker from `TestBroker::secured_with`. No user is logged in.
 pub async fn secured(broker: &TestBroker, set: &[(&str, &str)]) -> Browser {
     let sasl = [("security.protocol", "SASL_PLAINTEXT"), ("sasl.enabled.mechanisms", "PLAIN")];
     start(&broker.sasl_address().to_string(), &[&sasl, set].concat()).await

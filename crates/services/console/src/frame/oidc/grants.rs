@@ -35,7 +35,7 @@ struct Rejection {
     error_uri: Option<String>,
 }
 
-/// A value that nobody can guess, of 43 characters: the least that PKCE allows for a verifier.
+/// An unguessable value of 43 characters, which is PKCE's minimum for a verifier.
 pub(super) fn new_secret() -> String {
     URL_SAFE_NO_PAD.encode(runtime::random_bytes::<32>())
 }
