@@ -154,7 +154,7 @@ pub(crate) struct ConnectorStatus {
     pub(crate) is_same: BTreeMap<String, bool>,
 }
 
-/// Whom the admin client authenticates as.
+/// The identity as which the admin client authenticates.
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) principal: Principal,

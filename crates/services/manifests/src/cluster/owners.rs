@@ -110,7 +110,7 @@ impl Cluster {
         self.owners.read(&self.admin).await.map_err(|error| self.unreadable(&error))
     }
 
-    /// Somebody may have created the topic with the defaults. Its records would then expire.
+    /// A client may have created the topic with the defaults. Its records would then expire.
     async fn check_compacted(&self) -> Result<(), Problem> {
         let described = self.describe_configs(vec![ConfigResource::topic(OWNERS_TOPIC)]).await;
         let mut entries = described.into_values().flatten().flatten();
