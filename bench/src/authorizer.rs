@@ -1,4 +1,4 @@
-//! What it costs to decide for one partition of a request whether its user may read it: by the rules, and remembered by the connection.
+//! The cost of authorizing one partition of a request: by the ACLs, and from the connection's cache.
 //!
 //! Nothing is started: the authorizer is called as the broker calls it, with the topics of a fetch one after the other.
 
@@ -16,14 +16,14 @@ use crate::failure::Failure;
 use crate::report::Spread;
 use crate::report::markdown::number;
 
-/// How many access control entries there are.
+/// The numbers of ACLs to measure.
 const ENTRIES: [usize; 3] = [1, 100, 10_000];
 /// A decision must not take longer.
-const MOST_NS: f64 = 1000.0;
+const MAX_NS: f64 = 1000.0;
 
 /// Partitions of a request, each of another topic.
 const PARTITIONS: usize = 100;
-/// So many entries are for names that begin in some way, one of so many.
+/// One ACL in this many is prefixed.
 const PREFIXED_EVERY: usize = 10;
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -34,7 +34,7 @@ const ROUND: Duration = Duration::from_millis(200);
 pub fn run() -> Result<(), Failure> {
     println!(
         "A decision of the authorizer, in nanoseconds for each partition; at most {} are allowed.\n",
-        number(MOST_NS)
+        number(MAX_NS)
     );
     println!("| access control entries | by the rules | remembered | verdict |\n|--:|--:|--:|---|");
     let topics: Vec<String> = (0..PARTITIONS).map(|number| format!("orders-{number}")).collect();
@@ -46,14 +46,14 @@ pub fn run() -> Result<(), Failure> {
         let mut cache = DecisionCache::default();
         let remembered =
             cost(&topics, |topic| authorizer.allows_cached(&mut cache, &alice, HOST, Operation::Read, topic))?;
-        let verdict = if by_rules.max(remembered) <= MOST_NS { "PASS" } else { "above" };
+        let verdict = if by_rules.max(remembered) <= MAX_NS { "PASS" } else { "above" };
         println!("| {count} | {} | {} | {verdict} |", number(by_rules), number(remembered));
     }
     Ok(())
 }
 
-/// The first lets `alice` read every topic that is asked for. The others are for other users of the same topics, and for teams that have all
-/// topics with a name of their own in front.
+/// The first ACL lets `alice` read every requested topic. The others are for other users of the same topics, and for
+/// teams with a topic prefix of their own.
 fn entries(count: usize) -> impl Iterator<Item = Acl> {
     (0..count).map(|number| {
         let (pattern, name, user) = match number {
@@ -75,7 +75,7 @@ fn entries(count: usize) -> impl Iterator<Item = Acl> {
     })
 }
 
-/// The median over the rounds of what a decision takes, in nanoseconds.
+/// The median time of a decision over the rounds, in nanoseconds.
 fn cost(topics: &[String], mut allows: impl FnMut(Resource<'_>) -> bool) -> Result<f64, Failure> {
     let mut rounds = Vec::with_capacity(ROUNDS);
     for _ in 0..ROUNDS {

@@ -1,8 +1,8 @@
-//! `Failure`: why something could not be measured, as a sentence for the person at the terminal and for the report.
+//! `Failure`: why a measurement failed, as a sentence for the terminal and the report.
 
 use std::fmt::{self, Display};
 
-/// What went wrong, in words. Nothing in a harness handles one failure differently from another.
+/// An error message. The harness handles all failures alike, so it needs no kinds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure(String);
 
@@ -36,7 +36,7 @@ from_errors!(vltava_client::SendError, vltava_client::TransactionError, tokio::t
 from_errors!(storage::DirectoryError, storage::StorageError);
 from_errors!(rcgen::Error, tls::NamesError, tls::TlsError, tls::rustls::Error);
 
-/// Says what was being done when something failed.
+/// Adds the failed operation to an error.
 pub trait Within<T> {
     /// Puts `what` in front of the explanation.
     fn within(self, what: impl Display) -> Result<T, Failure>;

@@ -1,4 +1,5 @@
-//! What the machine itself takes for the system calls of a load, with plain appends to a file. Measured in the leg that it is compared with.
+//! Floors: the time that the machine needs for just the system calls of a load, with plain appends to a file. Each is
+//! measured in the leg that it is compared with.
 
 pub mod bare_cluster;
 pub mod produce_server;
@@ -13,14 +14,14 @@ use std::time::{Duration, Instant};
 use crate::machine;
 use crate::pages::{self, Ballast};
 
-/// Appends by which the disk is measured.
+/// The number of appends in a disk measurement.
 const SYNCS: usize = 2_000;
 /// Records that go through the relay.
 const RELAYED: u32 = 2_000;
 /// How often each of many files is appended to.
 const PASSES: usize = 50;
 
-/// The median time of an append of so many bytes with `fdatasync`, in microseconds.
+/// The median time of an append of this size with `fdatasync`, in microseconds.
 pub fn sync_us(path: &Path, bytes: usize) -> io::Result<f64> {
     let (mut file, piece) = (File::create(path.with_extension("alone"))?, vec![0x5a; bytes]);
     median_us(|| append(&mut file, &piece))
@@ -39,7 +40,7 @@ pub fn synced_bytes_per_second(path: &Path, bytes: usize, duration: Duration, ba
     Ok(written as f64 / begin.elapsed().as_secs_f64())
 }
 
-/// The same as [`sync_us`] behind a socket: one thread receives, appends, syncs and answers.
+/// The same as [`sync_us`] behind a socket: one thread receives, appends, fsyncs and responds.
 pub fn syncing_server_us(path: &Path, bytes: usize) -> io::Result<f64> {
     let (mut file, piece) = (File::create(path.with_extension("served"))?, vec![0x5a; bytes]);
     let (mut client, mut socket) = connected()?;
@@ -55,8 +56,9 @@ pub fn syncing_server_us(path: &Path, bytes: usize) -> io::Result<f64> {
     median_us(|| client.write_all(&piece).and_then(|()| client.read_exact(&mut [0])))
 }
 
-/// The median time from a sender's moment to a waiting reader, in microseconds, through a thread that looks at nothing: it takes the reader's
-/// question, receives, appends, sends on and acknowledges. The sender is `awake` before each moment.
+/// The median time from a scheduled send to a waiting reader, in microseconds, through a thread that decodes nothing.
+/// It takes the reader's request, receives, appends, forwards and acknowledges. The sender spins for `awake` before
+/// each send.
 pub fn relay_us(path: &Path, bytes: usize, period: Duration, awake: Duration) -> io::Result<f64> {
     let mut file = File::create(path)?;
     fs::remove_file(path)?;
@@ -96,7 +98,7 @@ pub fn relay_us(path: &Path, bytes: usize, period: Duration, awake: Duration) ->
     Ok(quantile(&times, 0.5))
 }
 
-/// Appends of this piece a second, by one thread to so many open files in turn.
+/// The appends of this piece per second, by one thread to this many open files in turn.
 pub fn appends_per_second(directory: &Path, files: usize, piece: &[u8]) -> io::Result<f64> {
     fs::create_dir(directory)?;
     let open = (0..files).map(|number| File::create(directory.join(number.to_string())));
@@ -109,7 +111,7 @@ pub fn appends_per_second(directory: &Path, files: usize, piece: &[u8]) -> io::R
     fs::remove_dir_all(directory).map(|()| rate)
 }
 
-/// How long it takes to open so many connections, one after the other, each of which is accepted at once.
+/// The time to open this many connections one after the other, if each is accepted at once.
 pub fn connect_seconds(count: usize) -> io::Result<f64> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;

@@ -1,4 +1,4 @@
-//! `Leg`: one load against one server, and `Measurement`: what came out of it.
+//! `Leg`: one timed run of a load against one server, and `Measurement`: its result.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -13,20 +13,20 @@ use crate::scratch::Scratch;
 use crate::servers::certificate::Certificate;
 use crate::servers::{Program, Server};
 
-/// A leg of which the host of a virtual machine takes more than this share says little.
+/// A leg is unreliable if the host of a virtual machine steals more than this fraction of its CPU time.
 const STOLEN_LIMIT: f64 = 0.05;
 
-/// What a load needs to know of the leg that it makes.
+/// A leg is one timed run of a load against one server. This holds what the load needs for it.
 pub struct Leg<'a> {
     /// The program under test, for loads that start one of their own.
     pub program: &'a Program,
     /// The server under test.
     pub server: &'a Server,
-    /// The server whose turn it is not.
+    /// The other server, which is idle during this leg.
     pub bystander: Option<&'a Server>,
-    /// How the load's connections come in.
+    /// The listener that the load connects to.
     pub door: Door,
-    /// What servers show who speaks TLS.
+    /// The certificate that servers present to TLS clients.
     pub certificate: &'a Certificate,
     /// The client programs, if a row of the run needs them.
     pub producers: Option<&'a Producers>,
@@ -41,15 +41,15 @@ pub struct Leg<'a> {
 /// The listener to which connections go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Door {
-    /// In the clear, for everybody.
+    /// Plaintext without authentication.
     Plain,
     /// The same through TLS.
     Tls,
-    /// In the clear, for those who log in.
+    /// Plaintext with SASL authentication.
     Login,
 }
 
-/// Everything that a leg can find out; each row reads from it what it reports, the rest stays zero.
+/// All results that a leg can have. Each row reads the fields that it reports, and the others stay zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Measurement {
     /// How long the load took.
@@ -58,11 +58,11 @@ pub struct Measurement {
     pub broker_cpu_seconds: f64,
     /// CPU time of everything but the client and the bystander.
     pub system_cpu_seconds: f64,
-    /// The share of the machine's time, 0 to 1, that its host kept from it during the load.
+    /// The fraction of the machine's CPU time that its host stole during the load.
     pub stolen_share: f64,
-    /// CPU time of the broker's process when it did the same in the clear, where the load was encrypted.
+    /// CPU time of the broker's process for the same load in plaintext, if the load was encrypted.
     pub clear_cpu_seconds: f64,
-    /// Bytes of the batches of then.
+    /// The bytes of the batches in that plaintext run.
     pub clear_bytes: u64,
     /// The share of the machine's CPU time, 0 to 1, that the application's clients used.
     pub client_share: f64,
@@ -72,7 +72,7 @@ pub struct Measurement {
     pub read_rate: f64,
     /// Bytes per second of `kafka-producer-perf-test` and `kafka-consumer-perf-test`.
     pub perf_test_rates: [f64; 2],
-    /// Requests answered.
+    /// The completed requests.
     pub requests: u64,
     /// Records written or read.
     pub records: u64,
@@ -82,27 +82,28 @@ pub struct Measurement {
     pub written_bytes: u64,
     /// From the intended moment of sending until the record was read.
     pub latency: Latency,
-    /// The same while nobody else was there.
+    /// The same without the competing load.
     pub latency_alone: Latency,
-    /// From the intended moment until the sender, who never waits for the server, was let run: a part of every latency.
+    /// From the scheduled time until the sender ran. The sender never waits for the server, and every latency includes
+    /// this delay.
     pub lateness: Latency,
     /// The p99 of heartbeats, Metadata requests and cached fetches while producers saturate the slow disk.
     pub slow_disk_p99_us: [f64; 3],
     /// The same with the same load on a fast disk.
     pub fast_disk_p99_us: [f64; 3],
-    /// From exec to the first answer.
+    /// From exec to the first response.
     pub start_seconds: f64,
     /// CPU time that the broker's process uses in a second without any request.
     pub idle_cpu_seconds: f64,
-    /// Memory of the broker in RAM.
+    /// The broker's resident memory.
     pub resident_bytes: u64,
-    /// What its settings allow it.
+    /// The memory limit in its settings.
     pub memory_limit_bytes: u64,
     /// Until all connections were open.
     pub opened_seconds: f64,
     /// The same at a port where a thread accepts and does nothing else.
     pub bare_opened_seconds: f64,
-    /// Until each had its first answer, counted from when all were open.
+    /// Until each had its first response, counted from when all were open.
     pub answered_seconds: f64,
     /// Until every partition of a new topic could be read.
     pub usable_seconds: f64,
@@ -116,7 +117,7 @@ pub struct Measurement {
     pub longest_waits: LongestWaits,
     /// Elections of partition leaders and of the active controller.
     pub leader_changes: i32,
-    /// How long the machine's disk takes to sync a write, in microseconds.
+    /// How long the machine's disk takes to fsync a write, in microseconds.
     pub sync_us: f64,
     /// The median latency of a thread behind a socket that makes the system calls of this load, and does nothing else.
     pub bare_server_us: f64,
@@ -163,11 +164,11 @@ pub struct Timeline {
 /// How long a group takes until every partition has exactly one member again.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Rebalances {
-    /// All members come at once.
+    /// All members join at once.
     pub joined_seconds: f64,
-    /// One more comes.
+    /// One more member joins.
     pub grown_seconds: f64,
-    /// One goes.
+    /// One member leaves.
     pub shrunk_seconds: f64,
 }
 
@@ -194,7 +195,7 @@ pub struct Latency {
 }
 
 impl Measurement {
-    /// The cost of a load; what was done comes on top.
+    /// A measurement with only the cost of a load. The caller adds the amount of work.
     pub fn of(usage: Usage) -> Measurement {
         Measurement {
             seconds: usage.seconds,
@@ -205,7 +206,7 @@ impl Measurement {
         }
     }
 
-    /// Did the host take so much time away that the figures are more its own than the server's?
+    /// Whether the host stole so much CPU time that the figures describe the host rather than the server.
     pub fn is_disturbed(&self) -> bool {
         self.stolen_share > STOLEN_LIMIT
     }
@@ -225,7 +226,7 @@ impl Leg<'_> {
         }
     }
 
-    /// Holds so many bytes of pages.
+    /// Holds this many bytes of pages.
     pub fn ballast(&self, bytes: u64) -> Result<Ballast, Failure> {
         Ballast::take_on(self.scratch.directory(), bytes).within("holding pages")
     }

@@ -1,4 +1,4 @@
-//! The loads. Each prepares, works between two looks at the meter, verifies what it did, and leaves nothing behind.
+//! The loads. Each prepares its data, runs under the meter, verifies its result, and cleans up.
 
 pub mod cluster;
 pub mod compaction;
@@ -21,7 +21,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use types::TimestampMs;
 
-/// The time that records carry.
+/// The timestamp for records.
 pub fn now_ms() -> TimestampMs {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as TimestampMs)
 }

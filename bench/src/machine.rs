@@ -1,4 +1,4 @@
-//! What the kernel says about the machine and about processes: CPU time, memory, models; and the few settings the harness needs.
+//! Reads CPU time, memory and hardware models from the kernel, and applies the few settings that the harness needs.
 //!
 //! CPU time comes in ticks of 10 ms. A process's own time is exact to the tick; the machine's is sampled at the tick, so the two
 //! agree only over seconds.
@@ -93,7 +93,7 @@ pub fn raise_open_files_limit() {
 
 /// Makes this thread wake up when it asked to: by default Linux adds up to 50 µs.
 pub fn sharpen_timer() {
-    // Where it is refused, both servers are measured with the same blunt timer.
+    // If this fails, both servers are measured with the same coarse timer.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(1));
 }
@@ -168,7 +168,7 @@ fn machine_ticks(stat: &str, columns: &[usize]) -> Option<u64> {
     columns.iter().map(|&column| fields.get(column).copied()).sum()
 }
 
-/// Behind the line of all CPUs comes one for each: `cpu0 …`.
+/// The line of all CPUs is followed by one for each: `cpu0 …`.
 fn cpu_lines(stat: &str) -> usize {
     stat.lines().filter_map(|line| line.strip_prefix("cpu")).filter(|rest| !rest.starts_with(' ')).count()
 }

@@ -14,9 +14,9 @@ use crate::failure::Failure;
 use crate::leg::Cost;
 use crate::machine;
 
-/// How long the guard looks at the machine before a leg.
+/// How long the harness checks before a leg that the machine is quiet.
 const GUARD: Duration = Duration::from_millis(500);
-/// What a load left to do is over after this.
+/// The time in which a load's remaining background work ends.
 const SETTLING: Duration = Duration::from_secs(1);
 /// How long an idle broker is watched. One tick of the kernel's clock in this time is 2 ms/s.
 const QUIET: Duration = Duration::from_secs(5);
@@ -31,7 +31,7 @@ pub struct Meter {
     at_start: Look,
 }
 
-/// What happened between start and stop.
+/// The resources used between start and stop.
 #[derive(Clone, Copy, Debug)]
 pub struct Usage {
     /// Time on the clock.
@@ -40,7 +40,7 @@ pub struct Usage {
     pub broker_cpu_seconds: f64,
     /// CPU time of the whole machine, without the client and without the other server, which stands by.
     pub system_cpu_seconds: f64,
-    /// The share of the machine's time, 0 to 1, that its host kept from it.
+    /// The fraction of the machine's CPU time that its host stole.
     pub stolen_share: f64,
 }
 
@@ -54,7 +54,7 @@ struct Look {
 }
 
 impl Meter {
-    /// Begins to measure a broker; the bystander is the server whose turn it is not.
+    /// Begins to measure a broker. The bystander is the other server, which is idle.
     pub fn start(broker: u32, bystander: Option<u32>) -> Result<Meter, Failure> {
         Meter::start_all(vec![broker], bystander)
     }
@@ -90,7 +90,7 @@ pub fn share_of_others(brokers: Vec<u32>, bystander: Option<u32>) -> Result<f64,
     Ok(share.clamp(0.0, 1.0))
 }
 
-/// CPU time that a broker uses in a second in which nobody asks it anything. Takes six seconds.
+/// The CPU time that a broker uses per second without any request. Takes six seconds.
 pub fn idle_cpu_seconds(broker: u32) -> Result<f64, Failure> {
     idle_cpu_seconds_of_all(&[broker])
 }

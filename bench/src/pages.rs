@@ -1,8 +1,9 @@
-//! Pages that the host has really given: right before a leg, as much is written and removed as the leg will write.
+//! Makes the host back enough memory: right before a leg, the harness writes and deletes as much as the leg will write.
 //!
-//! On a virtual machine, the first touch of a page can cost ten times the write itself, and freed memory goes back to the host
-//! within seconds. Without this, whoever comes first pays for it. A leg that writes fast for seconds holds them as [`Ballast`] until it needs them.
-//! So does one that measures latency: while the host takes gigabytes back, it may stop the whole machine for tens of milliseconds at a time.
+//! On a virtual machine, the first touch of a page can cost ten times the write itself, and freed memory returns to the
+//! host within seconds. Without this step, the first server to run would pay that cost. A leg that writes fast for
+//! seconds holds the pages as [`Ballast`] until it needs them. So does one that measures latency, because the host may
+//! stop the whole machine for tens of milliseconds while it reclaims gigabytes.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -13,7 +14,7 @@ use crate::failure::{Failure, Within};
 use crate::machine;
 
 const GIGABYTE: u64 = 1_000_000_000;
-/// Every leg gets at least so much.
+/// The minimum for a leg.
 pub const LEAST: u64 = GIGABYTE;
 /// No leg gets, or writes, more.
 pub const MOST: u64 = 3 * GIGABYTE;
@@ -37,10 +38,10 @@ pub struct Ballast {
 }
 
 impl Ballast {
-    /// So much is dropped at once.
+    /// The bytes that are freed at a time.
     const PIECE: u64 = 32 << 20;
 
-    /// So many bytes; never more than half of the free memory.
+    /// Holds this many bytes, but never more than half of the free memory.
     pub fn take_on(directory: &Path, bytes: u64) -> std::io::Result<Ballast> {
         let path = directory.join("ballast");
         let mut file = File::create_new(&path)?;
@@ -52,7 +53,7 @@ impl Ballast {
         Ok(Ballast { file, bytes, written: AtomicU64::new(0) })
     }
 
-    /// Frees the pages for so many more bytes, a piece ahead.
+    /// Frees the pages for this many more bytes, one piece in advance.
     pub fn make_room_for(&self, bytes: u64) -> std::io::Result<()> {
         let before = self.written.fetch_add(bytes, Ordering::Relaxed);
         let needed = (before + bytes).next_multiple_of(Self::PIECE);
@@ -63,7 +64,7 @@ impl Ballast {
     }
 }
 
-/// Takes the files of a directory out of memory, so that who reads them next waits for the disk.
+/// Evicts a directory's files from the page cache, so that the next reader waits for the disk.
 pub fn evict(directory: &Path) -> Result<(), Failure> {
     for entry in fs::read_dir(directory).within(directory.display())? {
         let path = entry.within(directory.display())?.path();

@@ -1,4 +1,4 @@
-//! What a run has found, and how it is told: medians, spreads, ratios, verdicts.
+//! The results of a run and their presentation: medians, spreads, ratios and verdicts.
 
 mod comparison;
 pub mod markdown;
@@ -12,9 +12,9 @@ pub use self::comparison::{Comparison, Spread, Verdict};
 
 /// Everything that a run has found.
 pub struct Report {
-    /// What the subject is compared with; `None` where it was measured alone.
+    /// The program that the subject is compared with; `None` if the subject was measured alone.
     pub reference: Option<String>,
-    /// What is judged.
+    /// The program that is judged.
     pub subject: String,
     /// Machine, programs, settings.
     pub facts: Vec<String>,

@@ -1,4 +1,4 @@
-//! What a row of the table is: what it does, what it reports, and what the project promises of it.
+//! A row of the benchmark table: its load, its figures and their targets.
 
 mod table;
 
@@ -29,7 +29,7 @@ pub struct Row {
     pub what: &'static str,
     /// What it reports; the first is shown in the plot.
     pub figures: &'static [Figure],
-    /// It takes minutes, or changes little from one time to the next: it is not done more often than this, unless `--rounds` says so.
+    /// The maximum number of rounds unless `--rounds` is given, for a row that takes minutes or varies little.
     pub most_rounds: u32,
     load: Load,
 }
@@ -56,7 +56,7 @@ pub struct Figure {
 pub enum Must {
     /// Nothing is promised.
     Nothing,
-    /// So many times better than Kafka.
+    /// This many times better than Kafka.
     Times(f64),
     /// No more than this, whatever Kafka does.
     AtMost(f64),
@@ -73,7 +73,7 @@ pub enum Better {
     Lower,
 }
 
-/// What a row does; `Encrypted` does another load in the clear and then through TLS.
+/// The load of a row. `Encrypted` runs another load in plaintext and then over TLS.
 enum Load {
     Produce(Shape),
     ProduceBesideFloor(Shape),
@@ -104,7 +104,7 @@ impl Row {
         table::ROWS.iter().chain(table::applications::ROWS.iter().copied().flatten()).chain(table::cluster::ROWS)
     }
 
-    /// The rows that are named, in the table's order; where none is, all but those that run only by name.
+    /// The named rows, in the table's order. Without names, all rows except those that run only by name.
     pub fn select(names: &[String]) -> Result<Vec<&'static Row>, Failure> {
         if let Some(unknown) = names.iter().find(|name| !Row::all().any(|row| row.is_selected_by(name))) {
             return Err(Failure::new(format!("unknown benchmark '{unknown}'; `bench list` shows the names")));
@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn selection_keeps_the_order_of_the_table_and_refuses_unknown_names() {
+    fn selection_keeps_the_order_of_the_table_and_rejects_unknown_names() {
         let names = ["start", "produce-16kb"].map(str::to_owned);
         let selected: Vec<_> = Row::select(&names).unwrap().iter().map(|row| row.name).collect();
         assert_eq!(selected, ["produce-16kb", "start"]);

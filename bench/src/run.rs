@@ -246,7 +246,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Every server does what it will be measured at; a JVM is ten times slower in its first seconds.
+    /// Each server runs the load that it will be measured with, because a JVM is ten times slower in its first seconds.
     fn warm_up(&mut self, row: &Row) {
         let limit = self.options.warm_up() * if self.legs == 0 { FIRST_WARM_UP_FACTOR } else { 1 };
         for index in 0..self.contestants.len() {

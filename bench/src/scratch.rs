@@ -1,6 +1,7 @@
-//! `Scratch`: the directory of one run, with a place in it (directory and ports) for every server that is started.
+//! `Scratch`: the directory of one run. Each server gets a `Place` in it: a subdirectory and ports.
 //!
-//! All servers lie on one file system. The directory is removed at the end; what a killed run left behind is removed by the next.
+//! All servers use one file system. The directory is removed at the end, and the next run removes what a killed run has
+//! left.
 
 use std::cell::Cell;
 use std::fs;
@@ -13,12 +14,12 @@ use crate::failure::{Failure, Within};
 use crate::machine;
 
 const PREFIX: &str = "run-";
-/// The ports of two places lie so far apart.
+/// The distance between the ports of two servers.
 const PORT_DISTANCE: u16 = 10;
-/// So many places are tried before giving up.
+/// The maximum number of port ranges to try.
 const PORT_TRIES: u32 = 500;
 
-/// Where one server lives.
+/// The directory and the ports of one server.
 #[derive(Clone, Debug)]
 pub struct Place {
     /// Its directory: settings, log output and data.
@@ -27,26 +28,26 @@ pub struct Place {
     pub port: u16,
     /// The port of the controller.
     pub controller_port: u16,
-    /// The port for clients that speak TLS, where the server listens for them.
+    /// The port of the TLS listener, if the server has one.
     pub tls_port: u16,
-    /// The port for clients that log in, where the server listens for them.
+    /// The port of the SASL listener, if the server has one.
     pub login_port: u16,
     /// The CPU that the server is pinned to.
     pub cpu: Option<usize>,
 }
 
 impl Place {
-    /// Where clients connect.
+    /// The address of the main listener.
     pub fn address(&self) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.port).into()
     }
 
-    /// Where clients connect that speak TLS.
+    /// The address of the TLS listener.
     pub fn tls_address(&self) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.tls_port).into()
     }
 
-    /// Where clients connect that log in.
+    /// The address of the SASL listener.
     pub fn login_address(&self) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.login_port).into()
     }

@@ -1,8 +1,8 @@
 //! The servers under test: how a program is formatted and started, and when it counts as started.
 //!
-//! Both programs read the same `server.properties`; only what `own_settings` adds differs. Stock settings otherwise, except that
-//! deleted topics leave the disk after a second instead of a minute, so that one leg's leftovers do not burden the next, and that
-//! groups do not wait for further members before they assign, which would hide what the rest of a rebalance takes.
+//! Both programs read the same `server.properties`, apart from what `own_settings` adds. The settings are the defaults,
+//! with two exceptions. Deleted topics leave the disk after a second instead of a minute, so that one leg's files do
+//! not slow the next. Groups have no initial rebalance delay, which would hide the time of the rebalance itself.
 
 pub mod certificate;
 pub mod cluster;
@@ -30,11 +30,11 @@ use crate::network;
 use crate::raw::connection::Connection;
 use crate::scratch::Place;
 
-/// How long a server may take to answer for the first time.
+/// The timeout for a server's first response.
 const START_LIMIT: Duration = Duration::from_secs(120);
 /// How long a server may take to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(240);
-/// How long the look for the first answer waits between two tries: a fraction of the time gone, within these bounds.
+/// The pause between two attempts to get the first response is a fraction of the elapsed time, within these bounds.
 const TRY_SHORTEST: Duration = Duration::from_micros(100);
 const TRY_LONGEST: Duration = Duration::from_millis(2);
 
@@ -91,7 +91,7 @@ impl Program {
 /// How a server ends before it is started again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// It is asked to stop, and waited for.
+    /// It shuts down cleanly, and the harness waits for its exit.
     Clean,
     /// It is killed.
     Killed,
@@ -113,7 +113,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Formats an empty directory, starts the program and waits for its first answer to ApiVersions.
+    /// Formats an empty directory, starts the program and waits for its first ApiVersions response.
     pub fn start(program: &Program, place: Place) -> Result<Server, Failure> {
         Server::start_with(program, place, "")
     }
@@ -136,7 +136,7 @@ impl Server {
         server.await_first_answer(Instant::now()).map(|()| server)
     }
 
-    /// Ends it and starts it again on the same files; the moment of the start.
+    /// Ends the server and starts it again on the same files. Returns the time of the start.
     pub fn restart(&mut self, ending: Ending) -> Result<Instant, Failure> {
         self.end(ending)?;
         let begun = Instant::now();
@@ -193,17 +193,17 @@ impl Server {
         }
     }
 
-    /// Where clients connect.
+    /// The address of the main listener.
     pub fn address(&self) -> SocketAddr {
         self.place.address()
     }
 
-    /// Where clients connect that speak TLS, if it listens for them.
+    /// The address of the TLS listener, if it has one.
     pub fn tls_address(&self) -> SocketAddr {
         self.place.tls_address()
     }
 
-    /// Where clients connect that log in, if it listens for them.
+    /// The address of the SASL listener, if it has one.
     pub fn login_address(&self) -> SocketAddr {
         self.place.login_address()
     }
@@ -213,7 +213,7 @@ impl Server {
         self.place.data()
     }
 
-    /// From exec to the first answer.
+    /// From exec to the first response.
     pub fn started_in(&self) -> Duration {
         self.started_in
     }

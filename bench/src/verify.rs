@@ -1,4 +1,5 @@
-//! Nothing is reported that was not read back: count of records, checksum of every batch, dense offsets.
+//! Reads back everything that a load has written, and checks the record count, every CRC, and that the offsets have no
+//! gaps.
 
 use std::collections::HashSet;
 
@@ -10,7 +11,7 @@ use crate::raw::connection::Connection;
 use crate::raw::fetch::{FetchFrame, Fetched};
 
 const FETCH_BYTES: i32 = 4 << 20;
-/// A partition that says nothing so often, half a second each, has nothing more.
+/// After this many empty responses, of half a second each, a partition has no more records.
 const EMPTY_ANSWERS: u32 = 10;
 
 /// Reads a partition from the beginning; it must hold exactly this many records.
@@ -56,7 +57,7 @@ fn check(fetched: &Fetched<'_>, next: i64) -> Result<i64, Failure> {
     fetched.batches().try_fold(next, |next, batch| check_batch(&batch?, next))
 }
 
-/// The batch must begin at this offset and be whole; the offset behind it.
+/// Checks that the batch is intact and begins at this offset. Returns the offset after it.
 fn check_batch(batch: &BatchView<'_>, next: i64) -> Result<i64, Failure> {
     batch.check_crc()?;
     let (base, count, delta) = (batch.base_offset(), batch.count(), batch.last_offset_delta());

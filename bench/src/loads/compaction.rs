@@ -1,6 +1,7 @@
-//! Compaction: a topic is written in full, then told to compact, and the clock runs until the cleaner has gone through it.
+//! Compaction: the load fills a topic, turns compaction on, and measures the time until the cleaner has finished.
 //!
-//! The server is its own, with a cleaner that looks for work all the time. The first topic warms it up, the second counts.
+//! It uses a server of its own, whose cleaner looks for work continuously. The first topic is the warm-up, and the
+//! second is measured.
 
 use std::fs;
 use std::path::Path;
@@ -62,7 +63,7 @@ fn compact(
     let cleaned = await_cleaner(&server.data().join(CHECKPOINT), topic)?;
     let usage = meter.stop()?;
     let left = count(connection, topic, end)?;
-    // Every key is still there, and what lies behind the cleaned part as well.
+    // Every key must remain, and so must all records after the cleaned range.
     let expected = i64::from(content.keys) + (end - cleaned);
     if left < i64::from(content.keys) || left > expected {
         return Err(Failure::new(format!("{left} records are left, at most {expected} were expected")));
@@ -76,7 +77,7 @@ fn compact(
     })
 }
 
-/// Writes every key in turn, as often as wanted; the bytes of the batches.
+/// Writes every key in turn, once for each version. Returns the bytes of the batches.
 fn write(connection: &mut Connection, topic: &str, content: &Content) -> Result<u64, Failure> {
     let batches = batches(content)?;
     let bytes: u64 = batches.iter().map(|batch| batch.len() as u64).sum();
@@ -102,7 +103,7 @@ fn batches(content: &Content) -> Result<Vec<Bytes>, Failure> {
     Ok(batches)
 }
 
-/// Waits until the cleaner has written down how far it has come, which it does when it is through.
+/// Waits until the cleaner has written its checkpoint, which it does when it has finished.
 fn await_cleaner(checkpoint: &Path, topic: &str) -> Result<i64, Failure> {
     let deadline = Instant::now() + LIMIT;
     loop {

@@ -1,4 +1,5 @@
-//! Many connections: opened one after the other, then a request on each at the same time, again and again, then silence.
+//! Many connections: the load opens them one by one, repeatedly sends a request on all at once, and then leaves them
+//! idle.
 
 use std::time::Instant;
 
@@ -7,9 +8,9 @@ use crate::leg::{Leg, Measurement};
 use crate::raw::connection::Connection;
 use crate::{floors, machine, meter};
 
-/// Opens so many connections and asks ApiVersions on each, for as long as the leg lasts.
+/// Opens this many connections and sends ApiVersions on each, for as long as the leg lasts.
 pub fn run(leg: &Leg<'_>, count: usize) -> Result<Measurement, Failure> {
-    // First, because it also makes this process's table of files grow, which is slow and no server's affair.
+    // Run this first, because it also grows this process's file table, which is slow and not the server's cost.
     let bare_opened_seconds = floors::connect_seconds(count).within("measuring a bare port")?;
     let mut connections = Vec::with_capacity(count);
     let begin = Instant::now();

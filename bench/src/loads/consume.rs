@@ -1,5 +1,4 @@
-//! Connections that read, over and over, what has just been written: the records come from memory; or one that reads it once
-//! after they have left memory.
+//! Consumers that repeatedly read recent records from the page cache, or one consumer that reads them once from disk.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,19 +11,19 @@ use crate::raw::connection::Connection;
 use crate::raw::fetch::FetchFrame;
 use crate::verify;
 
-/// So much is written first; it stays in memory on any machine that can run both servers.
+/// The bytes that are written first. They stay in memory on any machine that can run both servers.
 const STORED_BYTES: u64 = 1_000_000_000;
-/// What a fetch asks for.
+/// The maximum bytes of a fetch.
 const FETCH_BYTES: i32 = 1 << 20;
-/// Writing may take so long.
+/// The timeout for writing the records.
 const WRITE_LIMIT: Duration = Duration::from_secs(60);
 
-/// Who reads.
+/// The consumers of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readers {
-    /// So many, each on a connection of its own, from memory.
+    /// This many consumers read from memory, each on its own connection.
     Cached(usize),
-    /// One, once, from the disk.
+    /// One consumer reads once from disk.
     Cold,
 }
 

@@ -1,7 +1,7 @@
-//! Acknowledgements that a power cut cannot take back: `acks=all` from a server that syncs before it answers.
+//! Acknowledgements that survive a power cut: `acks=all` from a server that fsyncs before it responds.
 //!
-//! The servers are their own: Kafka with `log.flush.interval.messages=1`, Vltava with its default rule. Beside them the disk itself
-//! is measured, in the same leg: how long a small append and its `fdatasync` take.
+//! The load starts its own servers: Kafka with `log.flush.interval.messages=1`, and Vltava with its default. The same
+//! leg also measures the disk: the time of a small append and its `fdatasync`.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -20,10 +20,10 @@ use crate::verify;
 
 const BATCH_BYTES: usize = 16_384;
 const VALUE_BYTES: usize = 1024;
-/// A server that has just been started works for so long before the clock runs.
+/// The warm-up time of a new server.
 const WARM_UP: Duration = Duration::from_secs(5);
 
-/// So many connections, each with one request in flight, all to one partition.
+/// Uses this many connections to one partition, each with one request in flight.
 pub fn run(leg: &Leg<'_>, connections: usize) -> Result<Measurement, Failure> {
     let settings = match leg.program {
         Program::Kafka(_) => "log.flush.interval.messages=1\n",

@@ -1,5 +1,5 @@
-//! A client that has logged in, alone and then beside strangers who do what harm they can: how much longer its records take, and whether the
-//! server keeps to its memory.
+//! The latency of an authenticated client, alone and then beside a flood of unauthenticated connections, and whether
+//! the server keeps its memory limit.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -12,10 +12,10 @@ use crate::raw::login;
 use crate::raw::strangers::Strangers;
 use crate::servers::{Program, Server, kafka, more_listeners};
 
-/// What a Vltava of this row may take.
+/// Vltava's memory budget in this row.
 const MEMORY_BYTES: u64 = 256 << 20;
 
-/// So many records a second, end to end as in [`latency`].
+/// Measures this many records a second, end to end as in [`latency`].
 pub fn run(leg: &Leg<'_>, records_per_second: u64, value_bytes: usize) -> Result<Measurement, Failure> {
     let place = leg.scratch.place("flood")?;
     let (memory, limit) = memory(leg.program);

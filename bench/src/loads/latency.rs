@@ -1,8 +1,8 @@
-//! End to end at a fixed rate, open loop: from the moment a record should have been sent until a consumer has it.
+//! End-to-end latency at a fixed rate, open loop: from a record's scheduled time until a consumer has it.
 //!
-//! The schedule does not wait for the server: a record that the server's slowness delays counts from its own moment, not from
-//! when it could be sent at last. The partition is fresh and has one producer, so a record's offset tells its number in the
-//! schedule, and nothing about time has to travel in it.
+//! The schedule does not wait for the server. A record that a slow server delays is timed from its scheduled time, not
+//! from its actual send. The partition is new and has one producer, so a record's offset gives its place in the
+//! schedule, and the record need not carry a time.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -20,28 +20,28 @@ use crate::servers::{Program, Server};
 use crate::verify;
 use crate::{floors, machine, pages};
 
-/// Latencies need more time than throughput: the leg lasts so many times longer.
+/// Latency needs longer runs than throughput, so the leg lasts this many times as long.
 const LONGER: u32 = 3;
 /// The consumer waits on the server before the first record is sent.
 const HEAD_START: Duration = Duration::from_millis(100);
-/// The last record must have come so long after its moment.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// The clock of a virtual machine wakes a thread some 30 µs late, which is the generator's latency and not the server's: it wakes so
-/// much before a record's moment and waits for it awake.
+/// The last record must arrive within this time after it was due.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// A virtual machine's timer fires about 30 µs late, which is the generator's latency and not the server's. So the
+/// sender wakes this much before a record is due, and spins.
 const AWAKE: Duration = Duration::from_micros(80);
-/// What the socket did not take is tried again after this.
+/// The retry interval for bytes that the socket did not accept.
 const RETRY: Duration = Duration::from_micros(100);
-/// The longest latency that is told apart from longer ones.
+/// The highest latency that the histogram can record.
 const LONGEST_NS: u64 = 120_000_000_000;
 const FETCH_BYTES: i32 = 1 << 20;
-/// So many records come before those that are measured.
+/// The number of records that precede the measured ones.
 const PRIMING_RECORDS: u64 = 100;
 
-/// What another producer writes meanwhile, to a topic of its own, as fast as the server takes it.
+/// The load of a second producer, which writes to its own topic as fast as the server allows.
 const BESIDE: Shape = Shape { value_bytes: 1024, batch_bytes: 1_000_000, partitions: 1, depth: 5 };
 /// It writes no more than this. Records that come after its end do not count.
 const BESIDE_BYTES: u64 = 30_000_000_000;
-/// It has filled what memory there is for pages that wait for the disk when the first record is sent.
+/// Its head start, in which it fills the memory that the kernel allows for dirty pages.
 const BESIDE_FIRST: Duration = Duration::from_secs(4);
 
 /// The same beside a producer that keeps the disk busy.
@@ -80,19 +80,19 @@ pub fn run_beside_floor(leg: &Leg<'_>, records_per_second: u64, value_bytes: usi
     Ok(Measurement { bare_server_us: relayed.within("measuring a bare relay")?, ..measured })
 }
 
-/// The same, for Vltava on a server of its own that waits awake. Kafka has no such setting, and keeps the server that is warm.
+/// The same, with busy polling on a Vltava server of its own. Kafka has no such setting, and uses its warm server.
 pub fn run_polling(leg: &Leg<'_>, records_per_second: u64, value_bytes: usize) -> Result<Measurement, Failure> {
     let Program::Vltava(_) = leg.program else { return run(leg, records_per_second, value_bytes) };
     let server = Server::start_with(leg.program, leg.scratch.place("polling")?, "vltava.idle.poll.us=1000\n")?;
     run(&Leg { server: &server, ..*leg }, records_per_second, value_bytes)
 }
 
-/// How many a leg sends.
+/// The number of records in a leg.
 fn records(leg: &Leg<'_>, per_second: u64) -> u64 {
     (leg.duration * LONGER).as_millis() as u64 * per_second / 1000
 }
 
-/// Does a record count that arrives now?
+/// Whether a record that arrives now is measured.
 type Counts<'a> = &'a (dyn Fn() -> bool + Sync);
 
 fn run_while(
@@ -159,7 +159,7 @@ pub fn between(
     })
 }
 
-/// Sends some records one after the other, so that the topic's files are there before the schedule begins; how many.
+/// Sends some records one by one, so that the topic's files exist before the schedule begins. Returns their number.
 fn prime(connection: &mut Connection, frames: &mut ProduceFrames) -> Result<u64, Failure> {
     let mut answered = 0;
     while answered < PRIMING_RECORDS {
@@ -193,8 +193,8 @@ impl Schedule {
     }
 }
 
-/// Never waits for the server, only for the clock: answers are taken when they happen to be there. That is done before a record's
-/// moment and not after it, when the server wants the processor. Returns how late the machine let it come to each record.
+/// Sends on schedule and never waits for the server. It reads the available responses before a record is due, because
+/// afterwards the server needs the CPU. Returns how late each record was sent.
 fn send(
     connection: &mut Connection,
     frames: &mut ProduceFrames,
@@ -237,7 +237,7 @@ fn receive(
 ) -> Result<Histogram<u64>, Failure> {
     let mut histogram = histogram()?;
     let mut fetch = FetchFrame::new(topic, 0, FETCH_BYTES)?;
-    let deadline = schedule.moment(schedule.total) + PATIENCE;
+    let deadline = schedule.moment(schedule.total) + ARRIVAL_TIMEOUT;
     let (mut next, mut offset) = (0, schedule.first_offset);
     while next < schedule.total {
         let fetched = fetch.ask(connection, offset as i64)?;
@@ -272,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn schedule_says_what_is_due() {
+    fn schedule_counts_the_due_records() {
         let begin = Instant::now();
         let schedule =
             Schedule { begin, period: Duration::from_micros(500), total: 4, first_offset: 0, batch_records: 1 };

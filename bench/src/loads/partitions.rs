@@ -1,5 +1,5 @@
-//! Ten thousand partitions on a server of its own: how soon they are usable, what small batches to all of them cost, what memory
-//! they take, how long the server needs to serve them again after a stop and after a kill, and what it does when nobody asks.
+//! Ten thousand partitions on a server of their own. Measures the time until they are usable, the cost of small batches
+//! to all of them, their memory, the restart time after a stop and after a kill, and the idle CPU time.
 
 use std::time::{Duration, Instant};
 
@@ -18,10 +18,10 @@ const TOPIC: &str = "many";
 const PER_REQUEST: i32 = 100;
 const VALUE_BYTES: usize = 100;
 const DEPTH: usize = 5;
-/// So long after its start a server writes down the high watermarks that it has recovered; it is at rest after that.
+/// This long after its start, a server checkpoints the recovered high watermarks. It is idle afterwards.
 const FIRST_CHECKPOINT: Duration = Duration::from_secs(5);
 
-/// A topic with so many partitions.
+/// Uses a topic with this many partitions.
 pub fn run(leg: &Leg<'_>, partitions: i32) -> Result<Measurement, Failure> {
     let mut server = Server::start(leg.program, leg.scratch.place("many")?)?;
     let mut connection = Connection::open(server.address())?;
@@ -35,7 +35,7 @@ pub fn run(leg: &Leg<'_>, partitions: i32) -> Result<Measurement, Failure> {
         .step_by(PER_REQUEST as usize)
         .map(|first| ProduceFrames::to(TOPIC, first..(first + PER_REQUEST).min(partitions), &batch, Acks::Leader, 1));
     let mut turns = Turns::new(frames.collect::<Result<_, _>>()?, DEPTH);
-    // Once to each, so that its files are made before the clock runs.
+    // Write once to each partition, so that its files exist before the measurement.
     write_to_each(&mut turns, &mut connection)?;
 
     let meter = Meter::start(server.pid(), Some(leg.server.pid()))?;
@@ -52,7 +52,7 @@ pub fn run(leg: &Leg<'_>, partitions: i32) -> Result<Measurement, Failure> {
     let resident_bytes = machine::resident_bytes(server.pid())?;
 
     let restart = ready_again(&mut server, Ending::Clean, partitions)?;
-    // So that the kill finds records in every log that no checkpoint knows.
+    // This gives every log records above its checkpoint at the time of the kill.
     write_to_each(&mut turns, &mut Connection::open(server.address())?)?;
     let recovery = ready_again(&mut server, Ending::Killed, partitions)?;
     std::thread::sleep(FIRST_CHECKPOINT);

@@ -12,7 +12,7 @@ use crate::raw::produce::{Acks, ProduceFrames, batch};
 use crate::verify;
 use crate::{machine, pages};
 
-/// The first requests of a topic may take so long.
+/// The timeout for the first requests of a topic.
 const PRIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// What the requests look like.
@@ -31,9 +31,9 @@ pub struct Shape {
 /// When a load ends: at the first of the two.
 #[derive(Clone, Copy, Debug)]
 pub struct Limit {
-    /// So long after it began.
+    /// The maximum duration.
     pub duration: Duration,
-    /// After so many bytes of batches.
+    /// The maximum bytes of batches.
     pub bytes: u64,
 }
 
@@ -141,14 +141,14 @@ impl Load {
         self.ballast = Some(ballast);
     }
 
-    /// Fills the pipe twice, so that the topic's files are made and mapped before the clock runs: a leg lasts seconds, a
-    /// partition years.
+    /// Sends two full windows of requests, so that the topic's files are created and mapped before the measurement. A
+    /// real partition pays that cost once in years, and a leg lasts seconds.
     pub fn prime(&mut self, connection: &mut Connection) -> Result<Sent, Failure> {
         let bytes = self.request_bytes * self.depth as u64 * 2;
         self.run(connection, Limit { duration: PRIME_LIMIT, bytes })
     }
 
-    /// Sends until the limit and waits for the last answer.
+    /// Sends until the limit and waits for the last response.
     pub fn run(&mut self, connection: &mut Connection, limit: Limit) -> Result<Sent, Failure> {
         let deadline = Instant::now() + limit.duration;
         let most = limit.bytes / self.request_bytes;

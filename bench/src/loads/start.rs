@@ -1,17 +1,17 @@
-//! A server of its own, started in an empty, formatted directory: how long until it answers, and what it takes when idle.
+//! Starts a server in an empty, formatted directory, and measures the time to its first response and its idle cost.
 
 use crate::failure::Failure;
 use crate::leg::{Leg, Measurement};
 use crate::servers::Server;
 use crate::{machine, meter};
 
-/// From exec to the first answer to ApiVersions.
+/// From exec to the first ApiVersions response.
 pub fn time(leg: &Leg<'_>) -> Result<Measurement, Failure> {
     let server = start(leg)?;
     Ok(Measurement { start_seconds: server.started_in().as_secs_f64(), ..cost(&server)? })
 }
 
-/// Memory and CPU of a server that nobody asks anything.
+/// The memory and CPU time of a server that gets no requests.
 pub fn idle(leg: &Leg<'_>) -> Result<Measurement, Failure> {
     let server = start(leg)?;
     Ok(Measurement {

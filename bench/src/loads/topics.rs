@@ -7,7 +7,7 @@ use crate::leg::{Leg, Measurement};
 use crate::raw::topics;
 
 /// No leg creates more: they are deleted in one request afterwards.
-const MOST: usize = 2_000;
+const MAX_TOPICS: usize = 2_000;
 
 /// Creates topics of one partition for as long as the leg lasts.
 pub fn run(leg: &Leg<'_>) -> Result<Measurement, Failure> {
@@ -15,7 +15,7 @@ pub fn run(leg: &Leg<'_>) -> Result<Measurement, Failure> {
     let mut names = Vec::new();
     let meter = leg.meter()?;
     let deadline = Instant::now() + leg.duration;
-    while Instant::now() < deadline && names.len() < MOST {
+    while Instant::now() < deadline && names.len() < MAX_TOPICS {
         let name = format!("topics-{}-{}", leg.number, names.len());
         topics::order(&mut connection, &name, 1, &[])?;
         names.push(name);

@@ -22,9 +22,9 @@ const FIND_VERSION: i16 = 4;
 const TRANSACTION: i8 = 1;
 const TIMEOUT_MS: i32 = 60_000;
 const VALUE: [u8; 100] = [b'v'; 100];
-/// What passes by itself is asked again after this, for so long.
+/// The pause between retries of a retriable error, and their time limit.
 const PAUSE: Duration = Duration::from_millis(1);
-const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Transactions of each producer before the clock runs.
 const PRIMING: u64 = 20;
 
@@ -37,7 +37,7 @@ struct Producer {
     epoch: i16,
 }
 
-/// So many producers.
+/// Uses this many producers.
 pub fn run(leg: &Leg<'_>, producers: i32) -> Result<Measurement, Failure> {
     leg.with_topic(producers, |topic| {
         let open = |partition| Producer::open(leg, topic, partition);
@@ -140,9 +140,9 @@ impl Producer {
     }
 }
 
-/// Asks again while the answer is one that passes by itself.
+/// Repeats a request while its error is retriable.
 fn settled(what: &str, mut ask: impl FnMut() -> Result<i16, Failure>) -> Result<(), Failure> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
         match ErrorCode::from_code(ask().within(what)?) {
             ErrorCode::None => return Ok(()),

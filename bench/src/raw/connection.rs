@@ -1,4 +1,4 @@
-//! `Connection`: a socket and a buffer; one read takes as many answers as have arrived.
+//! `Connection`: a socket and a buffer. One read takes all responses that have arrived.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -16,16 +16,16 @@ use crate::failure::{Failure, Within};
 /// The client id of every request.
 pub const CLIENT_ID: &str = "bench";
 
-/// What the buffer begins with; it grows for larger answers.
+/// The initial size of the buffer. It grows for larger responses.
 const INITIAL_BUFFER: usize = 64 * 1024;
-/// No answer that a load asks for is longer.
+/// No load requests a larger response.
 const LARGEST_FRAME: usize = 64 << 20;
-/// A server that says nothing for so long has failed.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// A server that is silent for this long has failed.
+const SOCKET_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// ApiVersions in the version that every server answers.
+/// The version of ApiVersions that every server supports.
 const GREETING_VERSION: i16 = 0;
-/// The first in which a client says what it is.
+/// The first version that names the client software.
 const INTRODUCTION_VERSION: i16 = 3;
 
 /// A connection to a server.
@@ -38,7 +38,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects; the server answers within a minute or has failed.
+    /// Connects. A server that does not respond within a minute has failed.
     pub fn open(address: SocketAddr) -> Result<Connection, Failure> {
         Ok(Connection::over(Stream::Plain(socket(address)?)))
     }
@@ -60,7 +60,7 @@ impl Connection {
         self.take_versions()
     }
 
-    /// Says what the client is: servers may treat those that they know in a way that suits them.
+    /// Sends the client software's name, because servers may treat known clients specially.
     pub fn introduce(&mut self, software: &str) -> Result<(), Failure> {
         let request = ApiVersionsRequest {
             client_software_name: software.into(),
@@ -70,12 +70,12 @@ impl Connection {
         self.call(INTRODUCTION_VERSION, &request).map(drop)
     }
 
-    /// Sends the question of [`Connection::greet`].
+    /// Sends the request of [`Connection::greet`].
     pub fn ask_versions(&mut self) -> Result<(), Failure> {
         self.ask(GREETING_VERSION, &ApiVersionsRequest::default())
     }
 
-    /// Takes the answer to [`Connection::ask_versions`].
+    /// Reads the response to [`Connection::ask_versions`].
     pub fn take_versions(&mut self) -> Result<(), Failure> {
         let response = self.answer::<ApiVersionsRequest>(GREETING_VERSION)?;
         match types::ErrorCode::from_code(response.error_code) {
@@ -84,7 +84,7 @@ impl Connection {
         }
     }
 
-    /// Sends a request and waits for its answer; nothing else may be in flight.
+    /// Sends a request and waits for its response. No other request may be in flight.
     pub fn call<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, Failure> {
         self.ask(version, request)?;
         self.answer::<R>(version)
@@ -168,7 +168,7 @@ impl Connection {
 
     /// Waits for bytes.
     fn receive(&mut self) -> Result<(), Failure> {
-        // On a blocking socket, "would block" is how an expired patience shows.
+        // On a blocking socket, "would block" means that the read timeout has expired.
         if self.try_receive()? { Ok(()) } else { Err(Failure::new("the server has not responded for a minute")) }
     }
 
@@ -204,7 +204,7 @@ impl Connection {
 fn socket(address: SocketAddr) -> Result<TcpStream, Failure> {
     let socket = TcpStream::connect(address).within(format!("connecting to {address}"))?;
     socket.set_nodelay(true)?;
-    socket.set_read_timeout(Some(PATIENCE))?;
-    socket.set_write_timeout(Some(PATIENCE))?;
+    socket.set_read_timeout(Some(SOCKET_TIMEOUT))?;
+    socket.set_write_timeout(Some(SOCKET_TIMEOUT))?;
     Ok(socket)
 }

@@ -1,8 +1,8 @@
-//! `Cursor`: walks over an answer without decoding it into structs, because the client may cost only a fraction of the server.
+//! `Cursor`: reads a response without decoding it into structs, because the client must cost much less than the server.
 
 use crate::failure::Failure;
 
-/// A position in an answer; every step checks that the bytes are there.
+/// A position in a response. Every read checks that the bytes exist.
 pub struct Cursor<'a>(&'a [u8]);
 
 impl<'a> Cursor<'a> {

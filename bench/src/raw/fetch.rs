@@ -1,4 +1,5 @@
-//! Fetch v11 of one partition: a request that is encoded once, with correlation id and offset patched, and its answer.
+//! Fetch v11 of one partition: a request that is encoded once and patched with each correlation id and offset, and its
+//! response.
 
 use batch::{BatchError, BatchView, Batches};
 use types::ErrorCode;
@@ -9,16 +10,16 @@ use super::connection::{CLIENT_ID, Connection};
 use super::cursor::Cursor;
 use crate::failure::Failure;
 
-/// The version that the loads speak: the last with topic names and fixed lengths.
+/// The version that the loads use: the last with topic names and fixed lengths.
 pub const VERSION: i16 = 11;
 /// No fetch session.
 pub const SESSIONLESS: i32 = -1;
 
-/// Behind the length: key, version, then the correlation id.
+/// The length is followed by the key, the version and then the correlation id.
 const CORRELATION_ID_AT: usize = 8;
 /// What follows the offset: log start offset, maximum of the partition, no forgotten topics, empty rack.
 const BEHIND_OFFSET: usize = 8 + 4 + 4 + 2;
-/// A reader waits so long for the first byte.
+/// How long a fetch waits for the first byte.
 const MAX_WAIT_MS: i32 = 500;
 
 /// A request for one partition, ready to be sent for any offset.
@@ -27,9 +28,9 @@ pub struct FetchFrame {
     next: i32,
 }
 
-/// What a partition has answered.
+/// The response for one partition.
 pub struct Fetched<'a> {
-    /// The offset behind the last record that may be read.
+    /// The offset after the last readable record.
     pub high_watermark: i64,
     records: &'a [u8],
 }
@@ -53,7 +54,7 @@ impl FetchFrame {
         Ok(FetchFrame { bytes, next: 0 })
     }
 
-    /// Asks for records from an offset on and waits for the answer.
+    /// Fetches from an offset and waits for the response.
     pub fn ask<'c>(&mut self, connection: &'c mut Connection, offset: i64) -> Result<Fetched<'c>, Failure> {
         let id = self.next;
         self.next = id.wrapping_add(1);
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn error_codes_and_other_answers_are_failures() {
+    fn error_codes_and_unrelated_responses_are_failures() {
         let frame = answer(1, Bytes::new());
         assert!(parse(&frame, 5).err().unwrap().to_string().contains("OFFSET_OUT_OF_RANGE"));
         assert!(parse(&answer(0, Bytes::new()), 6).is_err());

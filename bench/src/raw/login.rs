@@ -1,4 +1,4 @@
-//! A login with user and password (SASL PLAIN): what a server must know for it, and what a client says.
+//! SASL/PLAIN authentication: the server's settings and the client's requests.
 
 use security::sasl::plain_token;
 use types::ErrorCode;
@@ -7,7 +7,7 @@ use wire::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use super::connection::Connection;
 use crate::failure::Failure;
 
-/// The listener on which one logs in.
+/// The SASL listener.
 pub const LISTENER: &str = "SASL_PLAINTEXT";
 /// Settings for it.
 pub const SETTINGS: &str = "sasl.enabled.mechanisms=PLAIN\n\
@@ -20,7 +20,7 @@ const PASSWORD: &str = "bench-secret";
 const HANDSHAKE_VERSION: i16 = 1;
 const AUTHENTICATE_VERSION: i16 = 2;
 
-/// Logs in on a new connection.
+/// Authenticates a new connection.
 pub fn log_in(connection: &mut Connection) -> Result<(), Failure> {
     let handshake = SaslHandshakeRequest { mechanism: "PLAIN".into() };
     succeeded(connection.call(HANDSHAKE_VERSION, &handshake)?.error_code)?;

@@ -1,7 +1,9 @@
-//! `Member`: a consumer as far as its group sees it, in either protocol. It joins, beats, gives up and takes partitions as it is told.
+//! `Member`: the group membership of a consumer, in either protocol. It joins, sends heartbeats, and follows its
+//! assignment.
 //!
-//! It does what Java's client does with stock settings: a heartbeat every three seconds, counted from the moment it is sent, or
-//! as often as the coordinator asks (KIP-848), and at once when there is something to confirm. It says that it is Java's client.
+//! It behaves like Java's client with default settings, and uses that client's software name. It sends a heartbeat
+//! three seconds after the last was sent, or at the coordinator's interval (KIP-848), and at once to confirm an
+//! assignment.
 
 mod classic;
 mod consumer;
@@ -19,11 +21,11 @@ use crate::failure::Failure;
 /// The members behave like Java's client.
 const SOFTWARE: &str = "apache-kafka-java";
 const FIND_VERSION: i16 = 4;
-/// A coordinator that is not there yet is looked for again after this, so often.
+/// The pause between two lookups of a coordinator, and their maximum number.
 const PAUSE: Duration = Duration::from_millis(20);
 const TRIES: u32 = 3_000;
 
-/// Which group protocol is spoken.
+/// The group protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
     /// JoinGroup and SyncGroup; the first member assigns.
@@ -38,13 +40,13 @@ pub struct Group {
     pub id: String,
     /// What its members read.
     pub topic: String,
-    /// So many partitions has the topic.
+    /// The number of the topic's partitions.
     pub partitions: usize,
     seats: Mutex<Vec<Seat>>,
     changed: Condvar,
 }
 
-/// What is known of a member.
+/// The state of one member.
 #[derive(Clone, Debug, Default)]
 struct Seat {
     member_id: String,
@@ -52,7 +54,7 @@ struct Seat {
     partitions: usize,
 }
 
-/// Tells a member that it is a member no more.
+/// Signals to a member that it has left the group.
 #[derive(Default)]
 pub struct Farewell {
     said: Mutex<bool>,
@@ -64,7 +66,7 @@ impl Farewell {
         *self.said.lock()
     }
 
-    /// Waits for the next heartbeat's moment, or until this is said.
+    /// Waits until the next heartbeat is due, or until the signal is given.
     fn rest(&self, until: Instant) {
         self.changed.wait_while_until(&mut self.said.lock(), |said| !*said, until);
     }
@@ -76,7 +78,7 @@ impl Group {
         Group { id, topic, partitions, seats: Mutex::default(), changed: Condvar::new() }
     }
 
-    /// A place for one more member.
+    /// Adds a slot for one more member.
     pub fn seat(&self) -> usize {
         let mut seats = self.seats.lock();
         seats.push(Seat::default());
@@ -92,7 +94,7 @@ impl Group {
         self.seats.lock()[seat].member_id = member_id.to_owned();
     }
 
-    /// Waits until so many members share all partitions evenly.
+    /// Waits until this many members share all partitions evenly.
     pub fn settle(&self, members: usize, limit: Duration) -> Result<(), Failure> {
         let (least, most) = (self.partitions / members, self.partitions.div_ceil(members));
         let is_settled = |seats: &[Seat]| {
@@ -108,7 +110,7 @@ impl Group {
         }
     }
 
-    /// Says goodbye for a member, as its own connection may be waiting for the answer to a heartbeat.
+    /// Leaves the group for a member, whose own connection may be waiting for a heartbeat response.
     pub fn dismiss(
         &self,
         connection: &mut Connection,
@@ -127,13 +129,13 @@ impl Group {
     }
 }
 
-/// What a client does before it asks to join.
+/// The requests that a client sends before it joins.
 pub fn arrive(connection: &mut Connection, group: &Group) -> Result<(), Failure> {
     connection.introduce(SOFTWARE)?;
     find_coordinator(connection, &group.id).map(drop)
 }
 
-/// Is a member until [`Group::dismiss`] has said that it is none.
+/// Runs a member until [`Group::dismiss`] removes it.
 pub fn serve(
     mut connection: Connection,
     group: &Group,
@@ -145,7 +147,7 @@ pub fn serve(
         Protocol::Classic => classic::serve(&mut connection, group, seat, farewell),
         Protocol::Consumer => consumer::serve(&mut connection, group, seat, farewell),
     };
-    // Whatever it was doing, the group does not know it any more.
+    // After a dismissal, errors are expected, because the group no longer knows the member.
     if farewell.is_said() { Ok(()) } else { served }
 }
 

@@ -15,11 +15,11 @@ use crate::failure::Failure;
 
 /// The version of the requests.
 pub const VERSION: i16 = 8;
-/// Behind the length: key, version, then the correlation id.
+/// The length is followed by the key, the version and then the correlation id.
 pub const CORRELATION_ID_AT: usize = 8;
 /// Frames are laid side by side for one write up to this size: larger ones gain nothing by it and would leave the CPU's cache.
 const WRITE_SIZE: usize = 256 * 1024;
-/// The server may take so long for one request.
+/// The timeout of one request.
 const TIMEOUT_MS: i32 = 30_000;
 /// More than a record costs around its value in a batch: lengths, deltas, null key, no headers.
 const RECORD_OVERHEAD: usize = 16;
@@ -57,10 +57,10 @@ fn incompressible(length: usize) -> Vec<u8> {
     .collect()
 }
 
-/// What a request asks for besides its records.
+/// The `acks` of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// The leader's word is enough.
+    /// The leader's acknowledgement is enough.
     Leader,
     /// All replicas in sync must have the records.
     All,
@@ -118,7 +118,7 @@ impl ProduceFrames {
         })
     }
 
-    /// Sends so many requests in as few writes as they fit.
+    /// Sends this many requests in as few writes as possible.
     pub fn send(&mut self, connection: &mut Connection, count: usize) -> Result<(), Failure> {
         let mut left = count;
         while left > 0 {
@@ -129,7 +129,7 @@ impl ProduceFrames {
         Ok(())
     }
 
-    /// Appends so many requests to `output`.
+    /// Appends this many requests to `output`.
     pub fn write_to(&mut self, output: &mut Vec<u8>, count: usize) {
         for _ in 0..count {
             output.extend_from_slice(self.stamped(1));
@@ -147,18 +147,18 @@ impl ProduceFrames {
         bytes
     }
 
-    /// Waits for one answer.
+    /// Waits for one response.
     pub fn take_answer(&mut self, connection: &mut Connection) -> Result<(), Failure> {
         self.check(connection.wait()?)
     }
 
-    /// Waits for an answer, then takes all that have arrived; how many they were.
+    /// Waits for a response, and then reads all that have arrived. Returns their number.
     pub fn take_answers(&mut self, connection: &mut Connection) -> Result<u64, Failure> {
         self.check(connection.wait()?)?;
         Ok(1 + self.take_ready_answers(connection)?)
     }
 
-    /// Takes the answers that are in the connection's buffer.
+    /// Reads the responses in the connection's buffer.
     pub fn take_ready_answers(&mut self, connection: &mut Connection) -> Result<u64, Failure> {
         let mut count = 0;
         while connection.has_frame()? {
@@ -175,7 +175,7 @@ impl ProduceFrames {
     }
 }
 
-/// Requests of different content in turn on one connection, so many in flight.
+/// Sends different requests in turn on one connection, with a limited number in flight.
 pub struct Turns {
     frames: Vec<ProduceFrames>,
     depth: usize,
@@ -194,7 +194,7 @@ impl Turns {
         self.frames.len()
     }
 
-    /// Sends the next one, after the oldest was answered where too many are in flight.
+    /// Sends the next request. If too many are in flight, it first waits for the oldest response.
     pub fn send(&mut self, connection: &mut Connection) -> Result<(), Failure> {
         if self.in_flight.len() >= self.depth {
             self.take_oldest(connection)?;
@@ -205,7 +205,7 @@ impl Turns {
         Ok(())
     }
 
-    /// Waits for the answers that are missing.
+    /// Waits for the outstanding responses.
     pub fn finish(&mut self, connection: &mut Connection) -> Result<(), Failure> {
         while !self.in_flight.is_empty() {
             self.take_oldest(connection)?;
@@ -221,7 +221,7 @@ impl Turns {
     }
 }
 
-/// The answer must be the next one in order, and every partition must have taken its batch.
+/// The response must be the next one in order, and every partition must have accepted its batch.
 fn check_answer(frame: &[u8], correlation_id: i32, partitions: i32) -> Result<(), Failure> {
     let mut cursor = Cursor::new(frame);
     let answered = cursor.int32()?;
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_misplaced_or_cut_answers_are_failures() {
+    fn rejected_misplaced_or_truncated_responses_are_failures() {
         assert_eq!(check_answer(&answer(7, &[0, 0]), 7, 2), Ok(()));
         assert!(check_answer(&answer(8, &[0, 0]), 7, 2).is_err());
         assert!(check_answer(&answer(7, &[0]), 7, 2).is_err());

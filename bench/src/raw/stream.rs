@@ -1,4 +1,4 @@
-//! `Stream`: a connection's bytes, in the clear or through TLS.
+//! `Stream`: a plaintext or TLS connection.
 
 use std::io::{BufReader, IoSlice, Read, Result, Write};
 use std::net::TcpStream;
@@ -12,12 +12,12 @@ use crate::failure::Failure;
 /// The name in the certificates of servers under test.
 pub const HOST: &str = "localhost";
 
-/// So much is read from a socket at once; rustls asks for 4 KiB at a time.
+/// The size of one socket read. rustls itself reads only 4 KiB at a time.
 const READ_BYTES: usize = 256 * 1024;
 
 /// A connection's bytes.
 pub enum Stream {
-    /// In the clear.
+    /// Plaintext.
     Plain(TcpStream),
     /// Through TLS.
     Tls(Box<StreamOwned<ClientConnection, Socket>>),
@@ -27,7 +27,7 @@ pub enum Stream {
 pub struct Socket(BufReader<TcpStream>);
 
 impl Stream {
-    /// TLS over this socket; hands are shaken with the first byte.
+    /// TLS over this socket. The handshake starts with the first byte.
     pub fn encrypted(socket: TcpStream, config: Arc<ClientConfig>) -> std::result::Result<Stream, Failure> {
         let socket = Socket(BufReader::with_capacity(READ_BYTES, socket));
         Ok(Stream::Tls(Box::new(StreamOwned::new(handshake(config)?, socket))))

@@ -1,4 +1,5 @@
-//! Topics of the legs: created, waited for until every partition answers, deleted, waited for until the disk has them no more.
+//! The topics of the legs: creates them and waits until every partition is readable, and deletes them and waits until
+//! their files are gone.
 
 use std::fs;
 use std::path::Path;
@@ -18,7 +19,7 @@ use crate::failure::{Failure, Within};
 const CREATE_VERSION: i16 = 4;
 const DELETE_VERSION: i16 = 3;
 const ALTER_VERSION: i16 = 0;
-/// From 11 on, a replica that is not yet the leader answers, too (KIP-392).
+/// From version 11 on, a replica that is not yet the leader also serves fetches (KIP-392).
 const LEADER_FETCH_VERSION: i16 = 10;
 /// A topic must be usable, or gone, within this time. Kafka looks for deleted logs for the first time after 30 s, and makes ten
 /// thousand of them in about a minute.
@@ -183,8 +184,8 @@ pub fn await_leaders(connection: &mut Connection, name: &str, partitions: i32) -
     }
 }
 
-/// Asks again while the answer is one that passes by itself. A broker that is not yet registered makes the controller say that
-/// it has no replicas to give.
+/// Repeats a request while its error is retriable. Until the broker has registered, the controller reports that it has
+/// no brokers for the replicas.
 fn until_settled(mut ask: impl FnMut() -> Result<ErrorCode, Failure>) -> Result<ErrorCode, Failure> {
     let deadline = Instant::now() + LIMIT;
     loop {
@@ -197,7 +198,7 @@ fn until_settled(mut ask: impl FnMut() -> Result<ErrorCode, Failure>) -> Result<
     }
 }
 
-/// Directories of a partition begin with `topic-number`, those of a deleted one go on with more.
+/// A partition's directory starts with `topic-number`, and that of a deleted one has a suffix.
 fn has_partition_of(data: &Path, topics: &[String]) -> Result<bool, Failure> {
     for entry in fs::read_dir(data).within(data.display())? {
         let name = entry.within(data.display())?.file_name();

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_too_small_to_be_measured_gives_no_ratio() {
+    fn unmeasurably_small_value_gives_no_ratio() {
         assert_eq!(better_by(Better::Lower, 5.0, 0.0), None);
         assert_eq!(better_by(Better::Higher, 0.0, 5.0), None);
         assert_eq!(better_by(Better::Higher, 2.0, 5.0), Some(2.5));

@@ -201,7 +201,7 @@ fn verdict(verdict: Verdict) -> &'static str {
     }
 }
 
-/// Three digits that matter, thousands separated.
+/// Formats a number with three significant digits and thousands separators.
 pub fn number(value: f64) -> String {
     match value.abs() {
         size if size.is_nan() => "–".to_owned(),

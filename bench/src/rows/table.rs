@@ -11,7 +11,7 @@ use crate::loads::consume::Readers;
 use crate::loads::produce::Shape;
 use crate::raw::member::Protocol;
 
-/// As often as the run says.
+/// No limit on the rounds.
 const ANY: u32 = u32::MAX;
 
 /// A batch as large as stock settings allow for.
@@ -19,7 +19,7 @@ const LARGE_BATCH: usize = 1_000_000;
 /// `batch.size` of Kafka's producer.
 const USUAL_BATCH: usize = 16_384;
 
-/// What no server can answer sooner than.
+/// The lower bound of any server's latency.
 const LATENESS: Figure = baseline("p99 scheduling delay of the sender", "µs", |leg| leg.lateness.p99_us);
 
 /// The rows on one node, in the order in which they are run and reported.
@@ -398,7 +398,7 @@ const TRANSACTIONS: &[Figure] = &[
     lower("broker CPU", "µs/transaction", Nothing, broker_cpu_per_record),
 ];
 
-/// What is read or written for the CPU time that it takes, and how much of this time is due to TLS.
+/// The bytes read or written per CPU time, and the part of that time that TLS takes.
 const fn encrypted(on_top: Must) -> [Figure; 3] {
     [
         higher("data per second of broker CPU", "MB", Times(2.0), megabytes_per_cpu_second),
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn encryption_costs_what_comes_on_top_of_the_same_in_the_clear() {
+    fn cost_of_encryption_is_the_difference_from_plaintext() {
         let leg = Measurement {
             broker_cpu_seconds: 1.0,
             bytes: 500_000_000,

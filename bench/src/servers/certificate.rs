@@ -1,4 +1,4 @@
-//! `Certificate`: what the servers under test show who speaks TLS, and a client that believes it.
+//! `Certificate`: the certificate that the servers present to TLS clients, and a client configuration that trusts it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,11 +10,11 @@ use tls::{Choice, ClientTls, client_config};
 use crate::failure::{Failure, Within};
 use crate::raw::stream::HOST;
 
-/// Like for like: every server encrypts in the same way. Left alone, both would agree on this with a client.
+/// For a fair comparison, every server encrypts in the same way. Both would also negotiate this by default.
 const PROTOCOL: &str = "TLSv1.3";
 const CIPHER: &str = "TLS_AES_256_GCM_SHA384";
 
-/// A certificate that has signed itself, and its key.
+/// A self-signed certificate and its key.
 #[derive(Clone)]
 pub struct Certificate {
     store: PathBuf,
@@ -38,7 +38,7 @@ impl Certificate {
         Ok(certificate)
     }
 
-    /// The settings by which a server shows it.
+    /// The settings that make a server present it.
     pub fn settings(&self) -> String {
         format!("ssl.keystore.type=PEM\nssl.keystore.location={}\n", self.store.display())
     }
@@ -48,7 +48,7 @@ impl Certificate {
         self.store.with_extension("crt")
     }
 
-    /// Clients that believe it.
+    /// The configuration of a client that trusts it.
     pub fn client(&self) -> Arc<ClientConfig> {
         self.client.clone()
     }

@@ -11,11 +11,11 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::failure::{Failure, Within};
 
-/// So many lines of a server's output go into the explanation when it ends by itself.
+/// The number of output lines that an error quotes if a server exits by itself.
 const LAST_LINES: usize = 5;
 
-/// How often a process that was asked to stop is looked at.
-const LOOK: Duration = Duration::from_millis(5);
+/// The polling interval while a process is stopping.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A running child.
 pub struct Process {
@@ -63,7 +63,7 @@ impl Process {
             if Instant::now() > deadline {
                 return Err(Failure::new(format!("it has not stopped after {} s", limit.as_secs())));
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }

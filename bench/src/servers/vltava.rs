@@ -7,7 +7,7 @@ use std::process::Command;
 use crate::failure::{Failure, Within};
 use crate::machine;
 
-/// Like for like: Kafka does not sync before it acknowledges, and serves no metrics over HTTP.
+/// For a fair comparison: Kafka does not fsync before it acknowledges, and serves no metrics over HTTP.
 pub const SETTINGS: &str = "vltava.durability=kafka\nvltava.metrics.listener=\n";
 
 /// The flags that choose the binary to measure.
@@ -78,7 +78,7 @@ impl Vltava {
         Vltava { binary: self.binary.clone(), profile: Some(profile.to_owned()) }
     }
 
-    /// What the binary says of itself.
+    /// The version text of the binary.
     pub fn description(&self) -> String {
         let version = machine::first_line_of(Command::new(&self.binary).arg("--version"));
         version.map_or_else(|| "Vltava".to_owned(), |version| version.replacen("vltava", "Vltava", 1))

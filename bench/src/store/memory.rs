@@ -1,6 +1,6 @@
 //! The peak memory of a node with the smallest budget and 100,000 remote segments.
 //!
-//! Uploading so many would take hours, so their records are produced to `__remote_log_metadata`, one segment for each
+//! Uploading this many would take hours, so their records are produced to `__remote_log_metadata`, one segment for each
 //! offset of a real partition. Before that, the node tiers another topic. Afterwards, ten consumers read that one at
 //! different offsets, which fills the cache. They do so again after a restart.
 

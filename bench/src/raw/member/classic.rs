@@ -1,6 +1,6 @@
 //! A member by JoinGroup, SyncGroup and Heartbeat. All partitions are given up before a member joins again (the eager protocol).
 //!
-//! An assignment is just the number of partitions, which is all that is asked of it here.
+//! An assignment is only the number of partitions, which is all that the benchmark needs.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -144,7 +144,7 @@ fn beat_until_news(
     farewell: &Farewell,
 ) -> Result<(), Failure> {
     let request = heartbeat_request(group, joined);
-    // Java's client sends the first one an interval after it has its part.
+    // Java's client sends the first heartbeat one interval after it gets its assignment.
     let mut next = Instant::now() + INTERVAL;
     while !farewell.is_said() {
         farewell.rest(next);

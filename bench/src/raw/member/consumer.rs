@@ -1,4 +1,5 @@
-//! A member by ConsumerGroupHeartbeat (KIP-848): it takes and gives up partitions as the answers say, and confirms at once.
+//! A member that uses ConsumerGroupHeartbeat (KIP-848). It follows the assignment in each response, and confirms it at
+//! once.
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +26,7 @@ pub(super) fn serve(
     let id = member_id(group, seat);
     group.is_called(seat, &id);
     let mut epoch = JOINING;
-    // What the member has; the first heartbeat says that it has nothing, later ones only speak of changes.
+    // The owned partitions. The first heartbeat reports none, and later ones report only changes.
     let mut owned: Vec<TopicPartition> = Vec::new();
     let mut has_news = true;
     while !farewell.is_said() {
@@ -78,7 +79,7 @@ pub(super) fn leave(connection: &mut Connection, group: &Group, member_id: &str)
     connection.call(VERSION, &request).map(drop)
 }
 
-/// Members name themselves; no two of a run are alike.
+/// Members choose their own ids, which are unique within a run.
 fn member_id(group: &Group, seat: usize) -> String {
     let mut bytes = [0u8; 16];
     for (place, byte) in group.id.bytes().enumerate() {
