@@ -4,7 +4,7 @@
 //! which checksums are made right 1 | per file: number of its name 1 | length 2 | content
 //! ```
 //!
-//! Checksums keep random changes out of everything behind them, so that the input can ask for right ones.
+//! Checksums would reject nearly all random changes, so the input can request that they be repaired.
 
 use std::path::Path;
 
@@ -20,14 +20,14 @@ pub const CLUSTER: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 /// The node it belongs to.
 pub const NODE: i32 = 1;
 
-/// Make the CRC of each batch right.
+/// Repair the CRC of each batch.
 pub const REPAIR_BATCHES: u8 = 1;
-/// Make the CRC of the snapshots right.
+/// Repair the CRC of the snapshots.
 pub const REPAIR_SNAPSHOTS: u8 = 2;
-/// Make count and CRC of `vltava-logs-checkpoint` right.
+/// Repair the count and the CRC of `vltava-logs-checkpoint`.
 pub const REPAIR_LOGS: u8 = 4;
 
-/// The files that an input can have; of others it can only make what nobody looks at.
+/// The files that an input can have. The storage code would ignore any other name.
 pub const FILES: &[&str] = &[
     "meta.properties",
     ".kafka_cleanshutdown",
@@ -63,7 +63,7 @@ pub const FILES: &[&str] = &[
     "t-0/00000000000000000004.txnindex.swap",
 ];
 
-/// Makes the directory. Without a file of its own it gets a good `meta.properties`.
+/// Creates the directory. It gets a valid `meta.properties` unless the input has one.
 pub fn disk(data: &[u8]) -> Disk {
     let mut input = Input(data);
     let disk = Disk::memory();
@@ -97,7 +97,7 @@ fn repair(name: &str, content: &mut Vec<u8>, repairs: u8) {
     }
 }
 
-/// Makes the CRC of each batch right, as far as the lengths lead from one to the next.
+/// Repairs the CRC of each batch, as far as the length fields lead from one batch to the next.
 pub fn repair_batches(content: &mut [u8]) {
     let mut rest = content;
     while let Some(first) = rest.first_chunk::<HEADER_LENGTH>() {

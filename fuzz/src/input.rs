@@ -1,6 +1,6 @@
 //! `Input`: a fuzzer's bytes, taken piece by piece. Where they end, numbers are zero and pieces are short.
 
-/// What is left of an input.
+/// The unread part of an input.
 #[derive(Clone, Copy, Debug)]
 pub struct Input<'a>(pub &'a [u8]);
 
@@ -26,7 +26,7 @@ impl<'a> Input<'a> {
         u16::from_be_bytes([self.byte(), self.byte()])
     }
 
-    /// The next bytes, so many or as many as there are.
+    /// The next `length` bytes, or all that are left.
     pub fn take(&mut self, length: usize) -> &'a [u8] {
         let (piece, rest) = self.0.split_at(length.min(self.0.len()));
         self.0 = rest;
@@ -40,7 +40,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Appends a piece with its length in front; of a longer one the beginning.
+/// Appends a piece with a length prefix. A piece that is too long is truncated.
 pub fn put_piece(output: &mut Vec<u8>, piece: &[u8]) {
     let length = u16::try_from(piece.len()).unwrap_or(u16::MAX);
     output.extend_from_slice(&length.to_be_bytes());

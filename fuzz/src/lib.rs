@@ -1,4 +1,4 @@
-//! How the inputs of the fuzz targets are laid out, which the targets and the maker of the seeds must agree on.
+//! The layout of the fuzz targets' inputs, which the targets and the seed generator share.
 
 pub mod directory;
 mod input;

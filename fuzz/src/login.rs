@@ -9,14 +9,14 @@ use security::sasl::{
     MIN_ITERATIONS, PlainServer, PlainUsers, SaslServer, ScramCredential, ScramHash, ScramName, ScramServer,
 };
 
-/// The one who may log in.
+/// The only user.
 pub const USER: &str = "alice";
 /// Her password.
 pub const PASSWORD: &str = "alice-secret";
 /// The mechanisms, in the order of their numbers in an input.
 pub const HASHES: [ScramHash; 2] = [ScramHash::Sha256, ScramHash::Sha512];
 
-/// An hour before the token of RFC 7515, A.3 ends, which is signed with this key.
+/// An hour before the token of RFC 7515, A.3 expires. That token is signed with this key.
 pub const NOW_MS: i64 = 1_300_815_780_000;
 const KEY: &[u8] = br#"{"keys":[{"kty":"EC","crv":"P-256",
     "x":"f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU","y":"x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0"}]}"#;
@@ -47,12 +47,12 @@ pub fn credential(hash: ScramHash, name: ScramName<'_>) -> Option<ScramCredentia
     (name == ScramName::User(USER)).then(|| CREDENTIALS[place].clone())
 }
 
-/// Whom a token stands for.
+/// Validates a token, and returns its identity.
 pub fn judge(token: &str) -> Result<Accepted, TokenError> {
     rules().judge(token, &KEYS, NOW_MS)
 }
 
-/// What a signed token must say.
+/// The required claims of a signed token.
 pub fn rules() -> SignedRules {
     SignedRules {
         issuer: "joe".to_owned(),

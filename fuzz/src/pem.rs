@@ -1,4 +1,4 @@
-//! PEM around a fuzzer's bytes: a change in base64 seldom leads anywhere.
+//! Wraps a fuzzer's bytes in PEM, because mutating Base64 text seldom reaches new code.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,4 @@
-//! An identity provider that signs whatever it is given, so that a fuzzer's bytes get behind the signature.
+//! An identity provider that signs any input, so that a fuzzer's bytes pass the signature check.
 
 use std::sync::LazyLock;
 
@@ -14,7 +14,7 @@ pub const CLAIMS: u8 = 0x7f;
 static KEY: LazyLock<EcdsaKeyPair> =
     LazyLock::new(|| EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).expect("a key"));
 
-/// What it publishes.
+/// Its published keys.
 pub static KEYS: LazyLock<KeySet> = LazyLock::new(|| {
     let (x, y) = KEY.public_key().as_ref()[1..].split_at(32);
     let (x, y) = (URL_SAFE_NO_PAD.encode(x), URL_SAFE_NO_PAD.encode(y));

@@ -1,6 +1,6 @@
 //! Record batches: what producers send and what disks hold.
 //!
-//! What passes the checks of a topic is whole, and passes them again.
+//! A batch that passes a topic's validation is intact, and passes it again.
 #![no_main]
 
 use std::ops::ControlFlow;
@@ -33,7 +33,7 @@ fuzz_target!(|data: &[u8]| {
     }
 });
 
-/// A byte chooses what the topic wants.
+/// A byte selects the topic's validation rules.
 fn rules(choice: u8) -> ProduceRules {
     let compression = match choice >> 3 & 7 {
         index @ 0..=4 => Some(Compression::new(Codec::ALL[usize::from(index)])),
@@ -81,7 +81,7 @@ fn look_at(view: &BatchView<'_>, batch: &Bytes) {
     });
     if let Ok(records) = Records::with_limit(batch, LIMIT) {
         let read: Result<Vec<_>, _> = records.collect();
-        // Walking refuses what lies behind the records, too.
+        // Iterating over the records also rejects trailing bytes.
         if result.is_ok() {
             let read = read.expect("what can be walked can be read");
             assert_eq!(read.iter().map(|record| 1 + record.headers.len()).sum::<usize>(), walked);
@@ -136,9 +136,9 @@ fn validate(bytes: &Bytes, rules: &ProduceRules) {
     if !valid.is_rewritten() {
         assert_eq!(whole, bytes.slice(..whole.len()));
     }
-    // Only a leader may say that the log's time counts.
+    // Only a leader may set the timestamp type to log append time.
     if rules.timestamp_type == TimestampType::CreateTime {
-        // What a topic compresses with need not be what the client may send.
+        // A topic's codec need not be one that the client may send.
         let rules = ProduceRules { allow_zstd: true, ..rules.clone() };
         let again = validate_produce(&whole, &rules, NOW_MS).expect("what is valid stays valid");
         assert_eq!(again.to_bytes(), whole);

@@ -1,6 +1,6 @@
 //! Frames and messages: what a connection reads, and every message in every version.
 //!
-//! What can be read can be written, and what was written is read as the same.
+//! Every message that decodes can be encoded again, and then decodes to the same value.
 #![no_main]
 
 use bytes::Bytes;

@@ -1,5 +1,5 @@
-//! Records of `__consumer_offsets` and the other coordinators' logs: read, written again, and entered into a coordinator that then
-//! starts and works.
+//! Records of `__consumer_offsets` and the other coordinators' logs: decoded, encoded again, and replayed into a
+//! coordinator that then starts and handles requests.
 #![no_main]
 
 use bytes::Bytes;
@@ -26,7 +26,7 @@ fuzz_target!(|data: &[u8]| {
             coordinator.apply(&GroupRecord::EndTransaction { producer, coordinator_epoch: 0, committed });
         }
         let Ok(record) = GroupRecord::from_bytes(key, value, producer) else { continue };
-        // A record of a later release may have tagged fields, which the version that is written has no room for.
+        // A record of a later release may have tagged fields that the written version cannot hold.
         if let Ok(written) = record.to_bytes() {
             let (key, value) = written.expect("a record of its own");
             assert_eq!(GroupRecord::from_bytes(key, value, producer).as_ref(), Ok(&record));
@@ -36,7 +36,7 @@ fuzz_target!(|data: &[u8]| {
     work(coordinator);
 });
 
-/// A coordinator with such records starts, answers, and lets time pass.
+/// Starts a coordinator with these records, sends it requests, and advances its time.
 fn work(mut coordinator: GroupCoordinator) {
     let mut soft = coordinator.resume(GroupOptions::default(), Now::at_ms(0));
     let listed =

@@ -1,6 +1,6 @@
 //! Logins in configurations: `sasl.jaas.config`, and files of logins in sections.
 //!
-//! What is written reads as the same.
+//! A login that is written out parses back to the same value.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,6 +1,6 @@
 //! A log directory with any files: it is opened, recovered, used and closed.
 //!
-//! Recovering twice finds the same. Reading ends.
+//! A second recovery gives the same result, and every read terminates.
 #![no_main]
 
 use std::path::Path;
@@ -84,7 +84,7 @@ fn read(log: &Log) {
     let _ = (log.size(), log.last_stable_offset(), log.synced_offset(), log.needs_sync(NOW_MS));
 }
 
-/// Appends, cuts, deletes.
+/// Appends, truncates and deletes.
 fn write(log: &Log, clock: &Clock) {
     let epoch = log.latest_epoch().unwrap_or(0).max(0);
     let _ = log.begin_epoch(epoch.saturating_add(1));

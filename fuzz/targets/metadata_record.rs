@@ -1,4 +1,4 @@
-//! Records of the metadata log: read, written again, and entered into an image of the cluster.
+//! Records of the metadata log: decoded, encoded again, and applied to an image of the cluster.
 //!
 //! An image survives its own snapshot.
 #![no_main]

@@ -1,6 +1,6 @@
 //! Patterns: those that members of a group subscribe to, and those that make users' names of certificates' subjects.
 //!
-//! Each is refused, or matched in time that grows with the text and not with what the pattern is.
+//! Each pattern is either rejected, or matched in a time that depends on the text and not on the pattern.
 #![no_main]
 
 use std::sync::Arc;
@@ -60,7 +60,7 @@ fn subscribe(pattern: &str) {
     let Some((1, Answer::ConsumerHeartbeat(told))) = decision.answers.into_iter().next() else { panic!("no answer") };
     assert!(matches!(told.error, ErrorCode::None | ErrorCode::InvalidRegularExpression | ErrorCode::InvalidRequest));
     assert!(told.error == ErrorCode::None || decision.records.is_empty(), "what is refused changes nothing");
-    // Whoever takes the group over reads the pattern from the log.
+    // A new coordinator reads the pattern from the log.
     let mut soft = coordinator.resume(GroupOptions::default(), now).with_topics(topics());
     coordinator.expire(&mut soft, Now::at_ms(3_600_000));
 }

@@ -1,6 +1,6 @@
-//! server.properties: any text is read or refused, and so are its settings.
+//! server.properties: any text is either parsed or rejected, and so are its settings.
 //!
-//! What is written reads back as the same.
+//! Properties that are written out parse back to the same values.
 #![no_main]
 
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ fuzz_target!(|data: &[u8]| {
     }
 });
 
-/// Everything that a node asks its settings.
+/// Reads every setting that a node uses.
 fn use_settings(pairs: &[(String, String)]) {
     let (settings, warnings) = match Settings::from_properties(pairs) {
         Ok(accepted) => accepted,

@@ -1,4 +1,5 @@
-//! What is said at a login, to a node and to a client. Nobody gets in who does not know the password, and no token that somebody made up is accepted.
+//! SASL messages to a node and to a client. No client authenticates without the password, and no forged token is
+//! accepted.
 #![no_main]
 
 use std::collections::BTreeMap;
@@ -36,7 +37,7 @@ fuzz_target!(|data: &[u8]| {
     }
 });
 
-/// What an identity provider has signed, and what nobody has.
+/// Validates a token with the identity provider's signature, and one without a signature.
 fn token(header: &[u8], claims: &[u8]) {
     let (unsigned, signed) = tokens::unsigned_and_signed(header, claims);
     assert!(rules().judge(&unsigned, &tokens::KEYS, NOW_MS).is_err() && judge(&signed).is_err());
@@ -51,11 +52,11 @@ fn token(header: &[u8], claims: &[u8]) {
     let _ = expires_at_ms(&signed);
 }
 
-/// The same from the other side: a server, and an identity provider that tells its keys.
+/// The client's side: messages from a server, and the keys from an identity provider.
 fn client(input: &mut Input) {
     let mut client = ScramClient::new(HASHES[0], USER, PASSWORD, "of-the-client");
     let challenge = input.piece();
-    // Each round costs time, and the server says how many.
+    // The server chooses the iteration count, and each iteration costs time.
     if challenge.ends_with(b"i=4096") {
         let _ = client.prove(challenge);
     }

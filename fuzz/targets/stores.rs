@@ -1,4 +1,4 @@
-//! Key stores, trust stores and certificates: PEM, PKCS#12 and JKS, whole and damaged, with a password or without.
+//! Key stores, trust stores and certificates: PEM, PKCS#12 and JKS, intact and corrupt, with a password or without.
 #![no_main]
 
 use fuzz::{Input, pem};
@@ -13,7 +13,7 @@ fuzz_target!(|data: &[u8]| {
         return serve_with(pem::text(input).as_bytes());
     }
     let kind = if choice & 1 == 0 { StoreKind::Pem } else { StoreKind::Java };
-    // Without the store's own password its check sum is not looked at, and what is behind it has to bear anything.
+    // Without the store's password, its checksum is not verified, so the parser behind it gets arbitrary bytes.
     let password = (choice & 2 != 0).then_some("store-secret");
     let found = match choice & 4 {
         0 => identity(input.0, kind, password, Some("key-secret")).map(|identity| identity.chain),
@@ -34,7 +34,7 @@ fn serve_with(text: &[u8]) {
     let _ = server_config(ServerTls { identity, roots, client_auth, choice: Choice::all() });
 }
 
-/// Everything that is asked of a certificate.
+/// Reads every field that the node uses from a certificate.
 fn look_at(certificate: &[u8]) {
     let _ = (tls::subject(certificate), tls::valid_until(certificate).map(tls::day));
 }

@@ -1,6 +1,6 @@
-//! What members of a group say of themselves: their metadata is read to know which topics a group reads.
+//! The metadata of group members, from which the coordinator learns which topics a group reads.
 //!
-//! The group that lives and the group that is started from its records say the same about each topic.
+//! The running group and the group that is loaded from its records must agree on each topic.
 #![no_main]
 
 use bytes::Bytes;
@@ -44,7 +44,7 @@ impl World {
         decision.answers
     }
 
-    /// Which topics the group is said to read.
+    /// Which topics the coordinator considers subscribed.
     fn subscribed(&mut self) -> Vec<(Str, types::ErrorCode)> {
         let topics = TOPICS.iter().map(|&topic| (Str::from(topic), vec![0])).collect();
         let answers = self.ask(90, Command::DeleteOffsets(DeleteOffsets { group_id: Str::from(GROUP), topics }));
@@ -83,7 +83,7 @@ fuzz_target!(|data: &[u8]| {
         }
     }
     world.ask(60, commit());
-    // Whoever asks removes the offsets that nobody reads, so both are asked from the same records.
+    // The query deletes the offsets of unsubscribed topics, so both groups are queried from the same records.
     let mut started = World {
         coordinator: world.coordinator.clone(),
         soft: world.coordinator.resume(options, Now::at_ms(world.now_ms)),

@@ -1,4 +1,5 @@
-//! Records of `__transaction_state`: read, written again, and entered into a coordinator that then starts and works.
+//! Records of `__transaction_state`: decoded, encoded again, and replayed into a coordinator that then starts and
+//! handles requests.
 #![no_main]
 
 use std::collections::BTreeSet;
@@ -32,7 +33,7 @@ fuzz_target!(|data: &[u8]| {
     work(coordinator, &ids);
 });
 
-/// A coordinator with such records starts, is asked everything, and comes to rest.
+/// Starts a coordinator with these records, sends it every request, and runs it until it is idle.
 fn work(mut coordinator: TransactionCoordinator, ids: &BTreeSet<Str>) {
     let mut soft = coordinator.resume(TransactionOptions::default(), Now::at_ms(0));
     let mut orders = Vec::new();

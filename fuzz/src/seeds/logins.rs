@@ -1,4 +1,4 @@
-//! What is said at logins, and what configurations say of them: mechanisms, login modules, stores, patterns of names.
+//! Seeds for authentication and its configuration: SASL exchanges, login modules, key stores and name patterns.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -8,11 +8,11 @@ use security::sasl::{ScramClient, Step};
 
 use crate::messages::Seed;
 
-/// The token of RFC 7515, A.3: it is signed as it should be, and says too little.
+/// The token of RFC 7515, A.3. Its signature is valid, but it lacks required claims.
 const TOKEN: &str = "eyJhbGciOiJFUzI1NiJ9.eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0cnVlfQ.DtEhU3ljbEg8L38VWAfUAqOyKAM6-Xx-F4GawxaepmXFCgfTjDxw5djxLa8ISlSApmWQxfKTUJqPP3-Kg6NU1Q";
 const PLAIN: u8 = 2;
 const BEARER: u8 = 3;
-/// From here on it is the client that listens.
+/// From this first byte on, the input goes to the client.
 const CLIENT: u8 = 0x80;
 
 const MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
@@ -23,7 +23,7 @@ fn pieces(choice: u8, pieces: &[&[u8]]) -> Vec<u8> {
     seed
 }
 
-/// Each mechanism as it should be, and a few that are not.
+/// A valid exchange for each mechanism, and a few invalid ones.
 pub fn sasl() -> Vec<Seed> {
     let bearer = format!("n,,\x01auth=Bearer {TOKEN}\x01traceId=1\x01\x01");
     let mut seeds = vec![
@@ -55,7 +55,7 @@ pub fn sasl() -> Vec<Seed> {
     seeds
 }
 
-/// A line as Kafka's documentation has it, a file, and everything that the syntax knows.
+/// A line from Kafka's documentation, a file, and every feature of the syntax.
 pub fn jaas() -> Vec<Seed> {
     let line = format!("{MODULE} required username=\"admin\" password=\"a-secret\" user_admin=\"a-secret\";");
     let file = format!(
@@ -70,7 +70,7 @@ pub fn jaas() -> Vec<Seed> {
     ]
 }
 
-/// What Java's keytool and OpenSSL have written. The first byte says how it is opened.
+/// Stores that Java's keytool and OpenSSL have written. The first byte selects how a store is opened.
 pub fn stores() -> Vec<Seed> {
     macro_rules! data {
         ($file:literal) => {
@@ -102,7 +102,7 @@ pub fn stores() -> Vec<Seed> {
     seeds.into_iter().map(|(name, seed)| (name.to_owned(), seed)).collect()
 }
 
-/// What a text of one section holds.
+/// The DER bytes of a PEM text with one section.
 fn der(text: &[u8]) -> Vec<u8> {
     let body: String = String::from_utf8_lossy(text).lines().filter(|line| !line.starts_with('-')).collect();
     STANDARD.decode(body).expect("base64")

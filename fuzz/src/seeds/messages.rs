@@ -8,7 +8,7 @@ use wire::{ApiKey, Message, RequestHeader, Sampler, probes};
 
 pub type Seed = (String, Vec<u8>);
 
-/// Made-up messages are small where their seed is lucky: of so many the longest below the limit is taken.
+/// Only some seeds give a small message. Of this many attempts, the longest below the limit is used.
 const TRIES: u64 = 30;
 const LONGEST: usize = 400;
 
