@@ -1,14 +1,16 @@
-//! Counts a broker's user-space instructions under Callgrind: for small Produce requests, and for a fetch in a session with one
-//! active partition.
+//! Counts user-space instructions under Callgrind: for small Produce requests, for wide ones that three nodes replicate,
+//! and for a fetch in a session with one active partition.
 //!
 //! A fetch's cycle sends an incremental fetch, lets it park, and completes it with one record. Cycles without the fetch are
 //! subtracted. The lower quartile of the samples leaves out periodic work, such as checkpoints of all partitions.
+
+mod replicated;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, thread};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use wire::fetch_request::{FetchRequest, Partition, Topic};
 
 use crate::failure::{Failure, Within};
@@ -34,6 +36,12 @@ const IN_FLIGHT: usize = 5;
 pub struct Options {
     #[command(flatten)]
     binary: BinaryOptions,
+    /// Only these tables, separated by commas; all without it.
+    #[arg(long, value_delimiter = ',')]
+    rows: Vec<Table>,
+    /// Keeps the Callgrind dump behind each Produce figure in this directory, for `callgrind_annotate`.
+    #[arg(long)]
+    dumps: Option<PathBuf>,
     /// An earlier Vltava binary, whose Produce requests are counted too.
     #[arg(long)]
     baseline: Option<PathBuf>,
@@ -45,72 +53,161 @@ pub struct Options {
     port: u16,
 }
 
-/// Measures both requests, and prints a table for each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Table {
+    /// Produce requests to one node.
+    Produce,
+    /// Wide Produce requests that three nodes replicate.
+    Replicated,
+    /// A fetch in a small and in a large session.
+    Fetch,
+}
+
+/// The instructions for each record in one sample, and the dump that they come from.
+struct Count {
+    /// The part of the dump's file name that identifies the figure.
+    key: &'static str,
+    name: &'static str,
+    instructions: f64,
+    /// A sum has none.
+    dump: Option<PathBuf>,
+}
+
+/// Measures, and prints the tables.
 pub fn run(options: &Options) -> Result<(), Failure> {
     let vltava = options.binary.measured()?;
     machine::raise_open_files_limit();
     let scratch = Scratch::create(&options.data, options.port, None)?;
     let baseline = options.baseline.as_deref().map(|binary| options.binary.find(binary)).transpose()?;
+    let is_selected = |table: Table| options.rows.is_empty() || options.rows.contains(&table);
 
-    println!("| Instructions per produced record | Vltava | Baseline | Ratio |\n|---|--:|--:|--:|");
-    for (partitions, name) in [(1, "One record in a request"), (100, "One record for each of 100 partitions")] {
-        let own = per_record(&vltava, &scratch, partitions)?;
-        match &baseline {
-            Some(baseline) => {
-                let earlier = per_record(baseline, &scratch, partitions)?;
-                println!("| {name} | {} | {} | {}x |", number(own), number(earlier), number(own / earlier));
+    let compare = |title: &str, count: fn(&Vltava, &Scratch) -> Result<Vec<Count>, Failure>| {
+        let own = count(&vltava, &scratch)?;
+        let earlier = baseline.as_ref().map(|it| count(it, &scratch)).transpose()?.unwrap_or_default();
+        print_table(title, &own, &earlier);
+        let Some(directory) = &options.dumps else { return Ok(()) };
+        keep_dumps(directory, "vltava", &own)?;
+        keep_dumps(directory, "baseline", &earlier)
+    };
+    if is_selected(Table::Produce) {
+        compare("Instructions per produced record", on_one_node)?;
+    }
+    if is_selected(Table::Replicated) {
+        compare("Instructions per partition of a replicated request", replicated::count)?;
+    }
+
+    if is_selected(Table::Fetch) {
+        let (few, many) = (per_fetch(&vltava, &scratch, 10)?, per_fetch(&vltava, &scratch, 10_000)?);
+        println!("| Figure | 10 partitions | 10,000 partitions | Ratio |\n|---|--:|--:|--:|");
+        println!("| Instructions per fetch | {} | {} | {}x |", number(few), number(many), number(many / few));
+    }
+    Ok(())
+}
+
+fn print_table(title: &str, own: &[Count], baseline: &[Count]) {
+    println!("| {title} | Vltava | Baseline | Ratio |\n|---|--:|--:|--:|");
+    for (index, count) in own.iter().enumerate() {
+        let (name, own) = (count.name, count.instructions);
+        match baseline.get(index).map(|it| it.instructions) {
+            Some(earlier) => {
+                println!("| {name} | {} | {} | {}x |", number(own), number(earlier), number(own / earlier))
             }
             None => println!("| {name} | {} | | |", number(own)),
         }
     }
     println!();
+}
 
-    let (few, many) = (per_fetch(&vltava, &scratch, 10)?, per_fetch(&vltava, &scratch, 10_000)?);
-    println!("| Figure | 10 partitions | 10,000 partitions | Ratio |\n|---|--:|--:|--:|");
-    println!("| Instructions per fetch | {} | {} | {}x |", number(few), number(many), number(many / few));
+fn keep_dumps(directory: &Path, program: &str, counts: &[Count]) -> Result<(), Failure> {
+    fs::create_dir_all(directory).within(directory.display())?;
+    for count in counts {
+        let Some(dump) = &count.dump else { continue };
+        let kept = directory.join(format!("{program}-{}.callgrind", count.key));
+        fs::copy(dump, &kept).within(kept.display())?;
+    }
     Ok(())
 }
 
-fn per_record(vltava: &Vltava, scratch: &Scratch, partitions: i32) -> Result<f64, Failure> {
-    let place = scratch.place("server")?;
-    let profile = place.directory.join("profile");
-    let server = Server::start(&Program::Vltava(vltava.under_callgrind(&profile)), place)?;
-    let callgrind = |command| tool::run("vgdb", &[&format!("--pid={}", server.pid()), command]);
+/// A program under Callgrind. The dumps of its processes outlive the servers' directories.
+struct Profiled {
+    program: Program,
+    directory: PathBuf,
+}
+
+impl Profiled {
+    fn new(vltava: &Vltava, scratch: &Scratch) -> Result<Profiled, Failure> {
+        let directory = scratch.place("profiles")?.directory;
+        // Callgrind replaces `%p` with the process id.
+        let program = Program::Vltava(vltava.under_callgrind(&directory.join("%p")));
+        Ok(Profiled { program, directory })
+    }
+
+    /// Dumps what a server has done since its previous dump. Callgrind numbers a process's dumps from 1.
+    fn dump(&self, server: &Server, number: usize) -> Result<(f64, PathBuf), Failure> {
+        callgrind(server, "dump")?;
+        let path = self.directory.join(format!("{}.{number}", server.pid()));
+        Ok((total_of(&path)?, path))
+    }
+}
+
+fn callgrind(server: &Server, command: &str) -> Result<(), Failure> {
+    tool::run("vgdb", &[&format!("--pid={}", server.pid()), command])
+}
+
+fn on_one_node(vltava: &Vltava, scratch: &Scratch) -> Result<Vec<Count>, Failure> {
+    let mut counts = Vec::new();
+    for (partitions, key, name) in
+        [(1, "record", "One record in a request"), (100, "wide", "One record for each of 100 partitions")]
+    {
+        let (instructions, dump) = per_record(vltava, scratch, partitions)?;
+        counts.push(Count { key, name, instructions, dump: Some(dump) });
+    }
+    Ok(counts)
+}
+
+fn per_record(vltava: &Vltava, scratch: &Scratch, partitions: i32) -> Result<(f64, PathBuf), Failure> {
+    let profiled = Profiled::new(vltava, scratch)?;
+    let server = Server::start(&profiled.program, scratch.place("server")?)?;
 
     let mut producer = server.connect()?;
     topics::create(&mut producer, TOPIC, partitions)?;
     let mut requests = ProduceFrames::new(TOPIC, partitions, &batch(100, 0, loads::now_ms())?, IN_FLIGHT)?;
-    callgrind("instrumentation on")?;
+    callgrind(&server, "instrumentation on")?;
 
     let rounds = (200 / partitions).max(10);
     let mut samples = Vec::new();
     for dump in 1..=SAMPLES {
-        for _ in 0..rounds {
-            requests.send(&mut producer, IN_FLIGHT)?;
-            for _ in 0..IN_FLIGHT {
-                requests.take_answer(&mut producer)?;
-            }
-        }
-        callgrind("dump")?;
-        samples.push(total_of(&profile.with_extension(dump.to_string()))?);
+        produce(&mut requests, &mut producer, rounds)?;
+        samples.push(profiled.dump(&server, dump)?);
     }
-    Ok(lower_quartile(samples) / f64::from(rounds * partitions) / IN_FLIGHT as f64)
+    let (total, dump) = lower_quartile(samples, |sample| sample.0);
+    Ok((total / f64::from(rounds * partitions) / IN_FLIGHT as f64, dump))
 }
 
-fn lower_quartile(mut samples: Vec<f64>) -> f64 {
-    *samples.select_nth_unstable_by(SAMPLES / 4, f64::total_cmp).1
+/// Each round sends [`IN_FLIGHT`] requests together, and waits for their responses.
+fn produce(requests: &mut ProduceFrames, connection: &mut Connection, rounds: i32) -> Result<(), Failure> {
+    for _ in 0..rounds {
+        requests.send(connection, IN_FLIGHT)?;
+        for _ in 0..IN_FLIGHT {
+            requests.take_answer(connection)?;
+        }
+    }
+    Ok(())
+}
+
+fn lower_quartile<T>(mut samples: Vec<T>, total: impl Fn(&T) -> f64) -> T {
+    samples.sort_by(|a, b| total(a).total_cmp(&total(b)));
+    samples.swap_remove(samples.len() / 4)
 }
 
 fn per_fetch(vltava: &Vltava, scratch: &Scratch, partitions: i32) -> Result<f64, Failure> {
-    let place = scratch.place("server")?;
-    let profile = place.directory.join("profile");
-    let server = Server::start(&Program::Vltava(vltava.under_callgrind(&profile)), place)?;
+    let profiled = Profiled::new(vltava, scratch)?;
+    let server = Server::start(&profiled.program, scratch.place("server")?)?;
     let mut producer = server.connect()?;
     topics::create(&mut producer, TOPIC, partitions)?;
     let mut session = Session::open(server.connect()?, partitions)?;
     let mut record = ProduceFrames::new(TOPIC, 1, &batch(100, 0, loads::now_ms())?, 1)?;
-    let callgrind = |command| tool::run("vgdb", &[&format!("--pid={}", server.pid()), command]);
-    callgrind("instrumentation on")?;
+    callgrind(&server, "instrumentation on")?;
     let (mut offset, mut dumps) = (0, 0);
     let mut sample = |fetches: bool| {
         for _ in 0..CYCLES {
@@ -121,16 +218,15 @@ fn per_fetch(vltava: &Vltava, scratch: &Scratch, partitions: i32) -> Result<f64,
             offset += 1;
             fetches.then(|| session.receive(offset)).transpose()?;
         }
-        callgrind("dump")?;
         dumps += 1;
-        total_of(&profile.with_extension(dumps.to_string()))
+        profiled.dump(&server, dumps).map(|(total, _)| total)
     };
     let (mut without, mut with) = (Vec::new(), Vec::new());
     for _ in 0..SAMPLES {
         without.push(sample(false)?);
         with.push(sample(true)?);
     }
-    let count = (lower_quartile(with) - lower_quartile(without)) / f64::from(CYCLES);
+    let count = (lower_quartile(with, |it| *it) - lower_quartile(without, |it| *it)) / f64::from(CYCLES);
     if count > 0.0 {
         Ok(count)
     } else {

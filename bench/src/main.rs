@@ -74,7 +74,7 @@ enum Verb {
     Controller(controller::Options),
     /// Compares one step at the usual size and at ten times that, for each thing that piles up in a cluster.
     Growth(growth::Options),
-    /// Counts the instructions of small Produce requests, and of a fetch in a session of 10 and of 10,000 partitions; needs Valgrind.
+    /// Counts the instructions of Produce requests on one node and on three, and of a fetch in a session; needs Valgrind.
     Instructions(instructions::Options),
     /// Measures the CPU time of the lag metrics with 20,000 groups.
     Lag(lag::Options),

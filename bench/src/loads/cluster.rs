@@ -7,7 +7,7 @@ mod catch_up;
 pub mod failover;
 mod floor;
 mod latency;
-mod many_partitions;
+pub mod many_partitions;
 pub mod own_producer;
 mod perf_test;
 pub mod producers;
@@ -34,7 +34,8 @@ use crate::servers::cluster::{Cluster, NODE_IDS};
 use crate::{machine, verify, warm_up};
 
 const REPLICAS: u64 = NODE_IDS.len() as u64;
-const TOPIC_SETTINGS: [(&str, &str); 1] = [("min.insync.replicas", "2")];
+/// The settings of a replicated topic.
+pub const TOPIC_SETTINGS: [(&str, &str); 1] = [("min.insync.replicas", "2")];
 
 /// What a benchmark does with a cluster.
 #[derive(Clone, Copy, Debug)]

@@ -51,7 +51,7 @@ pub fn run(leg: &mut Leg<'_>, partitions: u32) -> Result<Measurement, Failure> {
 }
 
 /// The followers alternate, so that both inherit half of a leader's partitions.
-pub(super) fn replicas(leader: i32, partition: i32) -> [i32; 3] {
+pub fn replicas(leader: i32, partition: i32) -> [i32; 3] {
     let mut replicas = NODE_IDS;
     replicas.sort_by_key(|&id| (id != leader, if partition % 2 == 0 { id } else { -id }));
     replicas
