@@ -74,6 +74,13 @@ pub const ROWS: &[&[Row]] = &[
     ),
     &[
         row(
+            "cluster-keyed-300-java",
+            "Java: 300 partitions, linger.ms=20, 5,000 records a second, so that a request has about 30 partitions",
+            COST,
+            Application { client: Client::Java, batching: ("none", 20), ..keyed(300, 5_000) },
+            Setup::Plain,
+        ),
+        row(
             "cluster-retention",
             "librdkafka: 6 partitions, 10,000 records a second, past a retention of 16 MiB in segments of 4 MiB",
             COST,
