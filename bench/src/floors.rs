@@ -7,6 +7,7 @@ pub mod produce_server;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -20,6 +21,8 @@ const SYNCS: usize = 2_000;
 const RELAYED: u32 = 2_000;
 /// How often each of many files is appended to.
 const PASSES: usize = 50;
+/// The pieces in the file that is overwritten.
+const PIECES: usize = 16;
 
 /// The median time of an append of this size with `fdatasync`, in microseconds.
 pub fn sync_us(path: &Path, bytes: usize) -> io::Result<f64> {

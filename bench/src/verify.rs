@@ -53,6 +53,26 @@ pub fn values(connection: &mut Connection, topic: &str) -> Result<HashSet<Vec<u8
     }
 }
 
+/// Reads a topic up to its high watermarks, with the same checks, and returns the numbers of its records and batches.
+pub fn count(connection: &mut Connection, topic: &str, partitions: i32) -> Result<(u64, u64), Failure> {
+    let (mut records, mut batches) = (0, 0);
+    for partition in 0..partitions {
+        let mut fetch = FetchFrame::new(topic, partition, FETCH_BYTES)?;
+        let mut next = 0;
+        loop {
+            let fetched = fetch.ask(connection, next)?;
+            let behind = check(&fetched, next)?;
+            batches += fetched.batches().count() as u64;
+            if behind == next || behind >= fetched.high_watermark {
+                records += behind as u64;
+                break;
+            }
+            next = behind;
+        }
+    }
+    Ok((records, batches))
+}
+
 fn check(fetched: &Fetched<'_>, next: i64) -> Result<i64, Failure> {
     fetched.batches().try_fold(next, |next, batch| check_batch(&batch?, next))
 }

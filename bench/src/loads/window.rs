@@ -2,20 +2,27 @@
 //!
 //! For each input line `MICROSECONDS MOST`, `producers/window.c` sends for that long or up to that many records, waits for
 //! all acknowledgements, and prints their number.
+//!
+//! librdkafka sends one batch in each request, so the batches in the log count the requests. One fsync can cover at most
+//! [`IN_FLIGHT`] of them. On one node, the disk's own time for that many bytes is measured after the load.
 
 use std::path::Path;
 use std::time::Duration;
 
 use super::cluster::producers::Producers;
-use crate::failure::Failure;
+use crate::failure::{Failure, Within};
 use crate::leg::{Leg, Measurement};
 use crate::meter::Meter;
-use crate::pages;
 use crate::raw::connection::Connection;
 use crate::raw::topics;
 use crate::servers::{Program, Server};
 use crate::tool::Tool;
+use crate::{floors, pages, verify};
 
+/// The most requests that an idempotent producer has in flight.
+pub const IN_FLIGHT: u64 = 5;
+/// How long the disk is measured.
+const DISK_RUN: Duration = Duration::from_secs(1);
 const MAX_UNACKNOWLEDGED: u32 = 5_000;
 const VALUE_BYTES: u64 = 1024;
 /// An untimed run connects, and gives every partition its files.
@@ -56,18 +63,31 @@ impl Window {
 /// On one node with its default durability. Kafka's warm server has that; Vltava needs a server of its own.
 pub fn run(leg: &Leg<'_>, partitions: i32) -> Result<Measurement, Failure> {
     match leg.program {
-        Program::Kafka(_) => leg.with_topic(partitions, |topic| produce(leg, leg.server, topic)),
+        Program::Kafka(_) => leg.with_topic(partitions, |topic| produce(leg, leg.server, topic, partitions)),
         Program::Vltava(_) => {
             let settings = "vltava.durability=replicated-or-synced\n";
             let server = Server::start_with(leg.program, leg.scratch.place("window")?, settings)?;
             topics::create(&mut Connection::open(server.address())?, TOPIC, partitions)?;
-            produce(leg, &server, TOPIC)
+            produce(leg, &server, TOPIC, partitions)
         }
     }
 }
 
-fn produce(leg: &Leg<'_>, server: &Server, topic: &str) -> Result<Measurement, Failure> {
+fn produce(leg: &Leg<'_>, server: &Server, topic: &str, partitions: i32) -> Result<Measurement, Failure> {
     let programs = leg.producers.ok_or_else(|| Failure::new("the producer programs are not prepared"))?;
     let mut window = Window::start(programs, &server.address().to_string(), topic, leg.scratch.directory())?;
-    window.run(Meter::start(server.pid(), leg.bystander.map(Server::pid))?, leg.duration, 1)
+    let mut connection = server.connect()?;
+    let (records_before, batches_before) = verify::count(&mut connection, topic, partitions).within("verification")?;
+    let measurement = window.run(Meter::start(server.pid(), leg.bystander.map(Server::pid))?, leg.duration, 1)?;
+
+    let (records, batches) = verify::count(&mut connection, topic, partitions).within("verification")?;
+    let acknowledged = records_before + measurement.records;
+    if records != acknowledged {
+        return Err(Failure::new(format!("the topic has {records} records, but {acknowledged} were acknowledged")));
+    }
+
+    let requests = batches.saturating_sub(batches_before);
+    let bytes = measurement.bytes * IN_FLIGHT / requests.max(1);
+    let sync_us = floors::overwrite_sync_us(leg.scratch.directory(), bytes as usize, DISK_RUN);
+    Ok(Measurement { requests, sync_us: sync_us.within("measuring the disk")?, ..measurement })
 }

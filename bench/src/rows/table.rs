@@ -9,6 +9,7 @@ use crate::leg::Measurement;
 use crate::loads::compaction::Content;
 use crate::loads::consume::Readers;
 use crate::loads::produce::Shape;
+use crate::loads::window::IN_FLIGHT;
 use crate::raw::member::Protocol;
 
 /// No limit on the rounds.
@@ -98,21 +99,21 @@ pub const ROWS: &[Row] = &[
         name: "window-1000",
         what: "librdkafka sends keyed 1 KB records to 1,000 partitions with acks=all, at most 5,000 unacknowledged. With \
                default durability, Vltava fsyncs before it acknowledges, and Kafka does not",
-        figures: &window(Times(1.5)),
+        figures: &window_beside_disk(Times(1.5)),
         most_rounds: ANY,
         load: Load::Window { partitions: 1_000 },
     },
     Row {
         name: "window-100",
         what: "The load of window-1000 with 100 partitions",
-        figures: &window(Times(1.8)),
+        figures: &window_beside_disk(Times(1.8)),
         most_rounds: ANY,
         load: Load::Window { partitions: 100 },
     },
     Row {
         name: "window-1",
         what: "The load of window-1000 with one partition",
-        figures: &window(Times(1.0)),
+        figures: &window_beside_disk(Times(1.0)),
         most_rounds: ANY,
         load: Load::Window { partitions: 1 },
     },
@@ -412,6 +413,24 @@ const fn window(must: Must) -> [Figure; 2] {
         higher("throughput", "records/s", must, records_per_second),
         lower("broker CPU", "µs/record", Nothing, broker_cpu_per_record),
     ]
+}
+
+const fn window_beside_disk(must: Must) -> [Figure; 6] {
+    let [throughput, cpu] = window(must);
+    [
+        throughput,
+        cpu,
+        baseline("size of a request", "records", |leg| leg.records as f64 / leg.requests as f64),
+        baseline("time of a request", "µs", request_us),
+        baseline("the disk's fsync of five requests", "µs", |leg| leg.sync_us),
+        // This is also the fsync's share of a request's time.
+        baseline("throughput relative to the disk's fsync rate", "times", |leg| leg.sync_us / request_us(leg)),
+    ]
+}
+
+/// By Little's law, if the producer always has all its requests in flight.
+fn request_us(leg: &Measurement) -> f64 {
+    IN_FLIGHT as f64 * 1e6 / requests_per_second(leg)
 }
 
 const fn default_durability(of_disk: Must) -> [Figure; 2] {
