@@ -64,6 +64,8 @@ struct CommandLine {
 enum Verb {
     /// Measures and prints the ratios.
     Run(Box<run::Options>),
+    /// Regenerates the tables of a page from the files of `run --raw`.
+    Publish(report::publish::Options),
     /// Lists the benchmarks with their figures and targets.
     List,
     /// Measures the cost of an authorization decision with 1, 100 and 10,000 ACLs.
@@ -113,6 +115,7 @@ fn main() -> ExitCode {
 fn perform(verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Run(options) => run::run(&options),
+        Verb::Publish(options) => report::publish::run(&options),
         Verb::List => {
             print!("{}", report::markdown::row_list());
             Ok(())

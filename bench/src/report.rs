@@ -3,6 +3,8 @@
 mod comparison;
 pub mod markdown;
 pub mod plot;
+pub mod publish;
+pub mod raw;
 
 use crate::failure::Failure;
 use crate::leg::Measurement;

@@ -81,6 +81,9 @@ pub struct Options {
     /// Writes the report here after each row, and a plot beside it.
     #[arg(long)]
     report: Option<PathBuf>,
+    /// Adds every round's values to this file, for `bench publish`.
+    #[arg(long)]
+    raw: Option<PathBuf>,
     /// Where the servers keep their data during the run.
     #[arg(long, default_value = "target/bench")]
     data: PathBuf,
@@ -135,6 +138,7 @@ struct Contestant {
 /// Measures and reports.
 pub fn run(options: &Options) -> Result<(), Failure> {
     let mut rows = Row::select(&options.rows)?;
+    let earlier_runs = options.raw.as_deref().map(results::earlier_runs).transpose()?.unwrap_or_default();
     let mut warnings = Vec::new();
     if rows.iter().any(|row| row.needs_namespace())
         && let Err(failure) = network::check_support()
@@ -178,6 +182,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         scratch,
         outcomes,
         warnings,
+        earlier_runs,
         facts,
         begin,
         legs: 0,
@@ -240,6 +245,8 @@ struct Run<'a> {
     /// The rounds by row name and contestant.
     outcomes: HashMap<(&'static str, usize), Vec<Result<Measurement, Failure>>>,
     warnings: Vec<String>,
+    /// What the file of `--raw` had before this run.
+    earlier_runs: String,
     facts: OnceCell<Vec<String>>,
     begin: Instant,
     legs: u32,

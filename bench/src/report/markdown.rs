@@ -168,7 +168,8 @@ fn section(page: &mut String, title: &str, items: &[String]) {
     }
 }
 
-fn spread(spread: Option<Spread>) -> String {
+/// The median, with the range in brackets.
+pub(super) fn spread(spread: Option<Spread>) -> String {
     match spread {
         None => "–".to_owned(),
         Some(Spread { median, lowest, highest }) if lowest == highest => number(median),

@@ -1,13 +1,22 @@
 //! Collects the results of a run. The report is rewritten after each one, so an interrupted run keeps what it has.
 
-use std::fs;
+use std::fs::{self, File};
+use std::path::Path;
 
 use super::Run;
 use crate::failure::{Failure, Within};
 use crate::leg::Measurement;
 use crate::machine;
-use crate::report::{Report, Round, RowResult, markdown, plot};
+use crate::report::{Report, Round, RowResult, markdown, plot, raw};
 use crate::rows::Row;
+
+/// Reads a file of raw results, or creates it, so that a wrong path fails before the run.
+pub(super) fn earlier_runs(path: &Path) -> Result<String, Failure> {
+    File::options().create(true).append(true).open(path).within(path.display())?;
+    let text = fs::read_to_string(path).within(path.display())?;
+    raw::Results::parse(&text).within(path.display())?;
+    Ok(if text.is_empty() { text } else { text + "\n" })
+}
 
 impl Run<'_> {
     /// Adds a round of one contestant.
@@ -47,7 +56,26 @@ impl Run<'_> {
         self.save()
     }
 
+    fn save_raw(&self) -> Result<(), Failure> {
+        let Some(path) = &self.options.raw else { return Ok(()) };
+        let notes = self.facts.get_or_init(|| self.facts()).iter().chain(&self.warnings);
+        let mut text = self.earlier_runs.clone() + &raw::header(notes);
+        for row in Row::all() {
+            for (index, contestant) in self.contestants.iter().enumerate() {
+                if let Some(rounds) = self.outcomes.get(&(row.name, index)) {
+                    text += &raw::lines(row, &contestant.label, rounds);
+                }
+            }
+        }
+
+        // An interruption must not destroy the earlier runs.
+        let temporary = path.with_extension("partial");
+        fs::write(&temporary, text).within(temporary.display())?;
+        fs::rename(&temporary, path).within(path.display())
+    }
+
     fn save(&self) -> Result<(), Failure> {
+        self.save_raw()?;
         let Some(path) = &self.options.report else { return Ok(()) };
         let (report, image) = (self.main_report(), path.with_extension("svg"));
         let plot = plot::bars(&report);
