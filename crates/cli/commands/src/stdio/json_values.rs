@@ -129,7 +129,7 @@ impl Splitter {
             if byte == b'\n' && self.nesting.is_in_string() && !self.nesting.is_escaped() {
                 return Some(at + 1);
             }
-            if self.is_in_word && matches!(byte, ..=b' ' | b',' | b'"' | b'[' | b']' | b'{' | b'}') {
+            if self.is_in_word && matches!(byte, 0..=b' ' | b',' | b'"' | b'[' | b']' | b'{' | b'}') {
                 return Some(at);
             }
 
