@@ -43,6 +43,21 @@ pub fn synced_bytes_per_second(path: &Path, bytes: usize, duration: Duration, ba
     Ok(written as f64 / begin.elapsed().as_secs_f64())
 }
 
+/// The mean time of a write of this size with `fdatasync`, in microseconds. It overwrites blocks that are on the disk
+/// already, so the file system commits no metadata. That is the cheapest fsync that a broker could make.
+pub fn overwrite_sync_us(directory: &Path, bytes: usize, duration: Duration) -> io::Result<f64> {
+    let (mut file, piece) = (unnamed_file(directory)?, vec![0x5a; bytes]);
+    (0..PIECES).try_for_each(|_| append(&mut file, &piece))?;
+
+    let (begin, mut writes) = (Instant::now(), 0);
+    while writes == 0 || begin.elapsed() < duration {
+        file.write_all_at(&piece, (writes % PIECES * bytes) as u64)?;
+        file.sync_data()?;
+        writes += 1;
+    }
+    Ok(begin.elapsed().as_secs_f64() * 1e6 / writes as f64)
+}
+
 /// The same as [`sync_us`] behind a socket: one thread receives, appends, fsyncs and responds.
 pub fn syncing_server_us(path: &Path, bytes: usize) -> io::Result<f64> {
     let (mut file, piece) = (File::create(path.with_extension("served"))?, vec![0x5a; bytes]);
