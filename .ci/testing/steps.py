@@ -317,7 +317,7 @@ STEPS = (
     Step("release", "cargo build --release", release, ("cli",), When.LONG),
     Step("packages", "the release's files, installed on a minimal Debian root", deployment, ("cli",), When.LONG),
     Step("pip", "pip install from the directory and from a git URL", python_package, ("streams",), When.LONG),
-    Step("fuzz", "every parser, 60 seconds each", fuzz, ("protocol", "server"), When.LONG),
+    Step("fuzz", "each fuzz target for 60 seconds", fuzz, ("protocol", "server"), When.LONG),
     Step("canaries", "injected bugs and clock jumps", canaries, SERVER, When.LONG),
     Step("macos", "compile check for macOS", elsewhere("aarch64-apple-darwin"), WHOLE_TREE, When.LONG),
     Step("arm", "compile check for Linux on ARM", elsewhere("aarch64-unknown-linux-gnu"), WHOLE_TREE, When.LONG),
