@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use batch::{Batches, DecompressionLimit};
 use bytes::Bytes;
@@ -28,6 +29,7 @@ pub struct FetchedRecords {
     records: Fetched,
     end_offset: Offset,
     batches: Bytes,
+    throttle_time: Duration,
 }
 
 /// The header fields of a fetched batch.
@@ -72,6 +74,11 @@ impl FetchedRecords {
         self.batches.len()
     }
 
+    /// How long the broker delays the next request, because the client has exceeded a quota.
+    pub fn throttle_time(&self) -> Duration {
+        self.throttle_time
+    }
+
     /// Makes the iteration fail at a batch that decompresses to more than `max_bytes`.
     pub fn limit_decompression(&mut self, max_bytes: u64) {
         self.records.decompression_limit = Some(DecompressionLimit::bytes(max_bytes));
@@ -96,7 +103,7 @@ impl FetchedRecords {
         let aborted = response.aborted_transactions.unwrap_or_default();
         let aborted = aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect();
         let records = Fetched::new(partition, batches.clone(), offset, aborted, isolation, true);
-        FetchedRecords { records, end_offset, batches }
+        FetchedRecords { records, end_offset, batches, throttle_time: Duration::ZERO }
     }
 }
 
@@ -160,6 +167,7 @@ fn read(
     response: FetchResponse,
     isolation: IsolationLevel,
 ) -> Vec<(TopicPartition, KeyResult<FetchedRecords>)> {
+    let throttle_time = Duration::from_millis(u64::try_from(response.throttle_time_ms).unwrap_or(0));
     let mut partitions: BTreeMap<TopicPartition, PartitionResponse> = BTreeMap::new();
     for topic in response.responses {
         for partition in topic.partitions {
@@ -177,7 +185,8 @@ fn read(
             ..PartitionResponse::default()
         });
         let code = found.error_code;
-        let records = FetchedRecords::new(partition.clone(), offset, found, isolation);
+        let records =
+            FetchedRecords { throttle_time, ..FetchedRecords::new(partition.clone(), offset, found, isolation) };
         results.push((partition.clone(), key_result(code, None, records)));
     }
     results

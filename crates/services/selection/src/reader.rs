@@ -71,6 +71,7 @@ struct Round {
     bytes: usize,
     /// Whether a partition did not advance.
     has_stalled: bool,
+    is_throttled: bool,
 }
 
 /// Reads one topic.
@@ -117,6 +118,11 @@ impl Reader {
             let partition = TopicPartition::new(self.topic.clone(), partition);
             self.queue.push_back(Pending { partition, ranges, fetched_at: None, empty_responses: 0 });
         }
+    }
+
+    /// Whether a broker has throttled the last round, because the client has exceeded a quota.
+    pub fn is_throttled(&self) -> bool {
+        self.last_round.is_throttled
     }
 
     /// Returns `None` when every partition has finished or failed.
@@ -205,6 +211,7 @@ impl Reader {
                 records.limit_decompression(MAX_DECOMPRESSED_BYTES);
                 records.limit_headers(MAX_HEADERS);
                 self.last_round.bytes += records.size();
+                self.last_round.is_throttled |= !records.throttle_time().is_zero();
             }
             let is_out_of_range = response.as_ref().is_err_and(|it| it.code() == Some(ErrorCode::OffsetOutOfRange));
             let may_skip = is_out_of_range && self.skips_deleted;
