@@ -11,6 +11,19 @@ use wire::DescribeActivityRequest;
 /// A broker that hangs delays a command by no more than this.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The client's own principal, as a broker derives it from a password, a token or a certificate. Apache Kafka does not
+/// report it.
+pub async fn principal(admin: &Admin) -> Option<String> {
+    let admin = admin.within(TIMEOUT);
+    let brokers = Vec::from_iter(admin.describe_cluster(false).await.ok()?.nodes.iter().map(|it| it.node.id));
+    let mut request = DescribeActivityRequest::default();
+    request.set_wants_principal(true);
+
+    let responses = admin.describe_activity(&brokers, &request).await;
+    let principal = responses.values().flatten().find_map(|it| it.principal());
+    principal.map(str::to_owned)
+}
+
 /// The brokers' responses to one query.
 #[derive(Debug, Default)]
 pub struct Reports {

@@ -17,4 +17,4 @@ pub mod reporter;
 pub mod retention;
 pub mod topics;
 
-pub use brokers::{Reports, ask_all};
+pub use brokers::{Reports, ask_all, principal};

@@ -241,24 +241,13 @@ impl Sender {
         if !is_denied(error) || self.has_warned {
             return;
         }
-        let principal = Sender::principal(admin).await.unwrap_or_else(|| "User:NAME".to_owned());
+        let principal = crate::principal(admin).await.unwrap_or_else(|| "User:NAME".to_owned());
         self.has_warned = true;
         tracing::warn!(
             service,
             "the service may not report its changes to the cluster's history; grant the permission with \
              `vltava acls add --principal '{principal}' --operation write --topic {CHANGE_HISTORY}`"
         );
-    }
-
-    /// The service's principal, as a broker derives it from a password, a token or a certificate.
-    async fn principal(admin: &Admin) -> Option<String> {
-        let brokers = Vec::from_iter(admin.describe_cluster(false).await.ok()?.nodes.iter().map(|it| it.node.id));
-        let mut request = DescribeActivityRequest::default();
-        request.set_wants_principal(true);
-
-        let responses = admin.describe_activity(&brokers, &request).await;
-        let principal = responses.values().flatten().find_map(|it| it.principal());
-        principal.map(str::to_owned)
     }
 }
 

@@ -14,7 +14,7 @@ use super::control::{Control, until};
 use super::errors::{Attempts, ErrorHandler};
 use super::exactly_once::{self, ExactlyOnce};
 use super::host::{Services, Start, StoredOffsets};
-use super::sender::{Sender, max_bytes_in_flight};
+use super::sender::{Sender, explain_denied_write, is_denied_write, max_bytes_in_flight};
 use super::{Target, TaskState};
 use crate::metrics::ClientKind;
 use crate::offsets::{Change, canonical};
@@ -98,6 +98,8 @@ pub(super) struct Source {
     patience: Duration,
     errors: Arc<ErrorHandler>,
     control: Arc<Control>,
+    /// Whether a call of the plug-in has failed. Its errors may be about another cluster.
+    has_plugin_failed: bool,
 }
 
 impl Source {
@@ -146,6 +148,7 @@ impl Source {
             patience,
             errors,
             control,
+            has_plugin_failed: false,
         })
     }
 
@@ -164,7 +167,12 @@ impl Source {
         if let Some(task) = &mut self.task {
             let _ = tokio::time::timeout(CLEANUP_TIMEOUT, task.stop()).await;
         }
-        outcome
+        match outcome {
+            Err(error) if !self.has_plugin_failed && is_denied_write(&error) => {
+                Err(Box::pin(explain_denied_write(error, self.sender.producer())).await)
+            }
+            outcome => outcome,
+        }
     }
 
     async fn poll_and_send(&mut self) -> Result<()> {
@@ -207,7 +215,10 @@ impl Source {
                     let _ = tokio::time::timeout(delay, self.control.changed(target)).await;
                     SourceBatch::default()
                 }
-                outcome => outcome.inspect(|_| self.errors.call_succeeded(&mut attempts))?,
+                outcome => {
+                    self.has_plugin_failed |= outcome.is_err();
+                    outcome.inspect(|_| self.errors.call_succeeded(&mut attempts))?
+                }
             };
             if !batch.records.is_empty() {
                 control.metrics.batch_times.record_since(began);
