@@ -132,7 +132,7 @@ def test_a_join_keeps_only_the_rows_within_its_constant_bounds(sql):
 
 def test_limits_name_their_flags(sql):
     assert "--max-memory" in sql.error("SELECT a.pad, b.pad FROM many a JOIN many b USING (n)", "--max-memory", "1MiB")
-    assert "--max-memory" in sql.error('SELECT count(*) FROM "many@latest"', "--max-memory", "1MiB")
+    assert "@latest; raise --max-memory" in sql.error('SELECT count(*) FROM "many@latest"', "--max-memory", "1MiB")
     endless = ("WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM r) "
                "SELECT hex(randomblob(500)) FROM r ORDER BY 1")
     assert "--max-disk" in sql.error(endless, "--max-disk", "1MiB")

@@ -4,6 +4,7 @@ import json
 import random
 import re
 import subprocess
+import sys
 import time
 from collections import Counter
 from decimal import Decimal
@@ -60,6 +61,12 @@ def judge(sql):
         database.executemany(f"INSERT INTO all_{topic} VALUES (?{', ?' * len(rows[0][1])})",
                              [[time_ms, *row.values()] for time_ms, row in rows])
     return database
+
+
+def delete_records(sql, topic, before_offset):
+    admin = AdminClient(dict(client_settings(sql.node)))
+    for deletion in admin.delete_records([TopicPartition(topic, 0, before_offset)]).values():
+        deletion.result()
 
 
 @pytest.mark.parametrize("number", NEXMARK)
@@ -172,6 +179,27 @@ def test_a_new_key_ends_the_skipping_of_empty_windows(sql):
     assert "empty in the steps before its first record" in done.stderr
 
 
+def test_a_latest_table_loses_its_deleted_records(sql, folder):
+    sql.fill("people", [Record("a", "x"), Record("b", "x")])
+    rows = folder / "rows"
+    arguments = sql.command('SELECT group_concat(_key) AS k FROM "people@latest"', "--every", "200ms", "--json")
+    with rows.open("w") as file, subprocess.Popen(arguments, stdout=file) as query:
+        try:
+            wait_for("both keys", lambda: '"a,b"' in rows.read_text())
+            delete_records(sql, "people", 1)
+            wait_for("the remaining key", lambda: '"b"' in rows.read_text())
+        finally:
+            query.kill()
+
+
+def test_a_start_before_the_remaining_records_gets_a_warning(sql):
+    sql.fill("expired", [Record(None, "x", START_MS + step * 60_000) for step in range(3)])
+    delete_records(sql, "expired", 1)
+    for start, warns in [(START_MS, True), (START_MS + 120_000, False), ("earliest", False)]:
+        done = sql.run("SELECT count(*) FROM expired", "--every", "1m", "--from", str(start), "--count", "1")
+        assert ("may lack deleted records" in done.stderr) == warns
+
+
 def test_a_step_waits_for_a_transaction_that_holds_back_a_latest_table(sql, folder):
     sql.fill("checked", [Record("a", "x")])
     sql.fill("blocked", [Record("b", "x")])
@@ -262,6 +290,22 @@ def test_a_longer_step_keeps_the_reported_records_in_its_window(sql, folder):
         assert written(sql, "longer") == [{"n": 20, "fresh": 5}]
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="needs the names of threads")
+def test_a_pause_stops_a_step_that_does_not_end(sql, folder):
+    def is_running():
+        threads = subprocess.run(["ps", "-L", "-o", "comm", str(worker.process.pid)], capture_output=True, check=True)
+        return b"sql-query" in threads.stdout
+
+    endless = "WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM r) SELECT count(*) FROM r"
+    with Worker(folder, sql.node, "paused", WORKER_SETTINGS) as worker:
+        assert sql.run(endless, "--every", "200ms", "--into", "paused", "--connect-url", worker.url).returncode == 0
+        wait_for("the position", lambda: worker.call("GET", "/connectors/paused/offsets")["offsets"])
+        worker.call("PUT", "/connectors/paused/pause")
+        wait_for("the end of the run", lambda: not is_running())
+        worker.call("PUT", "/connectors/paused/resume")
+        wait_for("the next run", is_running)
+
+
 def test_the_remedy_for_deleted_input_neither_skips_nor_repeats(sql, folder):
     def send(number, partition):
         now_ms = int(time.time() * 1000)
@@ -280,9 +324,7 @@ def test_the_remedy_for_deleted_input_neither_skips_nor_repeats(sql, folder):
         stop_after(worker, "kept", first_ms)
         send(2, 0)
         send(3, 1)
-        admin = AdminClient(dict(client_settings(sql.node)))
-        for deletion in admin.delete_records([TopicPartition("trimmed", 0, 1)]).values():
-            deletion.result()
+        delete_records(sql, "trimmed", 1)
         worker.call("PUT", "/connectors/kept/resume")
 
         offsets = json.loads(wait_for("the remedy", remedy)[1])
@@ -378,6 +420,9 @@ def test_a_connector_shows_each_current_warning_and_keeps_its_keys(sql, folder):
         assert "consumer.override.client.id" not in changed.get("warnings", {})
         assert sql.run("SELECT n + 1 FROM unwritten", *flags, "--replace").returncode == 0
         assert worker.call("GET", path)["consumer.override.client.id"] == "own"
+        command(sql.node, "sql", "SELECT n + 2 FROM unwritten", *flags, "--replace",
+                "-X", f"schema.registry.url={sql.registry}/other")
+        assert worker.call("GET", path)["schema.registry.url"] == sql.registry
 
         wait_for("the condition", lambda: warnings("late"), until=lambda it: "task-degraded" in it and "an open" in it)
         assert "it has fallen behind" in warnings("late")

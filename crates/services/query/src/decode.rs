@@ -8,7 +8,7 @@ use vltava_client::ConsumerRecord;
 
 use crate::error::{NO_REGISTRY, Result};
 use crate::session::Session;
-use crate::{Error, ErrorKind, Mask};
+use crate::{Error, ErrorKind, Mask, Value};
 
 const ID_HEADERS: [&str; 2] = [KEY_HEADER, VALUE_HEADER];
 const MAX_JSON_BYTES: usize = 16 << 20;
@@ -38,6 +38,8 @@ impl Part {
 /// Prepares the records of one topic for SQL.
 pub(crate) struct Decoding {
     mask: Option<Box<dyn Mask>>,
+    /// The mask's text, once it has changed a record.
+    mask_text: Option<&'static str>,
     decoder: Option<Decoder>,
     failed_lookups: u32,
     /// For a part and a schema id, whether bytes that could be something else are decoded with it.
@@ -48,17 +50,32 @@ impl Decoding {
     /// Clones of one `decoder` share their schemas.
     pub(crate) fn new(session: &Session, topic: &str, decoder: Option<Decoder>) -> Decoding {
         let mask = session.cluster.masks.as_ref().map(|masks| masks(topic));
-        Decoding { mask, decoder, failed_lookups: 0, trusted: BTreeMap::new() }
+        Decoding { mask, mask_text: None, decoder, failed_lookups: 0, trusted: BTreeMap::new() }
     }
 
     pub(crate) fn mask(&mut self, session: &Session, records: &mut [ConsumerRecord]) -> Result<()> {
         let Some(mask) = &mut self.mask else { return Ok(()) };
         session.wait(async {
             for record in records {
-                mask.apply(record).await;
+                if mask.apply(record).await {
+                    self.mask_text = Some(mask.text());
+                }
+                if let Some(error) = mask.decoding_errors().into_iter().find_map(failure_of_registry) {
+                    return Err(error);
+                }
             }
             Ok(())
         })
+    }
+
+    pub(crate) fn has_masked(&self) -> bool {
+        self.mask_text.is_some()
+    }
+
+    /// Whether the mask has replaced the value or a part of it.
+    pub(crate) fn is_masked(&self, value: &Value) -> bool {
+        let (Value::Text(text) | Value::Json(text)) = value else { return false };
+        self.mask_text.is_some_and(|mask| text.contains(mask))
     }
 
     /// Decodes the key (0) or the value (1). Only a failure of the registry is an error.

@@ -39,11 +39,27 @@ pub struct Error {
 }
 
 pub(crate) const NO_REGISTRY: &str = "it seems to have a schema, and no Schema Registry is known";
+const NO_ACL: &str = "no ACL allows READ on the topic";
 
 impl Error {
     /// Whether the cause may be that the query has no registry.
     pub fn lacks_registry(&self) -> bool {
         self.message.contains(NO_REGISTRY)
+    }
+
+    /// Whether the query's principal may not read a topic.
+    pub fn lacks_acl(&self) -> bool {
+        self.kind == ErrorKind::Denied && self.message.ends_with(NO_ACL)
+    }
+
+    /// Whether the registry has rejected the query's credentials, or their absence.
+    pub fn is_denied_by_registry(&self) -> bool {
+        self.kind == ErrorKind::Denied && ["401", "403"].iter().any(|it| self.message.contains(&format!("error {it}")))
+    }
+
+    /// Whether an `@latest` table has exceeded the memory limit. It has all keys, so a later start does not help.
+    pub fn is_latest_too_large(&self) -> bool {
+        self.kind == ErrorKind::Memory && self.message.contains(crate::table::LATEST_SUFFIX)
     }
 
     pub(crate) fn new(kind: ErrorKind, message: impl ToString) -> Error {
@@ -62,7 +78,7 @@ impl Error {
     pub(crate) fn of_cluster(source: &str, error: &AdminError) -> Error {
         match (error.code(), error) {
             (Some(ErrorCode::TopicAuthorizationFailed), _) => {
-                Error::new(ErrorKind::Denied, format!("cannot read {source}: no ACL allows READ on the topic"))
+                Error::new(ErrorKind::Denied, format!("cannot read {source}: {NO_ACL}"))
             }
             (Some(ErrorCode::OffsetOutOfRange), _) => {
                 Error::new(ErrorKind::Deleted, format!("records of {source} were deleted before the query read them"))

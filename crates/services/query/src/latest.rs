@@ -35,6 +35,8 @@ pub(crate) struct Latest {
     hasher: RandomState,
     /// Where the next update starts in each partition.
     positions: BTreeMap<i32, Offset>,
+    /// The log start offsets at the last update.
+    starts: BTreeMap<i32, Offset>,
     pub(crate) reserved_bytes: usize,
     /// For each partition whose position is at a record of a later step, that record's timestamp.
     pending_ms: BTreeMap<i32, i64>,
@@ -102,10 +104,11 @@ impl Latest {
             topic.ranges.get(partition).is_some_and(|range| range.start > *position)
         };
         // Deleted records that were never read may have been tombstones.
-        if self.topic_id != topic.id || self.positions.iter().any(is_behind) {
+        if self.topic_id != topic.id || self.positions.iter().any(is_behind) || self.has_deleted_records(topic) {
             session.release(self.reserved_bytes);
             *self = Latest { topic_id: topic.id.clone(), has_changed: true, ..Latest::default() };
         }
+        self.starts = topic.ranges.iter().map(|(partition, range)| (*partition, range.start)).collect();
         self.pending_ms.retain(|_, time_ms| *time_ms >= step_end_ms);
 
         let end_offset = session.options.offsets().end;
@@ -127,6 +130,14 @@ impl Latest {
                 self.positions.insert(*partition, range.start);
             }
         }
+    }
+
+    /// Whether it has a record that retention or DeleteRecords has removed since the last update. A restart would not
+    /// find that record.
+    fn has_deleted_records(&self, topic: &Topic) -> bool {
+        let start = |partition: i32| topic.ranges.get(&partition).map_or(0, |range| range.start);
+        let has_moved = self.starts.iter().any(|(partition, before)| start(*partition) > *before);
+        has_moved && self.records.values().any(|record| record.offset < start(record.partition.partition))
     }
 
     /// Returns false if it has stopped early, because too many of the records belong to later steps.

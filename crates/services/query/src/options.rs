@@ -11,8 +11,14 @@ use crate::Position;
 
 /// Hides parts of the records of one topic, before SQL sees them.
 pub trait Mask {
-    /// Changes the record.
-    fn apply<'a>(&'a mut self, record: &'a mut ConsumerRecord) -> LocalBoxFuture<'a, ()>;
+    /// Returns whether it has changed the record.
+    fn apply<'a>(&'a mut self, record: &'a mut ConsumerRecord) -> LocalBoxFuture<'a, bool>;
+
+    /// Why it could not decode parts of the last record, which it has therefore hidden as a whole.
+    fn decoding_errors(&self) -> Vec<&formats::Error>;
+
+    /// The text that replaces what is hidden.
+    fn text(&self) -> &'static str;
 }
 
 /// Returns a mask for a topic.

@@ -51,7 +51,14 @@ pub enum Event {
     },
     /// Something that may make the result differ from what the user expects.
     Warning(String),
-    /// Why a standing query cannot read new records. It holds until [`Event::Resolved`], or until the query ends.
+    /// The statement has read a masked value. It can come again for the same column.
+    Masked {
+        /// The table's name.
+        table: String,
+        /// The column's name.
+        column: String,
+    },
+    /// Why the query waits for records. It holds until [`Event::Resolved`], or until the query ends.
     Waiting(String),
     /// The wait with this text has ended.
     Resolved(String),
@@ -77,6 +84,8 @@ pub struct Step {
     pub behind_ms: i64,
     /// Whether the statement has not run because the step waits for an open transaction.
     pub is_held_back: bool,
+    /// Whether the statement cannot run before a topic has its first record.
+    pub lacks_input: bool,
     /// Where the query resumes after these rows.
     pub position: Position,
 }

@@ -1,6 +1,6 @@
 //! Reads a table's records, and turns those that the options select into rows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::plan::{Bounds, Plan};
 use crate::table::Table;
 use crate::topic::Records;
-use crate::{Error, ErrorKind, Type, Value, latest, row};
+use crate::{Error, ErrorKind, Event, Type, Value, latest, row};
 
 /// The keys of an `@latest` table that a scan takes at a time.
 const PAGE_KEYS: usize = 256;
@@ -54,6 +54,8 @@ pub(crate) struct Scan<'a> {
     defaults: Vec<(usize, Value)>,
     /// What the last record has shown.
     warnings: Vec<String>,
+    /// The columns that it has reported as masked.
+    masked: BTreeSet<usize>,
 }
 
 enum Source {
@@ -118,6 +120,7 @@ impl<'a> Scan<'a> {
                 .all(|it| **it == (i64::MIN..i64::MAX)),
             defaults,
             warnings: Vec::new(),
+            masked: BTreeSet::new(),
         })
     }
 
@@ -146,12 +149,26 @@ impl<'a> Scan<'a> {
             };
             self.warnings.drain(..).try_for_each(|text| session.warn(text))?;
             match row {
+                Ok(row) if self.decoding.has_masked() => return self.report_masks(&row).map(|()| Some(row)),
                 Ok(row) => return Ok(Some(row)),
                 Err((column, reason)) => self.reject(&record, column, &reason)?,
             }
         }
         self.table.state.lock().has_empty_scan |= self.is_empty;
         Ok(None)
+    }
+
+    /// All masked values are equal, so a count, a condition or a join over them has another result than the data.
+    fn report_masks(&mut self, row: &Row) -> Result<()> {
+        let table = self.table;
+        for (&column, value) in self.plan.used.iter().zip(&row.values) {
+            if !self.masked.contains(&column) && self.decoding.is_masked(value) {
+                self.masked.insert(column);
+                let column = table.columns[column].name.clone();
+                table.session.send(Ok(Event::Masked { table: table.name.clone(), column }))?;
+            }
+        }
+        Ok(())
     }
 
     fn next_record(&mut self) -> Result<Option<ConsumerRecord>> {

@@ -18,6 +18,10 @@ const TICK: Duration = Duration::from_millis(250);
 /// Further different warnings are dropped.
 const MAX_WARNINGS: usize = 100;
 const LARGE_ROW_BYTES: usize = 64 << 10;
+const THROTTLED: &str = "a quota throttles the query's fetches, so the brokers delay their responses; select fewer \
+     records, or ask an administrator to raise `consumer_byte_rate` or `request_percentage`";
+/// That report ends after this long without a throttled fetch.
+const THROTTLE_REPORT_TIME: Duration = Duration::from_mins(1);
 
 /// Only the query's thread uses it. The locks and atomics are there because SQLite's callbacks must be `Send`.
 pub(crate) struct Session {
@@ -45,6 +49,8 @@ pub(crate) struct Session {
     memory_bytes: AtomicU64,
     run: Mutex<RunState>,
     warnings: Mutex<BTreeSet<String>>,
+    /// The monotonic time of the last throttled fetch, while it is reported.
+    throttled_at: Mutex<Option<Duration>>,
 }
 
 /// Times are those of the monotonic clock.
@@ -77,6 +83,7 @@ impl Session {
             memory_bytes: AtomicU64::default(),
             run: Mutex::default(),
             warnings: Mutex::default(),
+            throttled_at: Mutex::default(),
         }
     }
 
@@ -149,7 +156,7 @@ impl Session {
         self.send_once(text, Event::Warning)
     }
 
-    /// Reports once why a standing query cannot read new records, until [`Session::resolve`].
+    /// Reports once why a query waits for records, until [`Session::resolve`].
     pub(crate) fn warn_of_wait(&self, text: String) -> Result<()> {
         self.send_once(text, Event::Waiting)
     }
@@ -164,6 +171,18 @@ impl Session {
     pub(crate) fn resolve(&self, text: String) -> Result<()> {
         let was_reported = self.warnings.lock().remove(&text);
         if was_reported { self.send(Ok(Event::Resolved(text))) } else { Ok(()) }
+    }
+
+    /// Without this, a quota looks like a slow cluster.
+    pub(crate) fn report_throttle(&self) -> Result<()> {
+        *self.throttled_at.lock() = Some(self.clock.monotonic());
+        self.warn_of_wait(THROTTLED.to_owned())
+    }
+
+    pub(crate) fn resolve_past_throttle(&self) -> Result<()> {
+        let now = self.clock.monotonic();
+        let ended = self.throttled_at.lock().take_if(|at| now >= *at + THROTTLE_REPORT_TIME);
+        ended.map_or(Ok(()), |_| self.resolve(THROTTLED.to_owned()))
     }
 
     /// Enforces the limits and reports progress. All long work calls it often.

@@ -26,6 +26,9 @@ const HELD_BACK_MS: i64 = 5_000;
 /// The wait before the next look at such a transaction, until the warning.
 const TRANSACTION_POLL: Duration = Duration::from_millis(100);
 
+/// A new query whose first step has been due for this long was meant to start in the past.
+const BACKFILL_MS: i64 = 60_000;
+
 /// A statement that uses the time runs for this many empty windows in a row. More are skipped, with a warning.
 const MAX_EMPTY_STEPS: i64 = 10_000;
 
@@ -64,7 +67,11 @@ pub(crate) fn check(session: &Arc<Session>, text: &str, schedule: &Schedule) -> 
 pub(crate) fn run(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Result<()> {
     schedule.check().map_err(Error::invalid)?;
     let mut standing = Standing::new(session, schedule);
+    run_steps(&mut standing, text).map_err(|error| standing.explain(error))
+}
 
+fn run_steps(standing: &mut Standing<'_>, text: &str) -> Result<()> {
+    let (session, schedule) = (standing.session, standing.schedule);
     let uses_time = windows::uses_time(text);
     if windows::has_name(&tokens::of(text), "_timestamp") {
         session.max_age_ms.store(schedule.window_ms, Relaxed);
@@ -101,6 +108,7 @@ pub(crate) fn run(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Re
                 end_ms
             };
             standing.report(&engine.tables, Some(window_ms))?;
+            session.resolve_past_throttle()?;
         }
     }
 }
@@ -113,6 +121,8 @@ struct Standing<'a> {
     end_ms: i64,
     /// By the name of the table.
     topics: BTreeMap<String, Followed>,
+    /// Whether binding waits for a topic's first record.
+    lacks_input: bool,
 }
 
 struct Followed {
@@ -168,7 +178,26 @@ impl<'a> Standing<'a> {
             resumed: schedule.position.clone().unwrap_or_default(),
             end_ms,
             topics: BTreeMap::new(),
+            lacks_input: false,
         }
+    }
+
+    /// A fetch from a topic that was created again looks like one of deleted records, but a new run can continue.
+    fn explain(&self, error: Error) -> Error {
+        if error.kind != ErrorKind::Deleted {
+            return error;
+        }
+        for Followed { topic, .. } in self.topics.values() {
+            match topic.refreshed(self.session) {
+                Ok(current) if current.id == topic.id => {}
+                Ok(_) => {
+                    let message = format!("{} was deleted and created again during a step", topic.name);
+                    return Error::new(ErrorKind::Unavailable, message);
+                }
+                Err(failure) => return failure,
+            }
+        }
+        error
     }
 
     /// Also returns a warning if the statement names a field that a topic without records may still get.
@@ -203,6 +232,7 @@ impl<'a> Standing<'a> {
                 warning.clone().map_or(Ok(()), |text| session.warn_of_wait(text))?;
                 waiting = warning;
             }
+            self.lacks_input = waiting.is_some();
 
             // The position is reported at once, so that a restart misses no record that arrives from now on.
             self.skip_to_first_record(&engine.tables)?;
@@ -266,6 +296,9 @@ impl<'a> Standing<'a> {
             }
 
             let reads_all = self.schedule.position.is_none() && self.schedule.from_ms == Some(0);
+            if stored.is_none() && !reads_all {
+                self.warn_of_deleted_history(&topic, &history)?;
+            }
             let has_grown = self.schedule.window_ms > self.resumed.window_ms;
             let steps = |(partition, history): (i32, Range<Offset>)| {
                 let mut steps = match stored.map(|stored| stored.partitions.get(&partition).filter(|_| !is_recreated)) {
@@ -285,6 +318,22 @@ impl<'a> Standing<'a> {
             self.topics.insert(table.name.clone(), followed);
         }
         Ok(())
+    }
+
+    /// Steps whose records are deleted look like steps without records. `history` starts at the first window.
+    fn warn_of_deleted_history(&self, topic: &Topic, history: &Ranges) -> Result<()> {
+        let is_backfill = self.session.clock.now_ms() - self.schedule.next_due_ms(self.end_ms) >= BACKFILL_MS;
+        // An older record shows that the window is complete. A partition without any is usually just idle.
+        let may_lack_records = |(partition, log): (&i32, &Range<Offset>)| {
+            log.start > 0 && history[partition].start == log.start && (is_backfill || !log.is_empty())
+        };
+        if !topic.ranges.iter().any(may_lack_records) {
+            return Ok(());
+        }
+        self.session.warn(format!(
+            "the query starts before the first record that {} still has, so its first steps may lack deleted records",
+            topic.name
+        ))
     }
 
     /// Waits until the step is due, and then looks up the end offsets, unless they are that recent.
@@ -470,7 +519,8 @@ impl<'a> Standing<'a> {
         let next_end_ms = end_ms + self.schedule.every_ms;
         let is_held_back =
             window_ms.is_none() && tables.iter().any(|table| self.held_back_since_ms(table, next_end_ms).is_some());
-        self.session.send(Ok(Event::Step(Step { window_ms, behind_ms, is_held_back, position })))
+        let step = Step { window_ms, behind_ms, is_held_back, lacks_input: self.lacks_input, position };
+        self.session.send(Ok(Event::Step(step)))
     }
 }
 

@@ -173,6 +173,9 @@ impl Records {
                 }
             }
         })?;
+        if reader.is_throttled() {
+            session.report_throttle()?;
+        }
         if !has_more {
             self.reader = None;
         }

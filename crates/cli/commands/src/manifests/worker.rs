@@ -18,7 +18,7 @@ pub struct ConnectFlags {
     #[arg(long, value_name = "URL")]
     connect_url: Option<String>,
     /// Authenticate to the worker as this user.
-    #[arg(long, value_name = "NAME", requires_all = ["connect_url", "connect_password"])]
+    #[arg(long, value_name = "NAME", requires = "connect_password")]
     connect_user: Option<String>,
     /// Read that user's password from the first line of this file.
     #[arg(long, value_name = "FILE", group = "connect_password", requires = "connect_user")]
@@ -27,10 +27,10 @@ pub struct ConnectFlags {
     #[arg(long, value_name = "VARIABLE", group = "connect_password", requires = "connect_user")]
     connect_password_env: Option<String>,
     /// Trust the CA certificates in this PEM file instead of the system's.
-    #[arg(long, value_name = "FILE", requires = "connect_url")]
+    #[arg(long, value_name = "FILE")]
     connect_ca_file: Option<PathBuf>,
     /// Authenticate to the worker with the certificate chain in this PEM file.
-    #[arg(long, value_name = "FILE", requires_all = ["connect_url", "connect_key_file"])]
+    #[arg(long, value_name = "FILE", requires = "connect_key_file")]
     connect_cert_file: Option<PathBuf>,
     /// The PEM file with that certificate's private key.
     #[arg(long, value_name = "FILE", requires = "connect_cert_file")]
@@ -38,10 +38,46 @@ pub struct ConnectFlags {
 }
 
 impl ConnectFlags {
+    /// For a command that works without a worker.
     pub(crate) fn client(&self) -> Result<Option<ConnectClient>, Failure> {
-        let Some(url) = &self.connect_url else { return Ok(None) };
+        match &self.connect_url {
+            Some(url) => self.client_at(url, "--connect-url").map(Some),
+            None if self.connect_user.is_some()
+                || self.connect_ca_file.is_some()
+                || self.connect_cert_file.is_some() =>
+            {
+                Err(Failure::usage("--connect-user, --connect-ca-file and --connect-cert-file need --connect-url"))
+            }
+            None => Ok(None),
+        }
+    }
+
+    /// For a command that needs a worker. It has the defaults of `vltava connect`.
+    #[cfg(feature = "sql")]
+    pub(crate) fn client_or_default(&self) -> Result<ConnectClient, Failure> {
+        const URL_VARIABLE: &str = "VLTAVA_CONNECT_URL";
+
+        if let Some(url) = &self.connect_url {
+            return self.client_at(url, "--connect-url");
+        }
+        let variable = std::env::var_os(URL_VARIABLE).and_then(|url| url.into_string().ok());
+        let url = match variable.filter(|url| !url.is_empty()) {
+            None => "http://localhost:8083".to_owned(),
+            Some(list) if list.contains([',', '=']) => {
+                return Err(
+                    Failure::usage("it is a list of clusters; name one worker with --connect-url").about(URL_VARIABLE)
+                );
+            }
+            Some(url) if url.contains("://") => url,
+            Some(address) => format!("http://{address}"),
+        };
+        self.client_at(&url, URL_VARIABLE)
+    }
+
+    /// `origin` is the flag or the variable with the URL.
+    fn client_at(&self, url: &str, origin: &str) -> Result<ConnectClient, Failure> {
         let client = ConnectClient::new(url, self.tls(url)?, self.login()?);
-        client.map(Some).map_err(|problem| Failure::usage(problem).about("--connect-url"))
+        client.map_err(|problem| Failure::usage(problem).about(origin))
     }
 
     fn login(&self) -> Result<Option<(String, String)>, Failure> {

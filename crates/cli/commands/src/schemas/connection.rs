@@ -26,6 +26,12 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
+    /// Whether the command line has the flag.
+    #[cfg(feature = "sql")]
+    pub(crate) fn is_given(&self) -> bool {
+        self.registry.is_some()
+    }
+
     /// The command's settings, with `more` on top.
     pub(crate) fn settings(&self, connect: &Connect, more: &[(String, String)]) -> Result<Settings, Failure> {
         let url = self.registry.iter().map(|url| (URL_KEY.to_owned(), url.clone()));

@@ -1,9 +1,9 @@
 //! `vltava sql --into`: creates the connector `sql-query`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
-use manifests::ConnectClient;
+use manifests::{ConnectClient, Problem};
 use query::{Event, Options, Schedule, Task};
 use terminal::connect::settings::{Settings, URL_KEY};
 use terminal::exit::Failure;
@@ -15,8 +15,7 @@ use vltava_client::{Execution, NewTopic};
 use super::{Sql, explain};
 use crate::schemas::connection;
 
-const URL_VARIABLE: &str = "VLTAVA_CONNECT_URL";
-const LOCAL_WORKER: &str = "http://localhost:8083";
+const REGISTRY_LOGIN_KEYS: [&str; 2] = ["basic.auth.user.info", "bearer.auth.token"];
 const START_WORKER: &str = "a node has a worker with `--set vltava.connect.listener=localhost:8083`";
 
 /// The keys of a connector that writes a query's rows as plain JSON.
@@ -63,6 +62,25 @@ fn without_credentials(urls: &str) -> String {
     urls.split(',').map(strip).collect::<Vec<_>>().join(",")
 }
 
+fn explain_first_request(problem: Problem) -> Failure {
+    Failure::new(if problem.message.contains("401 Unauthorized") {
+        format!("{problem}; authenticate to it with --connect-user and --connect-password-file")
+    } else {
+        format!("{problem}. Name the worker with --connect-url; {START_WORKER}")
+    })
+}
+
+/// The first request that is denied only reads, so the worker names a permission that would not be enough.
+fn explain_denial(problem: Problem) -> Failure {
+    if problem.code != Some(ErrorCode::ClusterAuthorizationFailed) {
+        return Failure::new(problem);
+    }
+    Failure::new(format!(
+        "--into needs ALTER on the cluster, because a connector acts with the worker's credentials ({problem}); ask an \
+         administrator to run the command, or run the query without --into"
+    ))
+}
+
 impl Sql {
     pub(super) async fn create_connector(
         &self,
@@ -80,9 +98,9 @@ impl Sql {
         ];
         config.extend(optional.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
 
-        self.check_query(settings, options, text, schedule, topic).await?;
+        let inputs = self.check_query(settings, options, text, schedule, topic).await?;
         let worker = self.worker_of_cluster().await?;
-        let existing = worker.config(name).await.map_err(Failure::new)?;
+        let existing = worker.config(name).await.map_err(explain_denial)?;
         if let Some(existing) = &existing {
             if existing.get("query").is_none() || existing.get("every.ms").is_none() {
                 return Err(Failure::new(format!("a connector {name} of another kind exists; choose another --name")));
@@ -102,32 +120,24 @@ impl Sql {
             if self.replace {
                 terminal::warn(&format!("there is no connector {name} to replace, so this creates one"));
             }
-            self.create_topic(topic).await?;
             // The task starts a moment later, and must see what is written once this command has ended.
             let now = selection::time::format(runtime::Clock::system().now_ms());
             config.entry("from".to_owned()).or_insert(now);
         }
 
-        let stored_registry = config.get(URL_KEY).map(|urls| without_credentials(urls));
-        let is_local = connection::is_local(settings) && stored_registry.is_none();
-        let registry = pairs::value(&settings.registry, URL_KEY).or(is_local.then_some(connection::LOCAL_URL));
-        if let Some(given) = registry.map(connection::with_schemes) {
-            let urls = without_credentials(&given);
-            if stored_registry.as_ref() != Some(&urls) {
-                if urls != given {
-                    terminal::warn(
-                        "the registry's password is not passed on; set the connector's `basic.auth.user.info`",
-                    );
-                }
-                config.insert(URL_KEY.to_owned(), urls);
-            }
+        self.set_registry(settings, &mut config);
+        worker.put_config(name, &config).await.map_err(explain_denial)?;
+        // In this order, a rejected connector leaves no topic.
+        if existing.is_none() {
+            self.create_topic(topic).await?;
         }
-        worker.put_config(name, &config).await.map_err(Failure::new)?;
 
         let mut report = Report::new();
         let verb = if existing.is_some() { "Updated" } else { "Created" };
         report.line(format!("{verb} connector {name}, which writes to {topic}."));
         report.line(format!("`vltava connect status {name}` shows how far it is."));
+        let reads = if inputs.is_empty() { String::new() } else { format!("Read on {}, and ", inputs.join(", ")) };
+        report.line(format!("With ACLs, the worker's principal needs {reads}Write on {topic}."));
         if schedule.from_ms.is_some() {
             report.line(format!(
                 "If a connector {name} has run before, --from has no effect until you stop it and run \
@@ -142,7 +152,37 @@ impl Sql {
         Ok(report.print(self.connect.json)?)
     }
 
-    /// Binds the statement to its topics here, where a mistake is easier to see than in a task's status.
+    /// Gives the connector the caller's registry, without the credentials.
+    fn set_registry(&self, settings: &Settings, config: &mut BTreeMap<String, String>) {
+        let stored = config.get(URL_KEY).map(|urls| without_credentials(urls));
+        let is_local = connection::is_local(settings) && stored.is_none();
+        let own = pairs::value(&settings.registry, URL_KEY).or(is_local.then_some(connection::LOCAL_URL));
+        let Some(given) = own.map(connection::with_schemes) else { return };
+        let urls = without_credentials(&given);
+
+        match stored {
+            Some(stored) if stored == urls => {}
+            // The connector's stored password would go to the registry of whichever profile the caller uses.
+            Some(stored) if !self.registry.is_given() => {
+                terminal::warn(&format!(
+                    "the connector keeps its registry {}; --registry changes it",
+                    terminal::visible(&stored)
+                ));
+            }
+            _ => {
+                let has_login = REGISTRY_LOGIN_KEYS.iter().any(|key| pairs::value(&settings.registry, key).is_some());
+                if urls != given || has_login {
+                    terminal::warn(
+                        "your credentials for the registry are not passed on; for topics with schemas, set the \
+                         connector's `basic.auth.user.info`",
+                    );
+                }
+                config.insert(URL_KEY.to_owned(), urls);
+            }
+        }
+    }
+
+    /// Binds the statement to its topics here, where a mistake is easier to see than in a task's status. Returns them.
     async fn check_query(
         &self,
         settings: &Settings,
@@ -150,17 +190,19 @@ impl Sql {
         text: String,
         schedule: &Schedule,
         target: &str,
-    ) -> Result<(), Failure> {
+    ) -> Result<Vec<String>, Failure> {
         let schedule = Schedule { from_ms: None, ..schedule.clone() };
         let mut run = self.start(settings, options, Task::Check(text, schedule))?;
+        let mut topics = BTreeSet::new();
         let outcome = loop {
             match run.next().await {
                 Err(error) => break Err(explain(error)),
                 Ok(Some(Event::Table { topic, .. })) if topic == target => {
                     break Err(Failure::usage(format!("the query reads {target}, so it cannot write to it")));
                 }
+                Ok(Some(Event::Table { topic, .. })) => _ = topics.insert(topic),
                 Ok(Some(Event::Warning(text) | Event::Waiting(text))) => terminal::warn(&terminal::visible(&text)),
-                Ok(None) => break Ok(()),
+                Ok(None) => break Ok(Vec::from_iter(topics)),
                 Ok(Some(_)) => {}
             }
         };
@@ -187,16 +229,8 @@ impl Sql {
 
     /// A worker of another cluster would run the query over other topics.
     async fn worker_of_cluster(&self) -> Result<ConnectClient, Failure> {
-        let worker = match self.worker.client()? {
-            Some(worker) => worker,
-            None => {
-                let variable = std::env::var_os(URL_VARIABLE).and_then(|url| url.into_string().ok());
-                let url = variable.filter(|url| url.starts_with("http://")).unwrap_or_else(|| LOCAL_WORKER.to_owned());
-                ConnectClient::new(&url, None, None).map_err(|problem| Failure::usage(problem).about(URL_VARIABLE))?
-            }
-        };
-        let advice = |problem| Failure::new(format!("{problem}. Name the worker with --connect-url; {START_WORKER}"));
-        let of_worker = worker.cluster_id().await.map_err(advice)?;
+        let worker = self.worker.client_or_default()?;
+        let of_worker = worker.cluster_id().await.map_err(explain_first_request)?;
         let of_brokers = self.connect.admin()?.describe_cluster(false).await?.cluster_id;
         if of_worker.is_some_and(|id| id != of_brokers) {
             return Err(Failure::new(

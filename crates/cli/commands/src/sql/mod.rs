@@ -224,7 +224,7 @@ impl Sql {
                             .push(serde_json::json!({ "name": column.name, "type": kind, "hidden": column.is_hidden }));
                     }
                 }
-                Event::Warning(text) => terminal::warn(&terminal::visible(&text)),
+                Event::Warning(text) | Event::Waiting(text) => terminal::warn(&terminal::visible(&text)),
                 _ => {}
             }
         }
@@ -263,6 +263,7 @@ impl Sql {
 fn explain(error: query::Error) -> Failure {
     let remedy = match error.kind {
         _ if error.lacks_registry() => "; give --registry",
+        _ if error.is_latest_too_large() => "; raise --max-memory",
         ErrorKind::Record => "; --text COLUMN reads a column as text, and --skip-errors skips and counts such records",
         ErrorKind::Deleted => "; run the query again, with a --from that is well within the topic's retention",
         ErrorKind::Memory => "; select fewer records with --from or a shorter --window, or raise --max-memory",

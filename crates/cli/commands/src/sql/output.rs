@@ -120,7 +120,7 @@ impl Output {
             Event::Skipped { count, first } => self.warn(&format!("skipped {}; {first}", counted(count, "record"))),
             Event::StepStart(end_ms) => self.step_end_ms = Some(end_ms),
             Event::Step(step) => self.end_step(&step),
-            Event::Progress { .. } | Event::Table { .. } | Event::Resolved(_) => {}
+            Event::Progress { .. } | Event::Table { .. } | Event::Resolved(_) | Event::Masked { .. } => {}
         }
     }
 

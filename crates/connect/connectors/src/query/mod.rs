@@ -2,6 +2,7 @@
 //!
 //! Each step's rows and offsets are one batch, so with exactly-once delivery they share a transaction.
 
+mod interrupted;
 mod offsets;
 mod task;
 

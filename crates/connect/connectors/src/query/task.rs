@@ -15,6 +15,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 use vltava_client::Admin;
 use vltava_client::environment::clock;
 
+use super::interrupted::InterruptedRun;
 use super::offsets;
 
 /// One run shares the worker with other connectors.
@@ -37,13 +38,14 @@ pub(super) struct QueryTask {
     /// Its position is that of the last batch.
     schedule: Schedule,
     topic: Text,
-    /// `None` before the first poll and after an error.
+    /// `None` before the first poll and after an error or an interruption.
     run: Option<Run>,
+    interrupted_run: Option<InterruptedRun>,
     columns: Vec<String>,
     /// The rows of the step that is running.
     rows: Vec<Vec<Value>>,
     row_bytes: usize,
-    /// When the next step is due. `None` before the first position, and while a topic has no records.
+    /// When the next step is due. `None` while a topic has no records.
     due_ms: Option<i64>,
     /// When the run last reported a position.
     reported_at: Instant,
@@ -71,7 +73,9 @@ impl QueryTask {
             limits: LIMITS,
             ..Options::default()
         };
-        let due_ms = schedule.position.as_ref().map(|position| schedule.next_due_ms(position.end_ms));
+        // A new query may take long to find its first position.
+        let end_ms = schedule.position.as_ref().map_or_else(|| clock().now_ms(), |position| position.end_ms);
+        let due_ms = Some(schedule.next_due_ms(end_ms));
         context.host.set_due_ms(due_ms);
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -85,6 +89,7 @@ impl QueryTask {
             topic: config.text("topic").into(),
             host: context.host,
             run: None,
+            interrupted_run: None,
             columns: Vec::new(),
             rows: Vec::new(),
             row_bytes: 0,
@@ -106,6 +111,13 @@ impl QueryTask {
         let task = Task::Standing(self.text.clone(), self.schedule.clone());
         // At a low priority, a busy host would delay alerts and make a run exceed its time limit.
         Run::start(cluster, self.options.clone(), task, false).map_err(|error| explain(error, &self.schedule))
+    }
+
+    async fn take_run(&mut self) -> Option<Run> {
+        match self.interrupted_run.take() {
+            Some(interrupted) => interrupted.take().await,
+            None => self.run.take(),
+        }
     }
 
     /// The status outlives a run and a task, and the next run reports only the waits that it finds itself.
@@ -143,7 +155,7 @@ impl QueryTask {
             }
             Event::Skipped { count, first } => self.host.skip_at(&"the window", count, &first),
             Event::Step(step) => return self.batch(step).map(Some),
-            Event::Table { .. } | Event::Progress { .. } | Event::StepStart(_) => {}
+            Event::Table { .. } | Event::Progress { .. } | Event::StepStart(_) | Event::Masked { .. } => {}
         }
         Ok(None)
     }
@@ -160,10 +172,9 @@ impl QueryTask {
         self.row_bytes = 0;
 
         self.host.set_detail("last_step", selection::time::format(step.position.end_ms).into());
-        // A query that waits for a topic's first record is not too slow.
         let is_on_schedule = step.window_ms.is_some() || step.is_held_back;
-        let has_input = is_on_schedule || self.waits.is_empty();
-        self.due_ms = has_input.then(|| self.schedule.next_due_ms(step.position.end_ms));
+        // A query that waits for a topic's first record is not too slow.
+        self.due_ms = (!step.lacks_input).then(|| self.schedule.next_due_ms(step.position.end_ms));
         self.reported_at = Instant::now();
         self.host.set_due_ms(self.due_ms);
         self.host.set_detail("behind_ms", step.behind_ms.into());
@@ -233,18 +244,25 @@ fn warning_key(text: &str) -> String {
 impl SourceTask for QueryTask {
     async fn poll(&mut self) -> Result<SourceBatch> {
         // After an error the run is dropped, and the next poll repeats the step.
-        let mut run = match self.run.take() {
+        let mut run = match self.take_run().await {
             Some(run) => run,
             None => self.start_run()?,
         };
         let batch = loop {
             let event = tokio::select! {
-                event = run.next() => event.map_err(|error| explain(error, &self.schedule))?,
-                () = self.host.interrupted() => break SourceBatch::default(),
+                event = run.next() => event,
+                () = self.host.interrupted() => {
+                    self.interrupted_run = Some(InterruptedRun::new(run));
+                    return Ok(SourceBatch::default());
+                }
                 _ = self.ticks.tick() => {
                     self.tick();
                     continue;
                 }
+            };
+            let event = match event {
+                Err(error) if error.lacks_acl() => return Err(explain_denial(error, &self.admin).await),
+                event => event.map_err(|error| explain(error, &self.schedule))?,
             };
             if let Some(batch) = self.take(event.ok_or_else(|| Error::failed("the query has ended"))?)? {
                 break batch;
@@ -255,16 +273,33 @@ impl SourceTask for QueryTask {
     }
 
     async fn stop(&mut self) {
-        if let Some(run) = self.run.take() {
+        if let Some(run) = self.take_run().await {
             run.stop().await;
         }
     }
+}
+
+/// The user who has created the connector may well read the topic, so the error says who may not.
+async fn explain_denial(error: query::Error, admin: &Admin) -> Error {
+    let principal = activity::principal(admin).await;
+    let principal = principal.as_deref().unwrap_or("the worker's principal");
+    Error::failed(format!(
+        "{error}; grant Read on it to {principal}, or give the connector other credentials with `consumer.override.*`"
+    ))
 }
 
 /// Decides whether the worker tries again, and adds the keys that help.
 fn explain(error: query::Error, schedule: &Schedule) -> Error {
     match error.kind {
         _ if error.lacks_registry() => Error::fatal(format!("{error}; set `{}`", super::REGISTRY_URL)),
+        _ if error.is_denied_by_registry() => Error::failed(format!(
+            "{error}; set the connector's `basic.auth.user.info` or `bearer.auth.token` for a user that may read \
+             the schemas"
+        )),
+        _ if error.is_latest_too_large() => Error::fatal(format!(
+            "{error}; such a table has all keys, whatever the window is. Use a topic with fewer keys or smaller \
+             values, or a table of Streams"
+        )),
         ErrorKind::Unavailable => Error::retriable(error),
         // The topic, the column or the permission may appear later.
         ErrorKind::Invalid | ErrorKind::Denied | ErrorKind::Cancelled => Error::failed(error),

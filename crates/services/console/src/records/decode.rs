@@ -93,6 +93,15 @@ impl Decoding {
         Decoding { schemas, choices, parts: Default::default() }
     }
 
+    /// The errors of the registry or the format for the last record.
+    #[cfg(feature = "sql")]
+    pub(super) fn errors(&self) -> impl Iterator<Item = &Error> {
+        self.parts.iter().filter_map(|part| match &part.outcome {
+            Some(Err(Undecoded::Failed(error))) => Some(error),
+            _ => None,
+        })
+    }
+
     /// Decodes the key and the value, where `wanted` says so.
     pub(super) async fn decode(&mut self, record: &ConsumerRecord, wanted: [bool; 2]) -> &[Decoded; 2] {
         for (index, bytes) in [&record.key, &record.value].into_iter().enumerate() {

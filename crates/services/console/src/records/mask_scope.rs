@@ -76,7 +76,7 @@ impl Scope {
 pub(super) struct Masker {
     scope: Scope,
     admin: Admin,
-    decoding: Decoding,
+    pub(super) decoding: Decoding,
     /// Whether a source is a dead letter topic itself.
     is_indirect: BTreeMap<String, bool>,
     /// The mask for the sources of the last record.

@@ -25,7 +25,15 @@ pub(crate) async fn query_masks(context: &Context, admin: &Admin) -> Result<::qu
 }
 
 impl ::query::Mask for Masks {
-    fn apply<'a>(&'a mut self, record: &'a mut ConsumerRecord) -> LocalBoxFuture<'a, ()> {
-        Box::pin(async move { _ = Masks::apply(self, record).await })
+    fn apply<'a>(&'a mut self, record: &'a mut ConsumerRecord) -> LocalBoxFuture<'a, bool> {
+        Box::pin(Masks::apply(self, record))
+    }
+
+    fn decoding_errors(&self) -> Vec<&formats::Error> {
+        self.fields.iter().flat_map(|masker| masker.decoding.errors()).collect()
+    }
+
+    fn text(&self) -> &'static str {
+        config::secrets::MASK
     }
 }

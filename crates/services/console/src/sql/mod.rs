@@ -6,7 +6,7 @@ mod chart;
 mod export;
 mod run;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use askama::Template;
@@ -48,6 +48,12 @@ struct Page {
     result: Option<ResultTable>,
     error: Option<String>,
     warnings: Vec<String>,
+    /// Why the query was slow.
+    #[serde(skip)]
+    waits: Vec<String>,
+    /// By table, the columns in which the query has read a masked value.
+    #[serde(skip)]
+    masked: BTreeMap<String, BTreeSet<String>>,
     #[serde(skip)]
     picture: Option<Picture>,
 }
@@ -110,7 +116,7 @@ async fn show(context: Context) -> Outcome {
     let options = run::options(&mut form, TIME_LIMIT);
     let listed = context.partial("The topics", context.admin().list_topics().await).unwrap_or_default();
     let names = listed.into_iter().map(|topic| topic.name).filter(|name| !context.config().is_internal(name));
-    let topics = std::collections::BTreeSet::from_iter(names).into_iter().take(MAX_LISTED_TOPICS).collect();
+    let topics = BTreeSet::from_iter(names).into_iter().take(MAX_LISTED_TOPICS).collect();
 
     let chosen = form.get("columns").to_owned();
     if form.get("q").is_empty() && !chosen.is_empty() {
@@ -131,6 +137,8 @@ async fn show(context: Context) -> Outcome {
         result: None,
         error: None,
         warnings: Vec::new(),
+        waits: Vec::new(),
+        masked: BTreeMap::new(),
         picture: None,
     };
 
@@ -146,6 +154,9 @@ async fn show(context: Context) -> Outcome {
     if !page.warnings.is_empty() {
         page.export = page.export.with(export::ACCEPTS_WARNINGS, "true");
     }
+    // These stop no export.
+    page.warnings.append(&mut page.waits);
+    page.warnings.extend(page.masked.iter().map(|(table, columns)| mask_warning(table, columns)));
     if page.form.get("view") == "chart" {
         page.picture = page.result.as_ref().map(Picture::of);
     }
@@ -189,6 +200,8 @@ impl Page {
                     result.rows.push(row);
                 }
                 (Event::Warning(text), _) => self.warnings.push(text),
+                (Event::Waiting(text), _) => self.waits.push(text),
+                (Event::Masked { table, column }, _) => _ = self.masked.entry(table).or_default().insert(column),
                 (Event::Skipped { count, first }, _) => {
                     self.warnings.push(format!("skipped {}; {first}", fmt::plural(count, "record")));
                 }
@@ -197,6 +210,15 @@ impl Page {
         }
         Ok(())
     }
+}
+
+fn mask_warning(table: &str, columns: &BTreeSet<String>) -> String {
+    let columns = Vec::from_iter(columns.iter().map(String::as_str)).join(", ");
+    format!(
+        "{table} has masked values in {columns}; the query sees {} instead, so conditions, joins, groups and totals \
+         over those values do not show the real data",
+        config::secrets::MASK
+    )
 }
 
 /// The fields come first, because a user looks for those.

@@ -94,6 +94,7 @@ fn explain(error: query::Error) -> Error {
             Error::invalid(sentence + " Read the column as text, or skip such records, under Options.")
         }
         ErrorKind::Time => Error::invalid(sentence + " Select fewer records with From, or use vltava sql."),
+        _ if error.is_latest_too_large() => Error::invalid(sentence + " Use vltava sql, whose limits you can raise."),
         ErrorKind::Memory | ErrorKind::Disk => {
             Error::invalid(sentence + " Select fewer records with From, or use vltava sql, whose limits you can raise.")
         }

@@ -83,6 +83,31 @@ async fn a_query_reads_no_more_than_its_user_and_no_masked_field() {
         assert_eq!(rows(&admin, &probe).await, json!([["2", "1"]]));
         assert_eq!(rows(&alice, &probe).await, json!([["2", "0"]]));
     }
+    let warnings =
+        async |browser: &Browser, query: &str| browser.json(&url("/sql", query, "")).await["warnings"].to_string();
+    let distinct = "SELECT count(DISTINCT _key), count(DISTINCT pin), count(owner) FROM cards";
+    assert!(warnings(&alice, distinct).await.contains("cards has masked values in _key, pin;"));
+    assert_eq!(warnings(&admin, distinct).await, "[]");
+    assert_eq!(warnings(&alice, "SELECT count(DISTINCT owner) FROM cards").await, "[]");
+
     let export = alice.get(&url("/sql/export", "SELECT *, _value FROM cards", "")).await.text;
     assert!(export.contains("Ada") && !export.contains(":4711"), "{export}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mask_does_not_hide_a_failure_of_the_registry() {
+    let broker = TestBroker::in_memory().await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let registry = format!("http://{}", listener.local_addr().unwrap());
+    let denying = axum::Router::new().fallback(async || axum::http::StatusCode::UNAUTHORIZED);
+    tokio::spawn(axum::serve(listener, denying).into_future());
+
+    let keys = [("registry.url", &*registry), ("masking.cards.topics", "cards"), ("masking.cards.fields", "value.pin")];
+    let browser = support::start(&broker.address().to_string(), &keys).await;
+    fill(&browser, "cards", &[]).await;
+    let framed = [("value_encoding", "hex"), ("value", "00 00000001 04 435a")];
+    browser.submit("/records/cards/produce", &framed).await;
+
+    let page = browser.get(&url("/sql", "SELECT count(*) FROM cards WHERE _value LIKE '%CZ%'", "")).await;
+    assert!(page.text.contains("The query failed: the Schema Registry returned error 401"), "{page:?}");
 }
