@@ -93,3 +93,14 @@ def test_a_throttled_query_names_the_quota(sql, folder):
             wait_for("the warning", errors.read_text, until=lambda it: "a quota throttles" in it)
         finally:
             query.kill()
+
+
+def test_a_connector_has_a_lag_before_its_first_position(sql, folder):
+    sql.fill("heavy", [Record(None, os.urandom(200_000).hex())] * 3)
+    command(sql.node, "quotas", "alter", "--client-id", "connector-consumer-slow-0", "--set", "consumer_byte_rate=1000")
+    with Worker(folder, sql.node, "throttled") as worker:
+        create = ["SELECT count(*) FROM heavy", "--every", "1s", "--into", "slow", "--connect-url", worker.url]
+        assert sql.run(*create).returncode == 0
+        wait_for("the lag", lambda: str(worker.request("GET", "/connectors/slow/status").body),
+                 until=lambda it: "behind_ms" in it and "a quota throttles" in it)
+        assert not worker.call("GET", "/connectors/slow/offsets")["offsets"]
