@@ -32,7 +32,9 @@ pub struct Status {
     pub bytes_per_second: u64,
     /// The running moves, of the topics that the caller may describe.
     pub moves: Vec<Moving>,
-    /// The number of planned moves that wait for these.
+    /// The moves between one broker's log directories. The broker that responds to a client adds its own.
+    pub directory_moves: Vec<DirectoryMove>,
+    /// The number of planned moves that wait for others.
     pub queued: usize,
     /// What keeps it from acting.
     pub waits: Vec<Wait>,
@@ -41,7 +43,7 @@ pub struct Status {
 impl Status {
     /// A balancer that is on, and whose state is not known for this reason.
     pub fn unknown(draining: Vec<NodeId>, text: String) -> Status {
-        Status { is_enabled: true, draining, waits: vec![Wait { reason: None, text }], ..Status::default() }
+        Status { is_enabled: true, draining, waits: vec![Wait { text, ..Wait::default() }], ..Status::default() }
     }
 
     /// Whether the balancer would perform a drain. In a cluster with Apache Kafka, the client must.
@@ -53,7 +55,7 @@ impl Status {
     pub fn state(&self) -> &'static str {
         if !self.is_enabled {
             "off"
-        } else if !self.moves.is_empty() || self.queued > 0 {
+        } else if !self.moves.is_empty() || !self.directory_moves.is_empty() || self.queued > 0 {
             "moving"
         } else if !self.waits.is_empty() {
             "waiting"
@@ -81,12 +83,32 @@ pub struct Moving {
     pub reason: String,
 }
 
+/// A replica's move out of a log directory that is nearly full, to another one of the same broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DirectoryMove {
+    /// The broker.
+    pub broker: NodeId,
+    /// The topic.
+    pub topic: String,
+    /// The partition's number.
+    pub partition: i32,
+    /// The path of the full directory.
+    pub from: String,
+    /// The path of the other one.
+    pub to: String,
+    /// The size of the replica.
+    pub bytes: u64,
+}
+
 /// Something that keeps the balancer from acting.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Wait {
     /// The reason of the moves that wait; `None` if it can concern any.
     pub reason: Option<String>,
+    /// The brokers that these moves would take replicas from; empty if it can concern any.
+    pub brokers: Vec<NodeId>,
     /// Why they wait.
     pub text: String,
 }

@@ -223,7 +223,12 @@ fn explain_absence(snapshot: &Snapshot, damage: Damage, absent: &BTreeSet<NodeId
     let (running, down): (Vec<NodeId>, Vec<NodeId>) = absent.iter().partition(|id| snapshot.is_alive(**id));
     if damage == Damage::Offline && !running.is_empty() {
         let can_elect = |it: &Partition| it.leader.is_none() && it.replicas.iter().any(|id| snapshot.is_alive(*id));
-        return explain_waiting_election(&running, &down, &snapshot.select(can_elect));
+        let (cause, mut remedy) = explain_waiting_election(&running, &down, &snapshot.select(can_elect));
+        if let Some(commands) = remedies::empty_start(snapshot, |it| can_elect(it) && remedies::lacks_log(snapshot, it))
+        {
+            remedy += &format!("; if it finds no replica, as on a new disk, {commands}");
+        }
+        return (cause, remedy);
     }
     let (mut causes, mut remedies) = (Vec::new(), Vec::new());
     let unfit: Vec<NodeId> = absent.iter().copied().filter(|id| snapshot.cannot_replicate(*id)).collect();
@@ -343,6 +348,21 @@ mod tests {
         assert!(found[1].cause.starts_with("the election waits for broker 3, which may hold more records"));
         assert!(found[1].remedy.contains("vltava partitions elect --unclean t:0`"));
         assert_eq!(found[2].cause, "broker 3 is down; broker 2 is running but not in sync");
+    }
+
+    #[test]
+    fn partition_whose_only_log_is_gone_gets_an_empty_replica_as_the_very_last_resort() {
+        let mut snapshot = Snapshot::example(2, &[(&[2], &[], 1)]);
+        snapshot.add_disk(2, "/new", 90);
+        let elect = "vltava partitions elect --unclean t:0";
+        let last_commands = |snapshot: &Snapshot| {
+            let found = findings(snapshot);
+            found[0].commands().skip_while(|it| *it != elect).map(str::to_owned).collect::<Vec<_>>()
+        };
+        assert_eq!(last_commands(&snapshot), [elect, "vltava partitions reassign t:0=1", elect]);
+
+        snapshot.topic_configs.insert("t".to_owned(), [("diskless.enable".to_owned(), "true".to_owned())].into());
+        assert_eq!(last_commands(&snapshot), [elect]);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use conditions::table::cluster::FREE_SPACE;
 use types::{NodeId, TopicPartition};
 
-use crate::snapshot::{Partition, Snapshot};
+use crate::snapshot::{DISKLESS, Partition, REMOTE_STORAGE, Snapshot};
 
 /// Where the packages and the manual keep a node's configuration.
 pub const NODE_FILE: &str = "/etc/vltava/server.properties";
@@ -92,12 +92,12 @@ pub(crate) fn full_disk(snapshot: &Snapshot, id: NodeId, path: &str) -> String {
 pub(crate) fn rebalance(snapshot: &Snapshot) -> &'static str {
     match can_rebalance(snapshot) {
         true => "run `vltava cluster rebalance`",
-        false => "rebalance the cluster when all brokers run and all partitions have a leader",
+        false => "rebalance the cluster when all brokers run",
     }
 }
 
 fn can_rebalance(snapshot: &Snapshot) -> bool {
-    let is_available = |it: &Partition| it.leader.is_some() && it.replicas.iter().all(|id| snapshot.is_alive(*id));
+    let is_available = |it: &Partition| it.replicas.iter().all(|id| snapshot.is_alive(*id));
     snapshot.voters.is_some() && snapshot.partitions.iter().all(is_available)
 }
 
@@ -110,6 +110,43 @@ pub(crate) fn unclean_election(partitions: &[TopicPartition]) -> String {
         false => String::new(),
     };
     format!("`{command}` elects the best running replica{scope}, and may lose records")
+}
+
+/// Whether an unclean election may find no replica, because no running broker lists the partition's log. It rebuilds
+/// a tiered or diskless partition nevertheless.
+pub(crate) fn lacks_log(snapshot: &Snapshot, partition: &Partition) -> bool {
+    let is_missing = |id: &NodeId| {
+        let directories = &snapshot.brokers[id].directories;
+        !directories.is_empty() && !directories.values().flatten().any(|it| it.replicas.contains_key(&partition.key))
+    };
+    let uses_store = [REMOTE_STORAGE, DISKLESS].iter().any(|key| snapshot.has_enabled(partition, key));
+    !uses_store && partition.replicas.iter().filter(|id| snapshot.is_alive(**id)).all(is_missing)
+}
+
+/// How the selected partitions, whose logs are all lost, get a leader with an empty log. Each needs a running broker
+/// that has no replica of it.
+pub fn empty_start(snapshot: &Snapshot, is_selected: impl Fn(&Partition) -> bool) -> Option<String> {
+    let mut running = snapshot.alive();
+    running.retain(|id| !snapshot.brokers[id].directories.values().flatten().any(|it| it.is_cordoned));
+    running.retain(|id| !snapshot.draining.contains(id));
+
+    let selected = snapshot.partitions.iter().filter(|it| it.leader.is_none() && is_selected(it));
+    let commands = selected.filter_map(|partition| {
+        let (held, spare): (Vec<NodeId>, Vec<NodeId>) = running.iter().partition(|id| partition.replicas.contains(id));
+        let replicas = spare.iter().chain(&held).take(partition.origin().len());
+        let ids: Vec<String> = replicas.map(NodeId::to_string).collect();
+        let name = format!("{}:{}", partition.key.topic, partition.key.partition);
+        (!spare.is_empty()).then(|| (format!("{name}={}", ids.join(",")), name))
+    });
+    let (assignments, names): (Vec<String>, Vec<String>) = commands.take(MAX_NAMED_PARTITIONS).unzip();
+    (!names.is_empty()).then(|| {
+        format!(
+            "`vltava partitions reassign {}` and then `vltava partitions elect --unclean {}` give up all records on \
+             the lost disks",
+            positional(assignments),
+            positional(names)
+        )
+    })
 }
 
 /// How a partition gets one replica more than `min.insync.replicas`.

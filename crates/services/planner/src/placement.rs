@@ -1,9 +1,10 @@
 //! Turns a snapshot into the planner's input, and the planner's obstacles into findings.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use balancing::space::{Disk, Disks, FULL_PERCENT, RELIEVED_PERCENT, REPLACING_PERCENT};
-use health::finding::Finding;
+use health::finding::{Finding, named_are, some_of};
+use health::remedies::empty_start;
 use health::snapshot::{Broker, Partition, Snapshot};
 use health::voters::majority;
 use types::{NodeId, TopicPartition};
@@ -12,6 +13,7 @@ use crate::plan::{self, Goal, Obstacle, Obstacles, State, Traffic};
 
 /// A plan leaves this percentage of each disk free.
 const RESERVE_PERCENT: u64 = 5;
+const BRING_ONLINE: &str = "bring them online first; `vltava cluster health` shows how";
 
 /// Where replicas may go.
 #[derive(Debug, Default)]
@@ -112,6 +114,49 @@ pub fn stuck(snapshot: &Snapshot) -> Option<Finding> {
         .affecting(snapshot.select(|it| adding(it).any(|id| !snapshot.is_alive(*id))))
 }
 
+/// Takes the partitions without a leader out of the planner's input, so that they do not hold up the others. The
+/// finding names them. It is an error if a drain has nothing else to move.
+pub fn skip_offline(snapshot: &Snapshot, goal: Goal<'_>, partitions: &mut Vec<plan::Partition>) -> Option<Finding> {
+    let is_concerned = |it: &Partition| match goal {
+        Goal::Rebalance => it.replicas.iter().all(|id| snapshot.is_alive(*id)),
+        Goal::Drain(ids) => it.replicas.iter().any(|id| ids.contains(id)),
+    };
+    // A run would wait for a reassignment in progress.
+    let is_skipped = |it: &Partition| it.leader.is_none() && it.reassignment.is_none() && is_concerned(it);
+    let skipped: BTreeSet<TopicPartition> = snapshot.select(is_skipped).into_iter().collect();
+    partitions.retain(|it| !skipped.contains(&it.key));
+
+    let has_others = snapshot.partitions.iter().any(|it| it.leader.is_some() && is_concerned(it));
+    let finding = match has_others || goal == Goal::Rebalance {
+        true => Finding::warning("offline", "partitions have no leader, and stay where they are"),
+        false => Finding::error("offline", "partitions have no leader"),
+    };
+    let mut remedy = BRING_ONLINE.to_owned();
+    let has_no_broker = |it: &Partition| is_skipped(it) && !it.replicas.iter().any(|id| snapshot.is_alive(*id));
+    if let Some(commands) = empty_start(snapshot, has_no_broker) {
+        remedy += &format!("; only if their brokers are lost for good, {commands}");
+    }
+    finding.cause("a new replica copies from the leader").remedy(remedy).affecting(skipped)
+}
+
+/// Why a drain has not finished, although all its other partitions have moved.
+pub fn offline_text(partitions: &[TopicPartition]) -> String {
+    let names = some_of(partitions);
+    format!(
+        "all partitions have moved, apart from those without a leader: {names}; bring them online as `vltava cluster health` \
+         says, and drain again; a further drain also shows how to give up their records"
+    )
+}
+
+/// A warning that a rebalance leaves running brokers empty, because the balancer drains them.
+pub fn drained(snapshot: &Snapshot) -> Option<Finding> {
+    let ids: Vec<NodeId> = snapshot.alive().into_iter().filter(|id| snapshot.draining.contains(id)).collect();
+    let finding = Finding::warning("drained", format!("{} drained", named_are("broker", &ids)))
+        .cause("a drained broker gets no replicas, also after a restart or on a new machine")
+        .remedy(crate::balancer::end_of_drain(&ids));
+    (!ids.is_empty()).then(|| finding.nodes(ids))
+}
+
 /// An error if the replicas of these brokers do not fit below the balancer's limit, so that its drain would never end.
 pub fn too_full_for_balancer(snapshot: &Snapshot, ids: &[NodeId]) -> Option<Finding> {
     let (mut brokers, partitions) = planner_input(snapshot, &Placement::default());
@@ -149,7 +194,8 @@ fn drain_command(snapshot: &Snapshot, id: NodeId) -> Option<String> {
     if snapshot.hidden_partitions > 0 || stuck(snapshot).is_some() {
         return None;
     }
-    let (brokers, partitions) = planner_input(snapshot, &Placement::default());
+    let (brokers, mut partitions) = planner_input(snapshot, &Placement::default());
+    skip_offline(snapshot, Goal::Drain(&[id]), &mut partitions);
     plan::plan(&brokers, &partitions, Goal::Drain(&[id])).ok().filter(|moves| !moves.is_empty())?;
 
     let (others, caught_up) = voters.others(id);
@@ -190,7 +236,7 @@ fn describe(obstacle: Obstacle, brokers: &[plan::Broker], size: fn(u64) -> Strin
             .nodes([id]),
         Obstacle::NoLeader => Finding::error("offline", "partitions have no leader")
             .cause("a new replica copies from the leader")
-            .remedy("bring them online first; `vltava cluster health` shows how"),
+            .remedy(BRING_ONLINE),
         Obstacle::TooFewBrokers => Finding::error("too-few-brokers", "too few brokers remain")
             .cause("every other broker has a replica of these partitions already, or is down, excluded or cordoned")
             .remedy("add a broker first, or reassign these partitions to fewer replicas"),
@@ -311,6 +357,32 @@ mod tests {
         assert!(stuck(&snapshot).is_none());
         snapshot.brokers.get_mut(&2).unwrap().liveness = Liveness::Fenced;
         assert!(stuck(&snapshot).is_some());
+    }
+
+    #[test]
+    fn partition_without_a_leader_does_not_hold_up_the_others() {
+        let skip = |snapshot: &Snapshot, goal| {
+            let (brokers, mut partitions) = planner_input(snapshot, &Placement::default());
+            let finding = skip_offline(snapshot, goal, &mut partitions).unwrap();
+            (plan::plan(&brokers, &partitions, goal).unwrap().len(), finding)
+        };
+        let mut snapshot = Snapshot::example(3, &[(&[3], &[], 1), (&[1, 3], &[1], 1)]);
+        assert_eq!(skip(&snapshot, Goal::Rebalance).1.partitions, [TopicPartition::new("t", 0)]);
+
+        snapshot.brokers.get_mut(&3).unwrap().liveness = Liveness::Fenced;
+        let (moves, finding) = skip(&snapshot, Goal::Drain(&[3]));
+        assert_eq!((moves, finding.severity.name()), (1, "warning"));
+        assert!(finding.commands().any(|it| it == "vltava partitions reassign t:0=1"), "{finding:?}");
+
+        snapshot.partitions.pop();
+        assert_eq!(skip(&snapshot, Goal::Drain(&[3])).1.severity.name(), "error");
+    }
+
+    #[test]
+    fn rebalance_names_the_drained_brokers_that_run() {
+        let mut snapshot = Snapshot { draining: vec![2, 3, 2], ..Snapshot::example(3, &[]) };
+        snapshot.brokers.get_mut(&3).unwrap().liveness = Liveness::Fenced;
+        assert_eq!(Vec::from_iter(drained(&snapshot).unwrap().commands()), ["vltava cluster drain 2 --cancel"]);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use planner::balancer::{self, Status};
+use planner::plan::Reason;
 use planner::run::Observer;
 use serde_json::json;
 use terminal::exit::Failure;
@@ -57,7 +58,12 @@ fn tell_moves(report: &mut Report, status: &Status) {
         let (from, to) = (list(&it.from), list(&it.to));
         table.row([it.topic.clone(), it.partition.to_string(), from, to, size::format(it.bytes), it.reason.clone()]);
     }
-    if !status.moves.is_empty() {
+    for it in &status.directory_moves {
+        let [from, to] = [&it.from, &it.to].map(|path| format!("{}:{path}", it.broker));
+        let reason = Reason::Disk.name().to_owned();
+        table.row([it.topic.clone(), it.partition.to_string(), from, to, size::format(it.bytes), reason]);
+    }
+    if !table.is_empty() {
         report.line("");
         report.table(&table, "");
     }
@@ -65,6 +71,7 @@ fn tell_moves(report: &mut Report, status: &Status) {
         report.line(format!("{} will follow", counted(status.queued, "more move")));
     }
     report.set("moves", json!(status.moves));
+    report.set("directory_moves", json!(status.directory_moves));
     report.set("queued", status.queued);
 }
 

@@ -75,6 +75,9 @@ impl Drain {
         }
 
         let mut report = run.report(status);
+        for id in ids.iter().filter(|id| status == Status::Cancelled && balancer.draining.contains(id)) {
+            report.line(format!("broker {id} is no longer drained"));
+        }
         let proceeds = matches!(status, Status::Done | Status::Planned) && !self.flags.cancel;
         let mut all_steps = Vec::new();
         for &id in ids.iter().filter(|_| proceeds) {
@@ -256,7 +259,8 @@ fn rejoining_voter(snapshot: &Snapshot, id: NodeId) -> Option<Finding> {
 async fn ensure_empty(admin: &Admin, ids: &[NodeId], run: &Run<'_>) -> Result<(), Failure> {
     let (moved, snapshot) = (run.targets(), read_snapshot(admin, Parts::default()).await?);
     for id in ids {
-        let added = snapshot.select(|it| it.replicas.contains(id) && !moved.contains_key(&it.key));
+        let added =
+            snapshot.select(|it| it.replicas.contains(id) && it.leader.is_some() && !moved.contains_key(&it.key));
         if !added.is_empty() {
             return Err(Failure::new(format!(
                 "node {id} has received replicas during the drain: {}; repeat the command to move them",
@@ -264,7 +268,9 @@ async fn ensure_empty(admin: &Admin, ids: &[NodeId], run: &Run<'_>) -> Result<()
             )));
         }
     }
-    Ok(())
+
+    let offline = snapshot.select(|it| it.replicas.iter().any(|id| ids.contains(id)) && !moved.contains_key(&it.key));
+    if offline.is_empty() { Ok(()) } else { Err(Failure::new(planner::placement::offline_text(&offline))) }
 }
 
 /// The moves may have taken hours, so this checks the other voters again.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use planner::placement::{Placement, explain, planner_input, stuck, too_full_for_balancer};
+use planner::placement::{Placement, drained, explain, planner_input, skip_offline, stuck, too_full_for_balancer};
 use planner::plan::{self, Goal, Move};
 use planner::run::{self, Load, Throttle};
 use serde_json::{Value, json};
@@ -106,7 +106,9 @@ impl<'a> Run<'a> {
         if !flags.cancel {
             run.findings.extend(stuck(snapshot));
             let placement = Placement { exclude: flags.exclude.clone(), ignore_racks: flags.ignore_racks };
-            let (brokers, partitions) = planner_input(snapshot, &placement);
+            let (brokers, mut partitions) = planner_input(snapshot, &placement);
+            run.findings.extend(skip_offline(snapshot, goal, &mut partitions));
+            run.findings.extend(drained(snapshot).filter(|_| goal == Goal::Rebalance));
             match plan::plan(&brokers, &partitions, goal) {
                 Ok(moves) => run.moves = moves,
                 Err(obstacles) => run.findings.extend(explain(obstacles, &brokers, size::format)),

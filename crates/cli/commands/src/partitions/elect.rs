@@ -54,7 +54,12 @@ impl Elect {
             table.row([key.topic.to_string(), key.partition.to_string(), said.to_owned()]);
             rows.push(json!({ "topic": *key.topic, "partition": key.partition, "elected": said == "elected" }));
         }
-        report.table(&table, "no election was needed");
+        let empty = match (report.has_failures(), self.unclean) {
+            (false, _) => "no election was needed",
+            (true, false) => "no leader was elected",
+            (true, true) => "no leader was elected; `vltava cluster health` shows what offline partitions need",
+        };
+        report.table(&table, empty);
         report.set("partitions", Value::Array(rows));
         Ok(report)
     }

@@ -1,5 +1,5 @@
 //! A node's part in balancing: the rounds on a controller, and on a broker the reports and its own log directories.
-//! While the balancer is off, both tasks only wait for the metadata to change.
+//! While the balancer is off, the tasks only wait for the metadata to change, and time the brokers' outages.
 
 use std::sync::Arc;
 
@@ -80,6 +80,9 @@ async fn report(node: Arc<Node>, group: Group) {
     let first_delay = node.balancer.settings(&node.cluster.image()).full_disk_delay();
     let mut next_relief = node.clock.monotonic() + first_delay;
     loop {
+        if !node.balancer.is_enabled(&node.cluster.image()) {
+            node.broker().moves.cancel_for_balancer();
+        }
         node.cluster.wait_for(|image| node.balancer.is_enabled(image)).await;
         let (settings, controller) = (node.balancer.settings(&node.cluster.image()), node.kraft.active().get());
         // A voter's removal does not change the image, so this polls.
@@ -144,7 +147,7 @@ fn relieve_directories(node: &Node) {
     });
     let Some(relocation) = directories::relieve(&described.collect::<Vec<_>>()) else { return };
     let partition = &replicas[relocation.from][relocation.replica];
-    let code = moves::begin(&broker.moves, partition, relocation.to);
+    let code = moves::begin_for_balancer(&broker.moves, partition, relocation.to);
     if code != ErrorCode::None {
         tracing::warn!(%partition, %code, "the balancer cannot move a replica out of a nearly full log directory");
         return;

@@ -303,6 +303,8 @@ fn check_own_voter_entry(settings: &Settings) -> Result<(), StartError> {
 }
 
 #[cfg(test)]
+mod directory_move_tests;
+#[cfg(test)]
 mod frozen_reader_tests;
 #[cfg(test)]
 mod many_cores_tests;

@@ -39,7 +39,7 @@ pub type Recorder<'a> = &'a (dyn Fn(&Move, Option<&'static str>) + Sync);
 /// A broker's last load, and when it arrived.
 type Report = (Duration, Arc<Load>);
 
-/// The balancer of this node. It holds nothing unless it is on and this node is the active controller.
+/// The balancer of this node. Unless it is on and this node is the active controller, it only times outages.
 #[derive(Debug)]
 pub struct Balancer {
     file: Arc<config::Settings>,
@@ -94,12 +94,12 @@ impl Balancer {
         Status { is_enabled, ..Status::default() }
     }
 
-    /// The result of the last round.
+    /// The result of the last round. While it is off, rounds run as long as it has moves that it cannot cancel.
     pub fn status(&self) -> Status {
         let settings = self.settings(&self.cluster.image());
         match self.status.lock().clone() {
-            _ if !settings.is_enabled => Status { draining: settings.draining, ..Status::default() },
-            Some(status) => Status { draining: settings.draining, ..status },
+            Some(status) => Status { is_enabled: settings.is_enabled, draining: settings.draining, ..status },
+            None if !settings.is_enabled => Status { draining: settings.draining, ..Status::default() },
             None => Status::unknown(settings.draining, "the balancer is starting".to_owned()),
         }
     }
@@ -107,8 +107,8 @@ impl Balancer {
     /// Runs on each controller. `unfit` returns the problems of all nodes.
     pub async fn run(self: Arc<Self>, unfit: &(dyn Fn() -> Reports + Sync), record: Recorder<'_>) {
         let mut machine = balancing::balancer::Balancer::default();
-        let mut last_round = self.clock.monotonic();
-        let mut last_contact = last_round;
+        let mut last_contact = self.clock.monotonic();
+        let mut trusted_until = last_contact;
         loop {
             let (active, image) = (self.kraft.active().get(), Arc::clone(&self.cluster.image()));
             let (settings, now) = (self.settings(&image), self.clock.monotonic());
@@ -116,30 +116,34 @@ impl Balancer {
             let has_changed = |image: &ClusterImage| self.settings(image) != settings;
 
             // A broker may have come and gone while this process was paused, or its metadata was stale.
-            if now.saturating_sub(std::mem::replace(&mut last_round, now)) > settings.report_lifetime() {
+            if now > std::mem::replace(&mut trusted_until, now + settings.report_lifetime()) {
                 machine = Default::default();
             }
+            if self.kraft.reaches_controller() {
+                last_contact = now;
+            }
+            let is_current = trusts_image(now - last_contact, &settings);
+
             let has_work = settings.is_enabled || (is_active && has_own_moves(&image));
             if !has_work {
-                machine = Default::default();
-                self.forget();
+                // Turning it on must not delay healing. It polls only during an outage, to notice a pause.
+                self.stand_by(&mut machine, &image, is_current);
+                let down = down_brokers(&image);
                 drop(image);
                 tokio::select! {
                     biased;
-                    () = self.cluster.wait_for(|image| self.is_enabled(image)) => {}
+                    () = self.cluster.wait_for(|image| self.is_enabled(image) || down_brokers(image) != down) => {}
+                    () = tasks::sleep(settings.report_interval()), if !down.is_empty() => {}
                     _ = self.kraft.active().wait_for(|it| *it != active) => {}
                 }
                 continue;
             }
 
-            if self.kraft.reaches_controller() {
-                last_contact = now;
-            }
             let mut running = Vec::new();
             if is_active {
                 running = self.round(&mut machine, &settings, image.clone(), unfit(), record).await;
             } else {
-                self.stand_by(&mut machine, &image, trusts_image(now - last_contact, &settings));
+                self.stand_by(&mut machine, &image, is_current);
             }
             let pause = MIN_PAUSE + PAUSE_PER_PARTITION * image.partition_count() as u32;
             drop(image);
@@ -168,8 +172,7 @@ impl Balancer {
     fn stand_by(&self, machine: &mut balancing::balancer::Balancer, image: &ClusterImage, is_current: bool) {
         self.forget();
         machine.stand_by();
-        let down = image.brokers().values().filter(|it| !it.is_active()).map(|it| it.id);
-        let down: BTreeSet<NodeId> = down.filter(|_| is_current).collect();
+        let down = if is_current { down_brokers(image) } else { BTreeSet::new() };
         machine.observe_outages(self.clock.monotonic(), &down);
     }
 
@@ -203,6 +206,7 @@ impl Balancer {
         let keys = moves.iter().map(|it| it.key.clone()).collect();
         let waits = round.waits.into_iter().map(|it| Wait {
             reason: (it.reason != Reason::Requested).then(|| it.reason.name().to_owned()),
+            brokers: it.brokers,
             text: it.text,
         });
         *self.status.lock() = Some(Status {
@@ -262,7 +266,12 @@ fn first_voter(mut controllers: impl Iterator<Item = NodeId>, voters: &[NodeId])
     controllers.find(|id| voters.is_empty() || voters.contains(id))
 }
 
-fn has_own_moves(image: &ClusterImage) -> bool {
+fn down_brokers(image: &ClusterImage) -> BTreeSet<NodeId> {
+    image.brokers().values().filter(|it| !it.is_active()).map(|it| it.id).collect()
+}
+
+/// Whether a move of the balancer is in progress.
+pub fn has_own_moves(image: &ClusterImage) -> bool {
     image.topics().flat_map(|topic| topic.partitions.values()).any(|it| it.balancer_reason.is_some())
 }
 

@@ -10,12 +10,15 @@
 //! limits the rate and reports the progress. A request for another directory replaces a move, and a request for the
 //! current one cancels it. A shutdown leaves the copy's directory as a marker, so the next start restarts the move, as
 //! it does after a crash.
+//!
+//! A move of the balancer also keeps to the balancer's rate, and ends when the balancer is turned off.
 
 mod report;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use config::key;
 use metadata_link::controller_link::ControllerLink;
 use parking_lot::Mutex;
 use replicas::partition::Partition;
@@ -58,9 +61,17 @@ struct Table {
 struct Moving {
     number: u64,
     target: usize,
+    origin: Origin,
     progress: Arc<MoveProgress>,
     cancel: CancellationToken,
     task: JoinHandle<()>,
+}
+
+/// What has started a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    Client,
+    Balancer,
 }
 
 /// A move, as responses describe it.
@@ -90,6 +101,26 @@ impl Moves {
         let moving = table.moving.get(partition.log().partition())?;
         let target = moving.target;
         (target != partition.directory()).then(|| UnderWay { target, progress: moving.progress.clone() })
+    }
+
+    /// The moves of the balancer, each with the index of its target directory.
+    pub fn of_balancer(&self) -> Vec<(Arc<Partition>, usize)> {
+        let targets: Vec<(TopicPartition, usize)> = {
+            let table = self.table.lock();
+            let own = table.moving.iter().filter(|(_, moving)| moving.origin == Origin::Balancer);
+            own.map(|(name, moving)| (name.clone(), moving.target)).collect()
+        };
+        let found = targets.into_iter().filter_map(|(name, target)| {
+            let partition = self.logs.partitions.topic(&name.topic)?.partition(name.partition)?;
+            (partition.directory() != target).then_some((partition, target))
+        });
+        found.collect()
+    }
+
+    /// Cancels the moves of the balancer.
+    pub fn cancel_for_balancer(&self) {
+        let table = self.table.lock();
+        table.moving.values().filter(|it| it.origin == Origin::Balancer).for_each(|it| it.cancel.cancel());
     }
 
     /// Is this partition being moved? Then it is not compacted.
@@ -129,11 +160,20 @@ impl Moves {
 /// Starts moving a partition to the directory with this index. The result says whether the move could start; it
 /// continues in the background.
 pub fn begin(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize) -> ErrorCode {
+    start(moves, partition, target, Origin::Client)
+}
+
+/// The same for the balancer.
+pub fn begin_for_balancer(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize) -> ErrorCode {
+    start(moves, partition, target, Origin::Balancer)
+}
+
+fn start(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize, origin: Origin) -> ErrorCode {
     let name = partition.log().partition().clone();
     let mut table = moves.table.lock();
     table.left_behind.remove(&name);
     match table.moving.get(&name) {
-        Some(moving) if moving.target == target => return ErrorCode::None,
+        Some(moving) if moving.target == target && moving.origin == origin => return ErrorCode::None,
         None if partition.directory() == target => return ErrorCode::None,
         _ => {}
     }
@@ -157,14 +197,14 @@ pub fn begin(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize) -> E
                 // A panic was reported when it happened.
                 let _ = former.task.await;
             }
-            run(&moves, &partition, target, progress, cancel).await;
+            run(&moves, &partition, target, origin, progress, cancel).await;
             let mut table = moves.table.lock();
             if table.moving.get(partition.log().partition()).is_some_and(|moving| moving.number == number) {
                 table.moving.remove(partition.log().partition());
             }
         })
     };
-    table.moving.insert(name, Moving { number, target, progress, cancel, task });
+    table.moving.insert(name, Moving { number, target, origin, progress, cancel, task });
     ErrorCode::None
 }
 
@@ -188,6 +228,7 @@ async fn run(
     moves: &Arc<Moves>,
     partition: &Arc<Partition>,
     target: usize,
+    origin: Origin,
     progress: Arc<MoveProgress>,
     cancel: CancellationToken,
 ) {
@@ -203,7 +244,7 @@ async fn run(
     let (working, moving) = (moves.clone(), partition.clone());
     let done = tokio::task::spawn_blocking(move || {
         let _slot = slot;
-        move_log(&working, &moving, target, &progress, &cancel)
+        move_log(&working, &moving, target, origin, &progress, &cancel)
     });
     match done.await {
         Ok(Ok(())) => moves.logs.partitions.activity().directories.notify_one(),
@@ -221,6 +262,7 @@ fn move_log(
     moves: &Moves,
     partition: &Partition,
     target: usize,
+    origin: Origin,
     progress: &MoveProgress,
     cancel: &CancellationToken,
 ) -> Result<(), StorageError> {
@@ -228,8 +270,11 @@ fn move_log(
     let from = moves.logs.directories.at(partition.directory()).ok_or_else(unknown)?;
     let to = moves.logs.directories.at(target).ok_or_else(unknown)?;
     let log = partition.log();
+    let first_size = partition.size_on_disk();
     let pace = |bytes| {
-        let goes_on = moves.pace.take(bytes, bytes_per_second(moves), &moves.logs.clock, cancel);
+        // What producers write meanwhile is not held to the balancer's rate, or its move might never end.
+        let rate = bytes_per_second(moves, origin == Origin::Balancer && progress.bytes() <= first_size);
+        let goes_on = moves.pace.take(bytes, rate, &moves.logs.clock, cancel);
         if moves.stop.is_cancelled() {
             storage::MoveControl::Stop
         } else if !goes_on || moves.logs.partitions.topic_by_id(partition.topic_id()).is_none() {
@@ -251,7 +296,13 @@ fn move_log(
     Ok(())
 }
 
-/// The current value of `replica.alter.log.dirs.io.max.bytes.per.second`.
-fn bytes_per_second(moves: &Moves) -> f64 {
-    moves.logs.live_settings().get_long("replica.alter.log.dirs.io.max.bytes.per.second") as f64
+/// The current value of `replica.alter.log.dirs.io.max.bytes.per.second`, or the balancer's rate if that applies
+/// and is lower.
+fn bytes_per_second(moves: &Moves, has_balancer_rate: bool) -> f64 {
+    let settings = moves.logs.live_settings();
+    let rate = settings.get_long("replica.alter.log.dirs.io.max.bytes.per.second");
+    match has_balancer_rate {
+        false => rate as f64,
+        true => rate.min(settings.get_long(key!("vltava.balancer.bytes.per.second"))) as f64,
+    }
 }

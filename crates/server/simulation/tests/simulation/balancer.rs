@@ -67,15 +67,35 @@ fn lost_broker_is_replaced_only_while_the_balancer_is_on_and_after_the_timeout()
     world.run_for(40_000);
     assert!(world.has_replicas([A, B, C]));
 
+    // It has timed the outage while it was off.
     world.set_balancer(&[("vltava.balancer.enable", "true")]);
-    world.run_for(19_000);
+    world.wait_for("the lost replica is not replaced", 5_000, |world| world.has_replicas([A, B, D]));
+    world.write(world.registration().leader, "after");
+    assert_eq!(world.values(), ["before", "after"]);
+}
+
+#[test]
+fn outage_is_timed_from_its_own_start_whether_the_balancer_is_on_or_off() {
+    let mut world = four_brokers(&[]);
+    world.write(A, "before");
+    world.kill(C);
+    world.run_for(30_000);
+    world.restart(C);
+    world.settle();
+    world.kill(C);
+    world.run_for(5_000);
+
+    world.set_balancer(&[("vltava.balancer.enable", "true")]);
+    world.run_for(5_000);
+    world.set_balancer(&[("vltava.balancer.enable", "false")]);
+    world.run_for(4_000);
+    world.set_balancer(&[("vltava.balancer.enable", "true")]);
+    world.run_for(5_000);
     assert!(world.has_replicas([A, B, C]));
     let status = world.machine(1).node().unwrap().balancer.status();
     assert!(status.waits.iter().any(|it| it.text.starts_with("broker 4 is down")), "{status:?}");
 
-    world.wait_for("the lost replica is not replaced", 5_000, |world| world.has_replicas([A, B, D]));
-    world.write(world.registration().leader, "after");
-    assert_eq!(world.values(), ["before", "after"]);
+    world.wait_for("the lost replica is not replaced", 8_000, |world| world.has_replicas([A, B, D]));
 }
 
 #[test]

@@ -205,7 +205,8 @@ impl Balancer {
                 self.full.insert(id);
             } else if !self.full.contains(&id) {
                 let (percent, left) = (sum.used_percent(), remaining(left));
-                context.wait(Reason::Disk, format!("broker {id} is {percent} % full; replicas leave it in {left}"));
+                let text = format!("broker {id} is {percent} % full; replicas leave it in {left}");
+                context.wait_at([id], Reason::Disk, text);
             }
         } else if sum.used_above(RELIEVED_PERCENT) == 0 {
             self.full.remove(&id);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::waits::Blocked;
 use super::{Balancer, Context, MAX_COPIES, remaining};
 use crate::plan::layout::Layout;
 use crate::plan::traffic::{self, Copying};
@@ -36,7 +37,7 @@ impl Balancer {
         for id in disks::relieve(&mut layout) {
             let text =
                 format!("broker {id} is nearly full, and no other can take enough of its replicas; add a broker");
-            context.wait(Reason::Disk, text);
+            context.wait_at([id], Reason::Disk, text);
         }
         context.admit(layout.moves());
         if !context.is_idle() {
@@ -49,7 +50,7 @@ impl Balancer {
         }
         layout.reason = Reason::Racks;
         let obstacles = replicas::spread_over_racks(&mut layout);
-        context.wait_for_obstacles(obstacles.into_iter().map(|(it, _)| (Reason::Racks, it)));
+        context.wait_for_obstacles(obstacles.into_iter().map(|(it, _)| Blocked::new(Reason::Racks, it)));
         context.admit(layout.moves());
 
         if context.is_idle() {
@@ -57,7 +58,8 @@ impl Balancer {
             self.even_counts(context, &mut layout, replicas::even_out, Layout::count);
         }
         // Leaders depend on where the replicas end up, and traffic on both.
-        if !context.is_idle() || !context.round.running.is_empty() {
+        let is_copying = context.cluster.partitions.iter().any(|it| it.leader.is_some() && it.own_move().is_some());
+        if !context.is_idle() || is_copying {
             return;
         }
         layout.reason = Reason::Leaders;
@@ -125,7 +127,9 @@ impl Balancer {
         match (self.traffic, busiest) {
             (TrafficPhase::UnevenSince(since), Some(id)) => {
                 let left = remaining((since + delay).saturating_sub(now));
-                let text = format!("broker {id} has much more traffic than the mean; swaps are tried in {left}");
+                let text = format!(
+                    "with replication, broker {id} has much more traffic than the mean; swaps are tried in {left}"
+                );
                 context.wait(Reason::Traffic, text);
             }
             (TrafficPhase::Swapping, _) => {

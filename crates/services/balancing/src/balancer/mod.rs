@@ -19,6 +19,7 @@ mod even;
 mod replace;
 #[cfg(test)]
 mod tests;
+mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,6 +27,7 @@ use std::time::Duration;
 use types::{NodeId, TopicPartition};
 
 pub use self::cluster::{BrokerState, Cluster, DiskReport, PartitionState, Settings};
+pub use self::waits::Wait;
 use crate::plan::{self, Move, Obstacle, Reason};
 
 /// The replicas that one broker copies at a time.
@@ -52,15 +54,6 @@ pub struct Round {
     pub is_resting: bool,
 }
 
-/// Something that keeps the balancer from acting. It names no topic, so it needs no permission on one.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wait {
-    /// What it would move replicas for.
-    pub reason: Reason,
-    /// Why it does not.
-    pub text: String,
-}
-
 /// The balancer's timers.
 #[derive(Clone, Debug, Default)]
 pub struct Balancer {
@@ -69,7 +62,7 @@ pub struct Balancer {
     offline_since: BTreeMap<(TopicPartition, NodeId), Duration>,
     /// When over a third of the brokers were last seen down.
     large_outage_at: Option<Duration>,
-    /// Since when all established replicas have been in sync.
+    /// Since when all established replicas have been in sync, apart from those of partitions that are lost.
     calm_since: Option<Duration>,
     /// Each partition's target replicas in the last round.
     targets: BTreeMap<TopicPartition, Vec<NodeId>>,
@@ -109,7 +102,7 @@ impl Balancer {
         }
     }
 
-    /// Forgets everything but the outages: another controller is active.
+    /// Forgets everything but the outages: another controller is active, or the balancer is off.
     pub fn stand_by(&mut self) {
         *self = Balancer { down_since: std::mem::take(&mut self.down_since), ..Balancer::default() };
     }
@@ -119,6 +112,7 @@ impl Balancer {
         let mut context = Context::new(now, settings, cluster);
         self.observe(&context);
         self.cancel_moves(&mut context);
+        context.wait_for_stalled_moves();
         if !settings.is_enabled {
             return context.round;
         }
@@ -156,7 +150,11 @@ impl Balancer {
         };
         self.offline_since = offline.map(since).collect();
 
-        let is_calm = partitions.iter().all(PartitionState::is_in_sync);
+        // A partition that has lost all its replicas waits for the operator, which must not hold up the others.
+        let is_gone = |it: &PartitionState| {
+            it.leader.is_none() && it.established().all(|id| it.offline.contains(&id) || self.is_lost(context, it, id))
+        };
+        let is_calm = partitions.iter().all(|it| it.is_in_sync() || is_gone(it));
         self.calm_since = is_calm.then(|| self.calm_since.unwrap_or(now));
         context.round.running.iter().for_each(|it| self.note_moving(it, now));
         self.observe_other_clients(context);
@@ -218,7 +216,8 @@ impl Balancer {
 impl<'a> Context<'a> {
     fn new(now: Duration, settings: &'a Settings, cluster: &'a Cluster) -> Context<'a> {
         let mut copies: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for partition in &cluster.partitions {
+        // Without a leader nothing is copied, perhaps for ever.
+        for partition in cluster.partitions.iter().filter(|it| it.leader.is_some()) {
             let copying = partition.adding.iter().filter(|id| !partition.isr.contains(id));
             copying.for_each(|id| *copies.entry(*id).or_default() += 1);
         }
@@ -264,35 +263,6 @@ impl<'a> Context<'a> {
             }
             planned.added().for_each(|id| *self.copies.entry(id).or_default() += 1);
             self.round.starts.push(planned);
-        }
-    }
-
-    fn wait(&mut self, reason: Reason, text: String) {
-        self.round.waits.push(Wait { reason, text });
-    }
-
-    /// One wait for each kind of obstacle.
-    fn wait_for_obstacles(&mut self, obstacles: impl IntoIterator<Item = (Reason, Obstacle)>) {
-        let mut counts: BTreeMap<(Reason, Obstacle), usize> = BTreeMap::new();
-        obstacles.into_iter().for_each(|it| *counts.entry(it).or_default() += 1);
-        let lacks_report = self.cluster.brokers.iter().any(|it| it.is_active && self.report(it.id).is_none());
-
-        for ((reason, obstacle), count) in counts {
-            let cause = match obstacle {
-                // That broker may be able to take the replicas, and another wait names it.
-                Obstacle::TooFewBrokers | Obstacle::TooFewRacks if lacks_report => continue,
-                Obstacle::BrokerDown(id) | Obstacle::KeepsLostReplica(id) => {
-                    format!("a replica on broker {id} is down too; start that broker, or drain it")
-                }
-                Obstacle::KeepsCordonedReplica(id) => format!("broker {id} is cordoned"),
-                Obstacle::MissingRack(id) => format!("broker {id} has no broker.rack"),
-                Obstacle::NoLeader => "there is no leader to copy from".to_owned(),
-                Obstacle::TooFewBrokers => "no other broker can take a replica; add one".to_owned(),
-                Obstacle::TooFewRacks => "a move would leave fewer racks; add a broker in that rack".to_owned(),
-                Obstacle::NoSpace(id) => format!("broker {id} has too little disk space"),
-            };
-            let subject = if count == 1 { "1 partition".to_owned() } else { format!("{count} partitions") };
-            self.wait(reason, format!("{subject} cannot move: {cause}"));
         }
     }
 }

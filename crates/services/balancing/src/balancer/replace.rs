@@ -1,10 +1,11 @@
 //! Replacing lost replicas, and those on brokers that are drained.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use types::{NodeId, SharedSort};
 
+use super::waits::Blocked;
 use super::{Balancer, Context, PartitionState, remaining};
 use crate::plan::layout::Layout;
 use crate::plan::replicas::replacement;
@@ -36,25 +37,28 @@ impl Balancer {
         due.shared_sort_by_key(|(reason, state, _)| (*reason, state.isr.len()));
 
         let cancelled: BTreeSet<_> = context.round.cancels.iter().map(|(it, _)| &it.key).collect();
-        let (mut moves, mut obstacles, mut of_others) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut moves, mut obstacles) = (Vec::new(), Vec::new());
+        let mut of_others: BTreeMap<Reason, BTreeSet<NodeId>> = BTreeMap::new();
         for (reason, state, partition) in due.into_iter().filter(|(_, it, _)| !cancelled.contains(&it.key)) {
+            let leaving: Vec<NodeId> = state.target().filter(|id| is_leaving(state, *id)).collect();
             if state.is_reassigning() && state.reason.is_none() {
-                of_others.push(reason);
+                of_others.entry(reason).or_default().extend(leaving);
                 continue;
             }
             layout.reason = reason;
-            let leaving: Vec<NodeId> = state.target().filter(|id| is_leaving(state, *id)).collect();
-            let replaced = replace(context, &mut layout, partition, state, leaving);
-            obstacles.extend(replaced.err().map(|it| (reason, it)));
+            if let Err((obstacle, stranded)) = replace(context, &mut layout, partition, state, leaving.clone()) {
+                let min_isr = state.min_isr.min(state.established().count());
+                let rejects_writes = state.leader.is_some() && state.isr.len() < min_isr;
+                obstacles.push(Blocked { reason, obstacle, leaving, stranded, rejects_writes });
+            }
             moves.extend(layout.move_of(partition));
         }
 
         context.admit(moves);
         context.wait_for_obstacles(obstacles);
-        of_others.dedup();
-        for reason in of_others {
+        for (reason, leaving) in of_others {
             let text = "another client's reassignments hold partitions; `vltava cluster rebalance --cancel` ends them";
-            context.wait(reason, text.to_owned());
+            context.wait_at(leaving, reason, text.to_owned());
         }
     }
 
@@ -70,8 +74,9 @@ impl Balancer {
 
         let (count, all) = (down.clone().count(), holders.len());
         if 3 * count > all {
-            let text =
-                format!("{count} of {all} brokers are down, which is over a third; drain those that are gone for good");
+            let text = format!(
+                "{count} of the {all} brokers with replicas are down, which is over a third; drain those that are gone for good"
+            );
             context.wait(Reason::Lost, text);
             self.large_outage_at = Some(context.now);
             return false;
@@ -86,35 +91,36 @@ impl Balancer {
             return false;
         }
 
-        let left = |since: Duration| (since + context.settings.broker_timeout).checked_sub(context.now);
-        let brokers = down.filter(|(id, _)| !context.is_draining(**id));
-        let brokers = brokers.filter_map(|(id, since)| Some((format!("broker {id}"), left(*since)?)));
-        let directory = self
-            .offline_since
-            .iter()
-            .find_map(|((_, id), since)| Some((format!("a log directory of broker {id}"), left(*since)?)));
-        let pending: Vec<(String, Duration)> = brokers.chain(directory).filter(|(_, left)| !left.is_zero()).collect();
-        for (subject, left) in pending {
-            context.wait(Reason::Lost, format!("{subject} is down, and counts as lost in {}", remaining(left)));
+        let pending = |id: NodeId, since: Duration, state: &str| {
+            let left = (since + context.settings.broker_timeout).saturating_sub(context.now);
+            let text = || format!("broker {id} {state} counts as lost in {}", remaining(left));
+            (!left.is_zero() && !context.is_draining(id)).then(|| (id, text()))
+        };
+        let mut waits: Vec<_> = down.filter_map(|(id, since)| pending(*id, *since, "is down, and")).collect();
+        let state = "has a replica whose log directory has failed or was replaced; it";
+        waits.extend(self.offline_since.iter().find_map(|((_, id), since)| pending(*id, *since, state)));
+        for (id, text) in waits {
+            context.wait_at([id], Reason::Lost, text);
         }
         true
     }
 }
 
-/// Replaces these replicas in one move. After an error, the layout has what can be done nevertheless.
+/// Replaces these replicas in one move. After an error, the layout has what can be done nevertheless. The error
+/// names the broker whose replica has no target, if that is the obstacle.
 fn replace(
     context: &Context<'_>,
     layout: &mut Layout<'_>,
     partition: usize,
     state: &PartitionState,
     mut leaving: Vec<NodeId>,
-) -> Result<(), Obstacle> {
+) -> Result<(), (Obstacle, Option<NodeId>)> {
     if state.leader.is_none() {
-        return Err(Obstacle::NoLeader);
+        return Err((Obstacle::NoLeader, None));
     }
     // A move completes only when all its targets are in the ISR.
     if let Some(id) = state.target().find(|id| !leaving.contains(id) && !context.is_online(state, *id)) {
-        return Err(Obstacle::KeepsLostReplica(id));
+        return Err((Obstacle::KeepsLostReplica(id), None));
     }
     leaving.shared_sort_by_key(|id| context.is_online(state, *id));
 
@@ -124,10 +130,10 @@ fn replace(
         // A replica that is leaving must not be chosen in place of another.
         match replacement(layout, partition, from, &state.replicas) {
             Ok(to) => layout.relocate(partition, from, to),
-            Err(obstacle) if context.is_online(state, id) => return Err(obstacle),
+            Err(obstacle) if context.is_online(state, id) => return Err((obstacle, Some(id))),
             Err(obstacle) => {
                 layout.assign(partition, before);
-                return Err(obstacle);
+                return Err((obstacle, Some(id)));
             }
         }
     }

@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 
 use health::finding::{Finding, Severity};
 use health::snapshot::{Partition, Snapshot};
-use planner::placement::{Placement, explain, planner_input, stuck};
+use planner::placement::{Placement, drained, explain, planner_input, skip_offline, stuck};
 use planner::plan::{self, Move};
 use planner::run::in_progress;
 
@@ -59,11 +59,14 @@ impl Goal {
             }
             Goal::Rebalance => {
                 findings.extend(snapshot.incompleteness(Severity::Warning));
+                findings.extend(skip_offline(snapshot, plan::Goal::Rebalance, &mut partitions));
+                findings.extend(drained(snapshot));
                 plan::plan(&brokers, &partitions, plan::Goal::Rebalance)
             }
             Goal::Drain(id) => {
                 snapshot.brokers.get(id).ok_or_else(|| Error::not_found(format!("The cluster has no broker {id}.")))?;
                 findings.extend(snapshot.incompleteness(Severity::Error));
+                findings.extend(skip_offline(snapshot, plan::Goal::Drain(&[*id]), &mut partitions));
                 plan::plan(&brokers, &partitions, plan::Goal::Drain(&[*id]))
             }
             Goal::Factor(topic, factor) => {

@@ -151,8 +151,10 @@ impl Job {
         // A broker that is behind on the metadata may still show the old replicas of a moved partition.
         let moved = run::targets(&run::in_progress(&self.snapshot), &self.moves);
         let now = Snapshot::read_layout(admin, None, STYLE).await?;
+        let offline = now.select(|it| it.replicas.contains(&id) && it.leader.is_none());
         match &now.select(|it| it.replicas.contains(&id) && !moved.contains_key(&it.key))[..] {
             [] => Ok(()),
+            left if left == offline => Err(AdminError::Invalid(planner::placement::offline_text(left)).into()),
             added => Err(AdminError::Invalid(format!(
                 "broker {id} has received replicas since the preview: {}",
                 some_of(added)

@@ -189,7 +189,7 @@ fn nothing_heals_while_over_a_third_is_down_but_a_drain_does() {
     model.set_running(1, false);
     model.set_running(3, false);
     model.run_for(2 * HOUR);
-    assert!(model.started.is_empty() && model.waits_for("2 of 5 brokers are down"));
+    assert!(model.started.is_empty() && model.waits_for("2 of the 5 brokers with replicas are down"));
     model.settings.draining = vec![1, 3];
     model.run_for(HOUR);
     assert_eq!(model.counts(), [0, 60, 0, 60, 60]);
@@ -217,6 +217,66 @@ fn lost_rack_is_not_replaced_by_another() {
     model.set_running(4, false);
     model.run_for(2 * HOUR);
     assert!(model.started.is_empty() && model.waits_for("24 partitions cannot move: a move would leave fewer racks"));
+}
+
+#[test]
+fn partition_that_has_lost_all_replicas_keeps_no_broker_empty() {
+    let mut model = settled(3, 0, 2);
+    model.partitions[0].offline = vec![1, 2, 3];
+    model.add(4, None);
+    model.run_for(20 * MINUTE);
+    assert!(model.partitions[0].leader.is_none() && spread(&model.counts()) <= 1, "{:?}", model.counts());
+    assert!(model.waits_for("has failed or was replaced"), "{:?}", model.last);
+}
+
+#[test]
+fn waits_name_the_brokers_whose_replicas_they_hold_up() {
+    let brokers = |model: &Model, part: &str| {
+        let wait = model.last.waits.iter().find(|it| it.text.contains(part));
+        wait.unwrap_or_else(|| panic!("{:?}", model.last)).brokers.clone()
+    };
+    let mut model = settled(6, 3, 2);
+    model.bytes_per_tick = 1;
+    model.set_running(4, false);
+    model.run_for(40 * MINUTE);
+    model.set_running(1, false);
+    model.run_for(MINUTE);
+    assert_eq!(brokers(&model, "the copies to broker 1 wait"), [4]);
+    assert_eq!(brokers(&model, "broker 1 is down, and counts as lost in"), [1]);
+    assert_eq!(brokers(&model, "fewer racks"), [4]);
+}
+
+#[test]
+fn partition_that_rejects_writes_for_lack_of_a_rack_names_the_rack_and_the_command() {
+    let mut model = settled(6, 3, 1);
+    model.machine(3).state.is_cordoned = true;
+    model.set_running(5, false);
+    model.set_running(6, false);
+    model.run_for(HOUR);
+    let expected = "add a broker in rack 0, or run `vltava cluster drain 5 6 --ignore-racks`; until then, acks=all";
+    assert!(model.waits_for(expected), "{:?}", model.last);
+}
+
+#[test]
+fn moves_without_a_leader_take_no_slot_and_are_reported_also_when_it_is_off() {
+    let mut model = settled(4, 0, 2);
+    model.bytes_per_tick = 1;
+    let stuck: Vec<usize> = (0..24).filter(|it| model.partitions[*it].replicas == [1, 2, 3]).collect();
+    for &index in &stuck {
+        model.reassign(index, &[4, 2, 3], Some(Reason::Drain));
+        model.partitions[index].offline = vec![1, 2, 3];
+    }
+    model.settings.draining = vec![1];
+    model.bytes_per_tick = 5 * GIB;
+    // Only broker 4 can take this one.
+    let healthy = &mut model.partitions[1];
+    (healthy.replicas, healthy.isr) = (vec![2, 3, 1], vec![2, 3, 1]);
+    model.run_for(20 * MINUTE);
+    assert!(stuck.len() > 5 && model.count(1) == stuck.len(), "{:?}", model.counts());
+
+    model.settings.is_enabled = false;
+    model.run_for(MINUTE);
+    assert!(model.last.running.len() == stuck.len() && model.waits_for("lost their leader"), "{:?}", model.last);
 }
 
 #[test]

@@ -208,7 +208,11 @@ impl Model {
                 }
             }
         }
-        let is_calm = self.partitions.iter().all(PartitionState::is_in_sync);
+        let is_lost = |id: NodeId| {
+            self.machines[&id].down_since.is_some_and(|since| self.now >= since + self.settings.broker_timeout)
+        };
+        let is_gone = |it: &PartitionState| it.established().all(|id| it.offline.contains(&id) || is_lost(id));
+        let is_calm = self.partitions.iter().all(|it| it.is_in_sync() || is_gone(it));
         self.calm_since = is_calm.then(|| self.calm_since.unwrap_or(self.now));
 
         let brokers = self.machines.values().map(|it| it.state.clone()).collect();
@@ -272,7 +276,9 @@ impl Model {
     /// Holds after all starts of a round.
     fn check_limits(&self, started: &Move) {
         for id in started.added() {
-            assert!(self.copied.keys().filter(|(_, other)| *other == id).count() <= MAX_COPIES, "too many copies");
+            let copies =
+                self.copied.keys().filter(|(index, other)| *other == id && self.partitions[*index].leader.is_some());
+            assert!(copies.count() <= MAX_COPIES, "too many copies");
             let (used, incoming) = self.bytes(id);
             let percent = if started.reason <= Reason::Drain { 85 } else { 75 };
             // Other files can have grown since a silent broker's report.

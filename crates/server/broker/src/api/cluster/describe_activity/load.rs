@@ -4,11 +4,13 @@
 use std::time::Duration;
 
 use balancing::balancer::foreign_node_text;
+use broker_state::node::Node;
 use config::key;
+use controller::balancer::has_own_moves;
 use metadata_link::live_config::cluster_long;
 use request_path::request::Context;
 use security::{Operation, Resource};
-use traffic::balancer::{Call, Status};
+use traffic::balancer::{Call, DirectoryMove, Status};
 use traffic::load::{Load, LoadQuery, ReplicaLoad};
 use types::SharedSort;
 
@@ -44,7 +46,8 @@ pub(super) async fn balancer(context: &Context) -> Option<Status> {
         let image = node.cluster.image();
         (node.balancer.settings(&image), node.balancer.foreign_controller(&image))
     };
-    if !settings.is_enabled {
+    let is_enabled = settings.is_enabled;
+    if !is_enabled && (foreign.is_some() || !has_own_moves(&node.cluster.image())) {
         return Some(Status { draining: settings.draining, ..Status::default() });
     }
     if let Some(id) = foreign {
@@ -56,8 +59,25 @@ pub(super) async fn balancer(context: &Context) -> Option<Status> {
         Some(Ok(status)) => status,
         _ => Status::unknown(settings.draining, "the active controller does not respond".to_owned()),
     };
+    status.is_enabled &= is_enabled;
     let rate = cluster_long(&node.cluster.image(), &node.settings, key!("vltava.balancer.bytes.per.second"));
     status.bytes_per_second = rate.max(0) as u64;
     status.moves.retain(|it| context.would_allow(Operation::Describe, Resource::topic(&it.topic)));
+    status.directory_moves = directory_moves(node);
+    status.directory_moves.retain(|it| context.would_allow(Operation::Describe, Resource::topic(&it.topic)));
     Some(status)
+}
+
+fn directory_moves(node: &Node) -> Vec<DirectoryMove> {
+    let Some(broker) = &node.broker else { return Vec::new() };
+    let path = |index: usize| node.directories.at(index).map(|it| it.path().display().to_string()).unwrap_or_default();
+    let described = broker.moves.of_balancer().into_iter().map(|(partition, target)| DirectoryMove {
+        broker: node.id,
+        topic: partition.topic_name().to_owned(),
+        partition: partition.number(),
+        from: path(partition.directory()),
+        to: path(target),
+        bytes: partition.size_on_disk(),
+    });
+    described.collect()
 }

@@ -1,0 +1,139 @@
+//! What the balancer reports when it cannot act.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use types::NodeId;
+
+use super::Context;
+use crate::plan::{Obstacle, Reason};
+
+/// Something that keeps the balancer from acting. It names no topic, so it needs no permission on one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wait {
+    /// What it would move replicas for.
+    pub reason: Reason,
+    /// The brokers that it would move them from; empty if it can concern any.
+    pub brokers: Vec<NodeId>,
+    /// Why it does not.
+    pub text: String,
+}
+
+/// A partition that cannot move.
+pub(super) struct Blocked {
+    pub(super) reason: Reason,
+    pub(super) obstacle: Obstacle,
+    /// The brokers that it should leave, if they are known.
+    pub(super) leaving: Vec<NodeId>,
+    /// The broker whose replica has no target.
+    pub(super) stranded: Option<NodeId>,
+    /// It has a leader, and is below `min.insync.replicas`.
+    pub(super) rejects_writes: bool,
+}
+
+impl Blocked {
+    pub(super) fn new(reason: Reason, obstacle: Obstacle) -> Blocked {
+        Blocked { reason, obstacle, leaving: Vec::new(), stranded: None, rejects_writes: false }
+    }
+}
+
+/// Why a running move does not end.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stall {
+    NoLeader,
+    TargetDown(NodeId),
+    NotCancelled,
+}
+
+impl Context<'_> {
+    pub(super) fn wait(&mut self, reason: Reason, text: String) {
+        self.wait_at([], reason, text);
+    }
+
+    /// A wait that holds up only the moves off these brokers.
+    pub(super) fn wait_at(&mut self, brokers: impl IntoIterator<Item = NodeId>, reason: Reason, text: String) {
+        self.round.waits.push(Wait { reason, brokers: brokers.into_iter().collect(), text });
+    }
+
+    /// One wait for each reason and each cause that keeps running moves from ending.
+    pub(super) fn wait_for_stalled_moves(&mut self) {
+        let cancelled: BTreeSet<_> = self.round.cancels.iter().map(|(it, _)| &it.key).collect();
+        let mut stalled: BTreeMap<(Reason, Stall), BTreeSet<NodeId>> = BTreeMap::new();
+        for partition in &self.cluster.partitions {
+            let Some(moving) = partition.own_move().filter(|it| !cancelled.contains(&it.key)) else { continue };
+            let stall = if partition.leader.is_none() {
+                Stall::NoLeader
+            } else if !self.settings.is_enabled {
+                Stall::NotCancelled
+            } else if let Some(id) = moving.added().find(|id| !self.is_active(*id)) {
+                Stall::TargetDown(id)
+            } else {
+                continue;
+            };
+            let leaving = moving.from.iter().filter(|id| !moving.to.contains(id));
+            stalled.entry((moving.reason, stall)).or_default().extend(leaving);
+        }
+
+        for ((reason, stall), leaving) in stalled {
+            let text = match stall {
+                Stall::NoLeader => {
+                    "moves have lost their leader and are stuck; start its broker, or if that is lost for good, \
+                     `vltava partitions elect --unclean TOPIC:PARTITION` elects the incomplete copy"
+                        .to_owned()
+                }
+                Stall::TargetDown(id) => format!("the copies to broker {id} wait until it returns or counts as lost"),
+                Stall::NotCancelled => "moves continue, because the ISR or the ELR needs their new replicas".to_owned(),
+            };
+            self.wait_at(leaving, reason, text);
+        }
+    }
+
+    /// One wait for each kind of obstacle.
+    pub(super) fn wait_for_obstacles(&mut self, blocked: impl IntoIterator<Item = Blocked>) {
+        let mut kinds: BTreeMap<(Reason, Obstacle), Vec<Blocked>> = BTreeMap::new();
+        blocked.into_iter().for_each(|it| kinds.entry((it.reason, it.obstacle)).or_default().push(it));
+        let lacks_report = self.cluster.brokers.iter().any(|it| it.is_active && self.report(it.id).is_none());
+
+        for ((reason, obstacle), all) in kinds {
+            let leaving: BTreeSet<NodeId> = all.iter().flat_map(|it| it.leaving.iter().copied()).collect();
+            let cause = match obstacle {
+                // That broker may be able to take the replicas, and another wait names it.
+                Obstacle::TooFewBrokers | Obstacle::TooFewRacks if lacks_report => continue,
+                Obstacle::BrokerDown(id) | Obstacle::KeepsLostReplica(id) => {
+                    format!("a replica on broker {id} is down too; start that broker, or drain it")
+                }
+                Obstacle::KeepsCordonedReplica(id) => format!("broker {id} is cordoned"),
+                Obstacle::MissingRack(id) => format!("broker {id} has no broker.rack"),
+                Obstacle::NoLeader => "there is no leader to copy from".to_owned(),
+                Obstacle::TooFewBrokers => "no other broker can take a replica; add one".to_owned(),
+                Obstacle::TooFewRacks => {
+                    format!("a move would leave fewer racks; {}", self.rack_remedy(&all, &leaving))
+                }
+                Obstacle::NoSpace(id) => format!("broker {id} has too little disk space"),
+            };
+
+            let subject = if all.len() == 1 { "1 partition".to_owned() } else { format!("{} partitions", all.len()) };
+            let mut text = format!("{subject} cannot move: {cause}");
+            let rejecting = all.iter().filter(|it| it.rejects_writes).count();
+            if rejecting > 0 {
+                text += &format!("; until then, acks=all writes fail in {rejecting} of them");
+            }
+            self.wait_at(leaving, reason, text);
+        }
+    }
+
+    fn rack_remedy(&self, blocked: &[Blocked], leaving: &BTreeSet<NodeId>) -> String {
+        let rack_of = |it: &Blocked| self.brokers.get(&it.stranded?)?.rack.as_deref();
+        let racks = Vec::from_iter(blocked.iter().filter_map(rack_of).collect::<BTreeSet<&str>>());
+        let remedy = format!("add a broker in rack {}", racks.join(" and one in rack "));
+
+        // A drain would also empty a broker that has only lost a directory.
+        if leaving.iter().any(|id| self.is_active(*id) && !self.is_draining(*id)) {
+            return remedy;
+        }
+        let ids = leaving.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
+        match leaving.iter().any(|id| self.is_draining(*id)) {
+            true => format!("{remedy}, or cancel the drain and run `vltava cluster drain {ids} --ignore-racks`"),
+            false => format!("{remedy}, or run `vltava cluster drain {ids} --ignore-racks`"),
+        }
+    }
+}
