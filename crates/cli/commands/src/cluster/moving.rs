@@ -183,6 +183,9 @@ impl<'a> Run<'a> {
                 Goal::Drain(ids) => ids.iter().any(|id| it.from.contains(id) && !it.to.contains(id)),
             });
         self.moves = cancelled.into_iter().map(|it| Move { from: it.to, to: it.from, ..it }).collect();
+        if let Some(warning) = run::spare_leaderless(self.snapshot, &mut self.moves) {
+            terminal::warn(&warning);
+        }
         if self.flags.dry_run {
             return Ok(Status::Planned);
         }

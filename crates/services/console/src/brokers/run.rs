@@ -117,6 +117,9 @@ impl Job {
             if let Some(warning) = planner::balancer::warning_for_cancel(admin).await {
                 runs.warn(&warning);
             }
+            if let Some(warning) = run::spare_leaderless(&self.snapshot, &mut self.moves) {
+                runs.warn(&warning);
+            }
             run::cancel(admin, &mut self.moves).await?;
             throttle.remove(admin, runs).await?;
             return Ok(ended?);

@@ -5,9 +5,10 @@
 mod mover;
 mod throttle;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use health::ReadError as Error;
+use health::finding::some_of;
 use health::snapshot::{Snapshot, is_deleted};
 use types::{ErrorCode, NodeId, TopicPartition};
 use vltava_client::{Admin, AdminError};
@@ -117,6 +118,22 @@ pub async fn execute(
     mover::elect(admin, observer, &displaced).await
 }
 
+/// Removes the moves of partitions without a leader from a cancellation, and returns a warning if there are any.
+/// A cancellation deletes the new replicas, and theirs may have the only records.
+pub fn spare_leaderless(snapshot: &Snapshot, moves: &mut Vec<Move>) -> Option<String> {
+    let leaderless: BTreeSet<TopicPartition> = snapshot.select(|it| it.leader.is_none()).into_iter().collect();
+    let spared: Vec<Move> = moves.extract_if(.., |it| leaderless.contains(&it.key)).collect();
+    let first = &spared.first()?.key;
+    let keys: Vec<&TopicPartition> = spared.iter().map(|it| &it.key).collect();
+    Some(format!(
+        "not cancelled, because the new replicas of a partition without a leader may have its only records: {}; \
+         to delete them anyway, run `vltava partitions reassign --cancel {}:{}` for each",
+        some_of(&keys),
+        first.topic,
+        first.partition
+    ))
+}
+
 /// Cancels these reassignments. Those that have already ended are removed from the list.
 pub async fn cancel(admin: &Admin, moves: &mut Vec<Move>) -> Result<(), Error> {
     let outcomes = admin.alter_partition_reassignments(moves.iter().map(|it| (it.key.clone(), None))).await;
@@ -134,4 +151,28 @@ pub async fn cancel(admin: &Admin, moves: &mut Vec<Move>) -> Result<(), Error> {
 
 fn about(error: AdminError, subject: String) -> Error {
     Error { subject: Some(subject), error }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cancellation_spares_a_partition_without_a_leader() {
+        let mut snapshot = Snapshot::example(2, &[(&[1, 2], &[1], 1), (&[1, 2], &[1], 1)]);
+        let moved = |it: &health::snapshot::Partition| Move {
+            key: it.key.clone(),
+            from: vec![1],
+            to: vec![2],
+            bytes: 0,
+            reason: Reason::Requested,
+        };
+        let mut moves: Vec<Move> = snapshot.partitions.iter().map(moved).collect();
+        assert_eq!(spare_leaderless(&snapshot, &mut moves), None);
+
+        snapshot.partitions[1].leader = None;
+        let warning = spare_leaderless(&snapshot, &mut moves).unwrap();
+        assert!(warning.contains("`vltava partitions reassign --cancel t:1`"), "{warning}");
+        assert_eq!(moves, [moved(&snapshot.partitions[0])]);
+    }
 }
