@@ -312,6 +312,20 @@ async fn admin_calls_avoid_a_frozen_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drain_that_another_client_cancels_starts_no_further_move() {
+    let cluster = TestCluster::separate(1, 2).proxied().start().await;
+    let operator = Operator::with_topic(&cluster, &[&[1][..]; 2]).await;
+    cluster.replication_proxy(1).pause();
+    let drain = operator.spawn("drain 1 --max-moves 1");
+    wait_until("a move has started", async || operator.moving().await, |it| *it > 0).await;
+    cluster.await_metadata().await;
+
+    assert_eq!(operator.text("drain 1 --cancel", 0).await, "cancelled 1 move\n");
+    finish(drain, 1).await;
+    assert_eq!(operator.moving().await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_throttle_on_a_stopped_broker_is_reported_and_removed_later() {
     let mut cluster = TestCluster::separate(1, 2).proxied().start().await;
     let operator = Operator::with_topic(&cluster, &[&[1]]).await;

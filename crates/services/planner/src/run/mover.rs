@@ -68,7 +68,12 @@ impl<'a> Mover<'a> {
             self.start_next(throttle, max_moves).await?;
             sleep(POLL_INTERVAL).await;
             let listed = self.admin.list_partition_reassignments(None).await?;
-            self.running.retain(|key, _| listed.contains_key(*key));
+            let ended = self.running.extract_if(.., |key, _| !listed.contains_key(*key));
+            let targets = ended.map(|(key, it)| (key.clone(), it.to.clone())).collect();
+            // If another client has cancelled these moves, the run must not start the next ones.
+            if !self.pending.is_empty() {
+                verify(self.admin, targets).await?;
+            }
             if measured.elapsed() > MEASURE_INTERVAL {
                 self.measure().await;
                 measured = Instant::now();
