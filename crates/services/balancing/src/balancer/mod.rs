@@ -126,7 +126,8 @@ impl Balancer {
         let brokers = self.planned_brokers(&mut context);
         let mut partitions = self.planned_partitions(&context);
         self.replace_replicas(&mut context, &brokers, &partitions);
-        if context.is_idle() {
+        // The plan counts a running move as finished, which is wrong for one that this round cancels.
+        if context.is_idle() && context.round.cancels.is_empty() {
             self.pin(&context, &mut partitions);
             self.even_out(&mut context, &brokers, &partitions);
         }

@@ -223,6 +223,8 @@ impl Model {
         let index_of = |key: &TopicPartition| cluster.partitions.iter().position(|it| it.key == *key).unwrap();
         let changed = round.starts.iter().chain(round.cancels.iter().map(|it| &it.0)).map(|it| &it.key);
         assert_eq!(changed.clone().collect::<BTreeSet<_>>().len(), changed.count(), "one change for each partition");
+        let is_replacement = |it: &Move| matches!(it.reason, Reason::Lost | Reason::Drain);
+        assert!(round.cancels.is_empty() || round.starts.iter().all(is_replacement), "evens out beside a cancellation");
         round.starts.iter().for_each(|it| self.check_start(index_of(&it.key), it));
         round.starts.iter().for_each(|it| self.start(index_of(&it.key), it));
         round.starts.iter().for_each(|it| self.check_limits(it));
