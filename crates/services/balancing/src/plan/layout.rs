@@ -48,6 +48,11 @@ pub(crate) struct Layout<'a> {
     pub(crate) brokers: Vec<Load>,
     /// The brokers of each partition, the preferred leader first.
     pub(crate) replicas: Vec<Vec<usize>>,
+    /// One broker of each rack.
+    racks: Vec<usize>,
+    /// Whether a partition has equally many replicas in each rack, so that none may change its rack. Searches between
+    /// two racks ask this of many partitions, and it fits into the CPU's cache, which `replicas` does not.
+    fills_racks: Vec<bool>,
     /// The brokers that may give and receive replicas.
     pub(crate) available: Vec<usize>,
     /// Why the present phase moves replicas.
@@ -82,6 +87,7 @@ impl<'a> Layout<'a> {
             }
         };
         let brokers: Vec<Load> = ids.iter().map(load).collect();
+        let racks: BTreeMap<Option<usize>, usize> = brokers.iter().map(|it| it.rack).zip(0..).collect();
 
         let mut origins: Vec<usize> = (0..partitions.len()).collect();
         origins.shared_sort_by_key(|&index| (index as u64).wrapping_mul(SCATTER));
@@ -92,6 +98,8 @@ impl<'a> Layout<'a> {
         let mut layout = Layout {
             topics: topics.collect(),
             replicas: partitions.iter().map(|it| it.replicas.iter().map(|id| indices[id]).collect()).collect(),
+            racks: racks.into_values().collect(),
+            fills_racks: vec![false; partitions.len()],
             available: (0..brokers.len()).filter(|&broker| brokers[broker].is_available).collect(),
             partitions,
             origins,
@@ -132,6 +140,9 @@ impl<'a> Layout<'a> {
                 load.partitions.remove(&partition);
             }
         }
+
+        let in_rack = |broker: usize| self.in_rack_of(broker, partition);
+        self.fills_racks[partition] = self.racks.windows(2).all(|pair| in_rack(pair[0]) == in_rack(pair[1]));
     }
 
     /// Gives a partition other replicas. Each new one must fit.
@@ -200,10 +211,9 @@ impl<'a> Layout<'a> {
     /// Whether the partition is not pinned, and stays spread over the racks at least as evenly as before.
     pub(super) fn may_move(&self, partition: usize, from: usize, to: usize) -> bool {
         self.steps.set(self.steps.get() + 1);
-        !self.partitions[partition].is_pinned
-            && !self.holds(to, partition)
-            && (self.brokers[from].rack == self.brokers[to].rack
-                || self.in_rack_of(to, partition) < self.in_rack_of(from, partition))
+        let keeps_racks = self.brokers[from].rack == self.brokers[to].rack
+            || (!self.fills_racks[partition] && self.in_rack_of(to, partition) < self.in_rack_of(from, partition));
+        keeps_racks && !self.holds(to, partition) && !self.partitions[partition].is_pinned
     }
 
     /// A broker without free space takes no replica, not even an empty one.
