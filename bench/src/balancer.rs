@@ -26,6 +26,7 @@ const SEND_INTERVAL: Duration = Duration::from_millis(2);
 const BASELINE: Duration = Duration::from_secs(20);
 /// The growth has ended when nothing has moved for this long.
 const QUIET: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(150);
 const TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// What is measured.
@@ -96,6 +97,9 @@ async fn measure(servers: &str, options: &Options) -> Result<[f64; 3], Failure> 
     while moving.is_none_or(|(_, last)| last.elapsed() < QUIET) {
         if began.elapsed() > TIMEOUT {
             return Err(Failure::new("the growth has not ended in time"));
+        }
+        if moving.is_none() && began.elapsed() > START_TIMEOUT {
+            return Err(Failure::new("nothing moves; the balancer fills a disk only to 75 %, so check that of --data"));
         }
         let latencies = send_to_each_partition(&producer).await?;
         let current = replicas(&admin).await?;
