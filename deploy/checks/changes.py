@@ -12,7 +12,7 @@ import stages
 from harness.expectations import expect
 from load import load, stored
 from node import FAMILY, get, kubectl, start_dns
-from programs import CHART, error_of, http_get, run, wait_until
+from programs import CHART, error_of, http_get, run, vltava, wait_until
 from scenarios import PODS, SERVERS, helm, issue_certificate, put_secret, ready_pods
 
 UPGRADE = ["helm", "upgrade", "vltava", str(CHART), "--timeout=10m", "--reset-values", "--set=minReadySeconds=0"]
@@ -146,6 +146,44 @@ def drain_waits_for_a_broker_with_a_full_disk() -> None:
         run(*drain, "--timeout=300s")
         kubectl("uncordon", "localhost")
         wait_until("the evicted pod is back", lambda: sorted(ready_pods()) == PODS)
+
+
+def brokers_are_added_and_removed() -> None:
+    """A partition with one replica would be lost with a pod that stops before it is drained."""
+    upgrade = ["upgrade", "vltava", str(CHART), "--reuse-values"]
+
+    def admin(*arguments: str) -> Any:
+        return json.loads(run(vltava(), *arguments, "--json", *SERVERS))
+
+    def holders() -> set[int]:
+        [topic] = admin("topics", "describe", "single")["topics"]
+        return {broker for it in topic["partitions"] for broker in it["replicas"]}
+
+    def expect_three_brokers() -> None:
+        registered = sorted(it["id"] for it in admin("cluster", "describe", "--fenced")["nodes"])
+        expect(registered == [0, 1, 2] and holders() <= {0, 1, 2}, f"registered: {registered}, in use: {holders()}")
+        wait_until("the fourth pod is gone", lambda: "vltava-broker-3" not in kubectl("get", "pods"))
+
+    with load("scaling", SERVERS):
+        helm(*upgrade, "--set=brokers.count=4")
+        admin("topics", "create", "single", "--partitions=4", "--replication-factor=1")
+        admin("topics", "create", "wide", "--partitions=1", "--replication-factor=4")
+        run(vltava(), "produce", "single", "--key-separator=:", *SERVERS, stdin="".join(f"{n}:{n}\n" for n in range(40)))
+        error_of("helm", *upgrade, "--set=brokers.count=3")
+        expect("wide" in kubectl("logs", "job/vltava-drain"), "the job does not name the topic")
+        expect(3 in holders() and "vltava-broker-3" in ready_pods(), "a rejected drain has changed the cluster")
+        admin("topics", "delete", "wide", "--yes")
+        helm(*upgrade, "--set=brokers.count=3")
+        expect_three_brokers()
+
+        # The pod returns to its old volume.
+        helm(*upgrade, "--set=brokers.count=4")
+        admin("cluster", "rebalance")
+        expect(3 in holders(), "the broker got no replica")
+        helm("rollback", "vltava")
+        expect_three_brokers()
+    expect(stored("single", SERVERS) == list(range(40)), "records are lost")
+    admin("topics", "delete", "single", "--yes")
 
 
 def security_is_turned_on_and_rotated_in_steps() -> None:

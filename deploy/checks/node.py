@@ -22,7 +22,7 @@ ADDRESS, SERVICES, POD_RANGE, ANYWHERE = (
 HOST = f"[{ADDRESS}]" if IS_IPV6 else ADDRESS
 SPAWNED: dict[str, subprocess.Popen[bytes]] = {}
 ZONE = "zone-a"
-VOLUMES = 12
+VOLUMES = 13
 # The kubelet would set these for the whole machine. It finds files with the wanted values in their place.
 KUBELET_SYSCTLS = {
     "vm/overcommit_memory": 1,

@@ -1,18 +1,60 @@
-{{- /* A lower brokers.count drains the last brokers before the StatefulSet stops them, and unregisters them afterwards. */ -}}
-{{- $running := include "vltava.lookup" (list . "apps/v1" "StatefulSet" (print (include "vltava.name" .) "-broker")) | fromJson | dig "spec" "replicas" 0 | int -}}
-{{- $ids := untilStep (int .Values.brokers.count) $running 1 | join " " -}}
-{{- if $ids }}
-{{- range $job, $hook := dict "drain" "pre-upgrade" "unregister" "post-upgrade" }}
+{{- /*
+A lower brokers.count drains the last brokers before the StatefulSet stops them, and unregisters them afterwards.
+
+A rollback runs the hooks that were rendered with the earlier revision. So each revision has the jobs, and they ask the
+cluster which brokers leave. The ConfigMap NAME-leaving exists while a scale-down is unfinished, so that the next upgrade
+or rollback completes or cancels it.
+*/ -}}
+{{- $name := include "vltava.name" . -}}
+{{- $count := int .Values.brokers.count -}}
+{{- $running := include "vltava.lookup" (list . "apps/v1" "StatefulSet" (print $name "-broker")) | fromJson | dig "spec" "replicas" 0 | int -}}
+{{- $installed := include "vltava.lookup" (list . "v1" "ConfigMap" $name) | fromJson | dig "data" "brokers" 0 | int -}}
+{{- if and (eq $running 0) (gt $installed $count) -}}
+  {{- fail (printf "brokers that do not run cannot be drained: first upgrade with brokers.count=%d, and then lower it" $installed) -}}
+{{- end -}}
+{{- $unfinished := include "vltava.lookup" (list . "v1" "ConfigMap" (print $name "-leaving")) | fromJson | dig "data" "ids" "" -}}
+{{- $ids := concat (splitList " " $unfinished) (untilStep $count (int (max $running $installed)) 1 | toStrings) | compact | uniq | join " " -}}
+{{- $events := ternary (list "upgrade" "rollback") (list "rollback") (and (gt $running 0) (ne $ids "")) -}}
+
+{{- /* Without access to Kubernetes, even a list is empty. The output of `helm template` is applied without regard to hooks. */ -}}
+{{- $hasAccess := or $running (include "vltava.lookup" (list . "apps/v1" "StatefulSet" "") | fromJson) -}}
+{{- if and $hasAccess (gt (int .Values.controllers.count) 1) }}
+{{- if has "upgrade" $events }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "vltava.metadata" (list . "-leaving") | nindent 2 }}
+  annotations:
+    helm.sh/hook: pre-upgrade
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: before-hook-creation
+data:
+  ids: {{ quote $ids }}
+{{- end }}
+---
+{{- /* Helm replaces the ConfigMap with this one after the last job has succeeded, and then deletes it. */}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "vltava.metadata" (list . "-leaving") | nindent 2 }}
+  annotations:
+    helm.sh/hook: post-{{ join ",post-" $events }}
+    helm.sh/hook-weight: "1"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- range $job, $phase := dict "drain" "pre-" "unregister" "post-" }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
   {{- include "vltava.metadata" (list $ (print "-" $job)) | nindent 2 }}
   annotations:
-    helm.sh/hook: {{ $hook }}
+    helm.sh/hook: {{ $phase }}{{ join (print "," $phase) $events }}
     helm.sh/hook-delete-policy: before-hook-creation
+    helm.sh/hook-output-log-policy: hook-failed
 spec:
-  backoffLimit: 1
+  {{- /* A second pod would start a cancelled drain again. */}}
+  backoffLimit: {{ ternary 0 1 (eq $job "drain") }}
   ttlSecondsAfterFinished: 3600
   template:
     metadata:
@@ -25,38 +67,23 @@ spec:
     spec:
       {{- include "vltava.pod" $ | nindent 6 }}
       restartPolicy: Never
+      {{- /* The shell ignores SIGTERM, and a job must not work beside the one that replaces it. */}}
+      terminationGracePeriodSeconds: 1
       containers:
         - name: {{ $job }}
           {{- include "vltava.container" $ | nindent 10 }}
+          {{- /* The script is part of the job, because the ConfigMap may be of another revision. */}}
           command: [bash, -c]
           args:
             - |
-              source /etc/vltava/client.sh
-              # The leaving brokers whose state matches a pattern. An earlier attempt may have unregistered some.
-              # A list without any broker is an error, because it would skip the drain.
-              leaving() {
-                client cluster describe --fenced | awk -v ids=" {{ $ids }} " -v state="$1" '
-                  $1 ~ /^[0-9]+$/ && $2 ~ /:/ { listed = 1; if (index(ids, " " $1 " ") && $NF ~ state) print $1 }
-                  END { exit !listed }'
-              }
-              {{- if eq $job "unregister" }}
-              # Without --wait, Helm starts this job while the pods still run. One that restarted would register again.
-              have_stopped() {
-                local running
-                running=$(leaving 'alive|controller') && [[ -z $running ]]
-              }
-              retry have_stopped
-              {{- end }}
-              ids=$(retry leaving .)
-              {{- if eq $job "drain" }}
-              # A failure keeps all pods.
-              if [[ -n $ids ]]; then client cluster drain $ids --keep-voter; fi
-              {{- else }}
-              # This moves the partitions that were created meanwhile. The other brokers may be restarting.
-              if [[ -n $ids ]]; then retry client cluster drain $ids --keep-voter; fi
-              for id in $ids; do retry client cluster unregister "$id"; done
-              {{- end }}
+              {{- $.Files.Get "files/scale-down.sh" | trim | nindent 14 }}
+            - scale-down
+            - {{ $job }}
           env:
+            - {name: BROKER_COUNT, value: {{ quote $count }}}
+            - {name: POD_PREFIX, value: {{ $name }}-broker-}
+            - {name: POD_DOMAIN, value: {{ include "vltava.podDomain" $ | quote }}}
+            - {name: UNFINISHED, valueFrom: {configMapKeyRef: {name: {{ $name }}-leaving, key: ids, optional: true}}}
             {{- include "vltava.connection" (list $ 9094) | nindent 12 }}
             {{- if $.Values.auth.enabled }}
             - {name: SASL_MECHANISM, value: PLAIN}
