@@ -106,7 +106,7 @@ def pod_behind_a_stale_dns_cache_neither_leads_nor_is_ready() -> None:
 
     def watch() -> bool:
         ready = ready_pods().values()
-        for pod in get("pods")["items"]:
+        for pod in get("pods?labelSelector=vltava/node")["items"]:
             name, uid, address = pod["metadata"]["name"], pod["metadata"]["uid"], pod["status"].get("podIP")
             metrics = http_get(address, 9644, "/metrics") if address and uid not in before else None
             if resolve(name) != address and metrics:
@@ -168,7 +168,8 @@ def brokers_are_added_and_removed() -> None:
         helm(*upgrade, "--set=brokers.count=4")
         admin("topics", "create", "single", "--partitions=4", "--replication-factor=1")
         admin("topics", "create", "wide", "--partitions=1", "--replication-factor=4")
-        run(vltava(), "produce", "single", "--key-separator=:", *SERVERS, stdin="".join(f"{n}:{n}\n" for n in range(40)))
+        records = "".join(f"{number}:{number}\n" for number in range(40))
+        run(vltava(), "produce", "single", "--key-separator=:", *SERVERS, stdin=records)
         error_of("helm", *upgrade, "--set=brokers.count=3")
         expect("wide" in kubectl("logs", "job/vltava-drain"), "the job does not name the topic")
         expect(3 in holders() and "vltava-broker-3" in ready_pods(), "a rejected drain has changed the cluster")

@@ -45,7 +45,7 @@
 {{- $running := include "vltava.lookup" (list . "apps/v1" "StatefulSet" (print $name "-broker")) | fromJson | dig "spec" "replicas" 0 | int -}}
 {{- $minimums := pick $v.config "min.insync.replicas" "transaction.state.log.min.isr" -}}
 {{- if and $installed (gt $running 0) (lt $running 3) (ge $brokers 3) (lt (len $minimums) 2) (contains "\nmin.insync.replicas=1\n" (get ($installed | default dict) "server.properties")) -}}
-  {{- fail "a third broker raises the minimum ISR to 2, so the existing topics would reject writes during a restart. Set min.insync.replicas and transaction.state.log.min.isr to 1 under config until all topics have three replicas" -}}
+  {{- fail "a third broker raises the minimum ISR to 2, so the existing topics would reject writes during a restart. Set min.insync.replicas and transaction.state.log.min.isr to 1 under config until all topics have three replicas. Then remove both, and run `vltava configs alter --broker-defaults --set min.insync.replicas=2`, because the cluster has stored its first value" -}}
 {{- end -}}
 
 {{- $own := include "vltava.ownKeys" . | fromYaml -}}

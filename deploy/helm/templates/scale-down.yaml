@@ -76,7 +76,7 @@ spec:
           command: [bash, -c]
           args:
             - |
-              {{- $.Files.Get "files/scale-down.sh" | trim | nindent 14 }}
+              {{- $.Files.Get "files/jobs/scale-down.sh" | trim | nindent 14 }}
             - scale-down
             - {{ $job }}
           env:

@@ -67,7 +67,11 @@ if ((${#leaving[@]} == 0)); then
 elif [[ $1 == drain ]]; then
   # A failure keeps all pods.
   echo "draining the brokers that leave: ${leaving[*]}; \`vltava cluster health\` shows the moves"
-  drain
+  # Without the balancer, a draining broker still gets new replicas. Any other error may be a cancellation.
+  attempts=0
+  until drain 2>&1 | tee /run/vltava/drain.log; do
+    if ((++attempts == 3)) || ! grep -q 'received replicas during the drain' /run/vltava/drain.log; then exit 1; fi
+  done
 else
   # Without --wait, Helm starts this job while the pods still run. One that restarted would register again.
   if ! retry have_stopped; then
