@@ -70,7 +70,10 @@ elif [[ $1 == drain ]]; then
   # Without the balancer, a draining broker still gets new replicas. Any other error may be a cancellation.
   attempts=0
   until drain 2>&1 | tee /run/vltava/drain.log; do
-    if ((++attempts == 3)) || ! grep -q 'received replicas during the drain' /run/vltava/drain.log; then exit 1; fi
+    if ((++attempts == 3)) || ! grep -q 'received replicas during the drain' /run/vltava/drain.log; then
+      echo "no pod was stopped; after a failed rollback, Helm accepts only \`helm rollback RELEASE REVISION\`" >&2
+      exit 1
+    fi
   done
 else
   # Without --wait, Helm starts this job while the pods still run. One that restarted would register again.
