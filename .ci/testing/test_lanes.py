@@ -10,15 +10,16 @@ from pathlib import Path
 
 from main import stages
 from options import Options
-from steps import STEPS, Step, command
-from test_results import outcome
+from steps import STEPS, Step
+from test_results import command, outcome
 
 INTERRUPTED_RUN = """
 import sys
 from pathlib import Path
 from main import run_steps
 from options import Options
-from steps import Run, Step, command
+from steps import Run, Step
+from test_results import command
 waits = command("sh", "-c", "echo $$; exec sleep 600")
 steps = [Step("a", "", waits, lane="a"), Step("b", "", waits, lane="b"), Step("c", "", waits, lane="b")]
 run_steps(steps, Run(Options(), Path()))

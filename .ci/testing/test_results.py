@@ -13,13 +13,18 @@ import rust
 from main import needs_cargo, run_steps
 from options import AREAS, ROOT, Options
 from results import summarize
-from steps import STEPS, SUITE_PROGRAMS, Run, Step, command
+from steps import STEPS, SUITE_PROGRAMS, Run, Step
 from tools import TOOLS, Method
 
 PASSED = '<testcase classname="suite" name="good"/>'
 FAILED = '<testcase classname="suite" name="bad"><failure message="1 is not 2"/></testcase>'
 ERROR = '<testcase classname="suite" name="bad"><error>\x1b[31mno fixture</error></testcase>'
 SKIPPED = '<testcase name="all"><skipped message="no Java; run `./test --only tools`"/></testcase>'
+
+
+def command(*words):
+    """The action of a step that runs one command."""
+    return lambda _, result: result.check(words)
 
 
 def report(*cases):
