@@ -183,14 +183,15 @@ impl<'a> Run<'a> {
                 Goal::Drain(ids) => ids.iter().any(|id| it.from.contains(id) && !it.to.contains(id)),
             });
         self.moves = cancelled.into_iter().map(|it| Move { from: it.to, to: it.from, ..it }).collect();
-        if let Some(warning) = run::spare_leaderless(self.snapshot, &mut self.moves) {
-            terminal::warn(&warning);
+        let spared = run::spare_leaderless(self.snapshot, &mut self.moves);
+        if let Some(warning) = &spared {
+            terminal::warn(warning);
         }
         if self.flags.dry_run {
             return Ok(Status::Planned);
         }
         run::cancel(admin, &mut self.moves).await.map_err(failure)?;
-        if others.is_empty() {
+        if others.is_empty() && spared.is_none() {
             self.throttle.remove(admin, &Screen).await.map_err(failure)?;
         } else if self.throttle.is_set() {
             terminal::end_progress();

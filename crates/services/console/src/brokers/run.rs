@@ -117,11 +117,13 @@ impl Job {
             if let Some(warning) = planner::balancer::warning_for_cancel(admin).await {
                 runs.warn(&warning);
             }
-            if let Some(warning) = run::spare_leaderless(&self.snapshot, &mut self.moves) {
-                runs.warn(&warning);
-            }
+            let spared = run::spare_leaderless(&self.snapshot, &mut self.moves);
             run::cancel(admin, &mut self.moves).await?;
-            throttle.remove(admin, runs).await?;
+            match spared {
+                // The moves that remain still need their throttle.
+                Some(warning) => runs.warn(&warning),
+                None => throttle.remove(admin, runs).await?,
+            }
             return Ok(ended?);
         }
         let mut for_balancer = None;
