@@ -358,10 +358,10 @@ async fn unauthenticated_connections_take_no_memory_from_authenticated_ones() {
         |kind: &str| broker.metric(&format!("vltava_memory_used_bytes{{for=\"{kind}\"}}")).expect("it is printed");
     let mut crowd = Vec::new();
     for _ in 0..5 {
-        let mut stranger = Client::connect(broker.sasl_address()).await;
-        stranger.send_raw(&400_000i32.to_be_bytes()).await;
-        stranger.send_raw(&[0; 200_000]).await;
-        crowd.push(stranger);
+        let mut unauthenticated = Client::connect(broker.sasl_address()).await;
+        unauthenticated.send_raw(&400_000i32.to_be_bytes()).await;
+        unauthenticated.send_raw(&[0; 200_000]).await;
+        crowd.push(unauthenticated);
     }
     wait_until("what they have sent is somewhere", async || used("unauthenticated"), |it| *it > 0.0).await;
     assert_eq!(used("requests"), 0.0);

@@ -28,10 +28,10 @@ static PIECE: [u8; 64 * 1024] = [0; 64 * 1024];
 
 /// Sends all of the longest frame but its end.
 async fn never_ends(address: SocketAddr) {
-    let mut stranger = Client::connect(address).await;
-    stranger.send_raw(&(LONGEST_FRAME as i32).to_be_bytes()).await;
+    let mut unauthenticated = Client::connect(address).await;
+    unauthenticated.send_raw(&(LONGEST_FRAME as i32).to_be_bytes()).await;
     for _ in 1..LONGEST_FRAME / PIECE.len() {
-        stranger.send_raw(&PIECE).await;
+        unauthenticated.send_raw(&PIECE).await;
     }
     std::future::pending().await
 }
@@ -49,9 +49,9 @@ fn hello(authority: &Authority) -> Vec<u8> {
 async fn crowd(address: SocketAddr, first: &[u8]) -> Vec<Client> {
     let mut crowd = Vec::new();
     for _ in 0..OTHERS {
-        let mut stranger = Client::connect(address).await;
-        stranger.send_raw(first).await;
-        crowd.push(stranger);
+        let mut unauthenticated = Client::connect(address).await;
+        unauthenticated.send_raw(first).await;
+        crowd.push(unauthenticated);
     }
     crowd
 }
@@ -72,7 +72,7 @@ async fn authenticated_client_is_served_during_a_flood_within_the_memory_limit()
         ("vltava.unauthenticated.memory.bytes", &UNAUTHENTICATED_MEMORY.to_string()),
     ])
     .await;
-    let door = broker.sasl_address();
+    let sasl_listener = broker.sasl_address();
     let topic = wire::create_topics_request::Topic {
         name: "t".into(),
         num_partitions: 1,
@@ -80,27 +80,27 @@ async fn authenticated_client_is_served_during_a_flood_within_the_memory_limit()
         ..Default::default()
     };
     let request = wire::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    assert_eq!(Client::login(door, "admin").await.ask(5, &request).await.topics[0].error_code, 0);
+    assert_eq!(Client::login(sasl_listener, "admin").await.ask(5, &request).await.topics[0].error_code, 0);
     let before = runtime::resident_bytes().unwrap_or(0);
 
-    let _silent = crowd(door, &[]).await;
+    let _silent = crowd(sasl_listener, &[]).await;
     let _half_known = crowd(broker.address_of("SSL"), &hello(&authority)).await;
-    let mut dawdlers = crowd(door, &(2 * ROUNDS as i32).to_be_bytes()).await;
+    let mut dawdlers = crowd(sasl_listener, &(2 * ROUNDS as i32).to_be_bytes()).await;
     let mut endless = JoinSet::new();
     for _ in 0..ENDLESS {
-        endless.spawn(never_ends(door));
+        endless.spawn(never_ends(sasl_listener));
     }
     let held = || broker.metric("vltava_memory_used_bytes{for=\"unauthenticated\"}").expect("it is printed");
     wait_until("strangers have taken what they may", async || held(), |it| *it > UNAUTHENTICATED_MEMORY as f64 / 4.0)
         .await;
 
-    let mut client = Client::login(door, "admin").await;
+    let mut client = Client::login(sasl_listener, "admin").await;
     let mut written = Vec::new();
     for round in 0..ROUNDS {
         for dawdler in &mut dawdlers {
             dawdler.send_raw(&[0]).await;
         }
-        let mut liar = Client::connect(door).await;
+        let mut liar = Client::connect(sasl_listener).await;
         liar.send_raw(&i32::MAX.to_be_bytes()).await;
         assert!(liar.receive_raw().await.is_none(), "nobody may announce 2 GiB");
         written.push(round.to_string());

@@ -163,7 +163,7 @@ fn all_records(min_bytes: i32, max_wait_ms: i32) -> FetchRequest {
 }
 
 /// Sends all but the end of a request that needs most of the memory. Returns when the request has that memory.
-async fn hold_most(broker: &TestBroker, client: &mut Client) {
+async fn occupy_most_memory(broker: &TestBroker, client: &mut Client) {
     client
         .send_raw(&[&(LARGE_REQUEST_BYTES as i32).to_be_bytes()[..], &vec![0; LARGE_REQUEST_BYTES - 1]].concat())
         .await;
@@ -176,7 +176,7 @@ async fn hold_most(broker: &TestBroker, client: &mut Client) {
 async fn client_that_does_not_read_leaves_the_memory_queue() {
     let (broker, mut client) = broker_with_little_memory().await;
     let mut holder = Client::connect(broker.address()).await;
-    hold_most(&broker, &mut holder).await;
+    occupy_most_memory(&broker, &mut holder).await;
     let mut deaf = Client::connect(broker.address()).await;
     let deaf = tokio::spawn(async move {
         // The response is ready while the next request waits for memory.
@@ -196,7 +196,7 @@ async fn client_that_holds_memory_and_does_not_read_is_disconnected() {
     let mut deaf = Client::connect(broker.address()).await;
     // A few small records are missing.
     deaf.send(11, &all_records(4 * 900_000 + 1_000, 300_000)).await;
-    hold_most(&broker, &mut deaf).await;
+    occupy_most_memory(&broker, &mut deaf).await;
     let small = produce_request("t", 0, &["x"]);
     eventually_eq(
         "it is answered",

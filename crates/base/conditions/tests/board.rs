@@ -12,7 +12,7 @@ use runtime::{Clock, Random};
 use types::Backoff;
 
 const SECOND: Duration = Duration::from_secs(1);
-static PATIENT: Kind = Kind { patience: Duration::from_secs(5), ..logs::CORRUPT_LOG };
+static DELAYED: Kind = Kind { patience: Duration::from_secs(5), ..logs::CORRUPT_LOG };
 
 fn board() -> (Conditions, Clock) {
     let clock = Clock::manual(1_000_000);
@@ -20,7 +20,7 @@ fn board() -> (Conditions, Clock) {
 }
 
 fn about(partition: i32) -> Condition {
-    PATIENT.because("a cause").partition("t", partition).path("/data/t")
+    DELAYED.because("a cause").partition("t", partition).path("/data/t")
 }
 
 fn metric(conditions: &Conditions, name: &str) -> usize {
@@ -111,7 +111,7 @@ proptest! {
                 0 => raisers[raiser].raise(about(partition)),
                 1 => raisers[raiser].raise_now(about(partition)),
                 2 => raisers[raiser].set([about(partition)]),
-                3 => raisers[raiser].clear_where(&PATIENT, |it| it.partition == Some(partition)),
+                3 => raisers[raiser].clear_where(&DELAYED, |it| it.partition == Some(partition)),
                 4 => raisers[raiser] = conditions.raiser(),
                 _ => clock.advance(3 * SECOND),
             }
@@ -122,7 +122,7 @@ proptest! {
             });
             if step <= 2 {
                 held.insert((raiser, partition));
-                due.entry(partition).or_insert(clock.monotonic() + PATIENT.patience);
+                due.entry(partition).or_insert(clock.monotonic() + DELAYED.patience);
             }
             due.extend((step == 1).then_some((partition, Duration::ZERO)));
             due.retain(|partition, _| held.iter().any(|it| it.1 == *partition));

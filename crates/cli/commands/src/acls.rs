@@ -194,7 +194,7 @@ impl List {
         found.sort();
         found.dedup();
         let mut report = Report::new();
-        tell(&mut report, &found, "no ACLs");
+        add_to_report(&mut report, &found, "no ACLs");
         Ok(report)
     }
 }
@@ -226,7 +226,7 @@ impl Add {
             }
         }
         warn_of_owners(admin, &added).await;
-        tell(&mut report, &added, "nothing was added");
+        add_to_report(&mut report, &added, "nothing was added");
         let mut notes: Vec<String> = added.iter().filter_map(|acl| principal_warning(&acl.principal)).collect();
         notes.sort();
         notes.dedup();
@@ -253,7 +253,7 @@ fn principal_warning(principal: &str) -> Option<String> {
     (known != kind).then(|| format!("{principal} does not match {known}:{name}, because the type is case-sensitive."))
 }
 
-fn tell(report: &mut Report, acls: &[Acl], empty: &str) {
+fn add_to_report(report: &mut Report, acls: &[Acl], empty: &str) {
     let mut table = Table::new(&["PRINCIPAL", "HOST", "MAY", "OPERATION", "RESOURCE", "NAME"]);
     for acl in acls {
         table.row([

@@ -14,7 +14,7 @@ use traffic::changes::is_name;
 use types::SharedSort;
 use vltava_client::Admin;
 
-use crate::usage::{bytes_cell, tell_unknown};
+use crate::usage::{bytes_cell, print_unknown};
 
 /// The APIs and the topics that a row names. The JSON document has all.
 const SHOWN_VERSIONS: usize = 2;
@@ -115,7 +115,7 @@ impl Selection {
         let mut report = Report::new();
         report.table(&fitted(&rows, self.needed_columns(), terminal::width()), "no matching clients");
         report.set("clients", all.iter().map(document).collect::<Vec<_>>());
-        tell_unknown(&mut report, notes);
+        print_unknown(&mut report, notes);
         Ok(report)
     }
 

@@ -34,7 +34,7 @@ enum Verb {
   vltava quotas describe --ip-default --json")]
 struct Describe {
     #[command(flatten)]
-    whom: Whom,
+    entity_flags: EntityFlags,
 }
 
 /// Alter quotas. Other quotas keep their values.
@@ -50,7 +50,7 @@ Examples:
   vltava quotas alter --ip 10.0.0.7 --set connection_creation_rate=5")]
 struct Alter {
     #[command(flatten)]
-    whom: Whom,
+    entity_flags: EntityFlags,
     #[command(flatten)]
     changes: Changes,
     /// Validate the request without applying it.
@@ -60,7 +60,7 @@ struct Alter {
 
 /// The quota entity. A user and a client id together select that client id of that user.
 #[derive(Debug, Args)]
-struct Whom {
+struct EntityFlags {
     /// A user.
     #[arg(long, value_name = "NAME", conflicts_with = "user_default")]
     user: Option<String>,
@@ -116,7 +116,7 @@ fn limit(text: &str) -> Result<Limit, String> {
     Ok(Limit { doubt: health::doubts::setting(&key, &typed), key, number })
 }
 
-impl Whom {
+impl EntityFlags {
     fn entity(&self) -> QuotaEntity {
         let parts = [
             (QuotaEntityKind::User, &self.user, self.user_default),
@@ -142,7 +142,7 @@ impl Quotas {
 
 impl Describe {
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        let QuotaEntity(parts) = self.whom.entity();
+        let QuotaEntity(parts) = self.entity_flags.entity();
         let parts = parts.into_iter().map(|(kind, name)| (kind, name.map_or(QuotaMatch::Default, QuotaMatch::Exactly)));
         let filter = QuotaFilter { parts: parts.collect(), is_strict: false };
         let (mut report, mut documents) = (Report::new(), Vec::new());
@@ -161,7 +161,7 @@ impl Describe {
 
 impl Alter {
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        let entity = self.whom.entity();
+        let entity = self.entity_flags.entity();
         if entity.0.is_empty() {
             return Err(Failure::usage(
                 "no quota entity was given; use --user, --client-id, --ip or one of their -default flags".to_owned(),

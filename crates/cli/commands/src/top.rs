@@ -186,10 +186,10 @@ async fn screen(admin: &Admin, order: Order, rows: Option<u16>) -> Result<Report
 
     let loads = activity::load::combine(&mut reports);
     let (broker_rows, rows) = rows_for(loads.brokers.len());
-    tell_load(&mut report, loads, order, broker_rows, rows);
-    tell_topics(&mut report, topics, order, rows);
-    tell_clients(&mut report, activity::clients::combine(&mut reports).all, order, rows);
-    tell_groups(&mut report, reports, order, rows);
+    print_load(&mut report, loads, order, broker_rows, rows);
+    print_topics(&mut report, topics, order, rows);
+    print_clients(&mut report, activity::clients::combine(&mut reports).all, order, rows);
+    print_groups(&mut report, reports, order, rows);
     Ok(report)
 }
 
@@ -204,7 +204,7 @@ fn headline(reports: &Reports, topics: &[(String, TopicUsage)]) -> String {
 }
 
 /// The text for a single broker leaves its lines to the other lists.
-fn tell_load(report: &mut Report, loads: Loads, order: Order, broker_rows: usize, rows: usize) {
+fn print_load(report: &mut Report, loads: Loads, order: Order, broker_rows: usize, rows: usize) {
     // Records are not counted by partition.
     let weight = |[bytes_in, bytes_out]: [f32; 2]| order.weight([bytes_in, bytes_out, bytes_in]);
     let is_cluster = loads.brokers.len() > 1;
@@ -226,7 +226,7 @@ fn tell_load(report: &mut Report, loads: Loads, order: Order, broker_rows: usize
     report.set("partitions", partitions.iter().map(load::partition_document).collect::<Vec<_>>());
 }
 
-fn tell_topics(report: &mut Report, mut topics: Vec<(String, TopicUsage)>, order: Order, rows: usize) {
+fn print_topics(report: &mut Report, mut topics: Vec<(String, TopicUsage)>, order: Order, rows: usize) {
     topics.shared_sort_by(|(_, a), (_, b)| order.weight(b.rates).total_cmp(&order.weight(a.rates)));
 
     let mut table = Table::new(&["TOPIC", "IN/S", "OUT/S", "RECORDS/S"]);
@@ -245,7 +245,7 @@ fn tell_topics(report: &mut Report, mut topics: Vec<(String, TopicUsage)>, order
     report.set("topics", documents);
 }
 
-fn tell_clients(report: &mut Report, mut clients: Vec<Client>, order: Order, rows: usize) {
+fn print_clients(report: &mut Report, mut clients: Vec<Client>, order: Order, rows: usize) {
     clients.retain(|client| !is_own_node(client) && client.bytes_per_second() > 0.0);
     clients.shared_sort_by(|a, b| order.weight(b.rates).total_cmp(&order.weight(a.rates)));
     clients.truncate(rows);
@@ -268,7 +268,7 @@ fn tell_clients(report: &mut Report, mut clients: Vec<Client>, order: Order, row
     report.set("clients", clients.iter().map(crate::clients::document).collect::<Vec<_>>());
 }
 
-fn tell_groups(report: &mut Report, reports: Reports, order: Order, rows: usize) {
+fn print_groups(report: &mut Report, reports: Reports, order: Order, rows: usize) {
     let mut by_id: BTreeMap<String, GroupLag> = BTreeMap::new();
     for in_topic in reports.of_brokers.into_values().flat_map(|report| report.lags) {
         let group = by_id.entry(in_topic.group).or_default();

@@ -20,7 +20,7 @@ pub(crate) fn ago(at_ms: Option<TimestampMs>, now_ms: TimestampMs) -> String {
 }
 
 /// Says on standard error and in the document what the command cannot know.
-pub(crate) fn tell_unknown(report: &mut Report, notes: Vec<String>) {
+pub(crate) fn print_unknown(report: &mut Report, notes: Vec<String>) {
     for note in &notes {
         terminal::warn(&terminal::visible(note));
     }
@@ -40,7 +40,7 @@ pub(crate) fn add_to_document(document: &mut Value, topic: &TopicUsage) {
 }
 
 /// Prints the writers and readers of a topic, and adds them to its document.
-pub(crate) fn tell_users(report: &mut Report, document: &mut Value, usage: &Usage, name: &str) {
+pub(crate) fn print_users(report: &mut Report, document: &mut Value, usage: &Usage, name: &str) {
     let Some(topic) = usage.topics.get(name).filter(|_| !types::is_internal(name)) else { return };
     add_to_document(document, topic);
     document["users"] = topic.users.iter().map(user_document).collect();

@@ -317,7 +317,7 @@ impl Acls {
             all.extend(found(admin, filter).await?);
         }
         if self.principal.is_empty() {
-            tell(&all, printed);
+            print_result(&all, printed);
         }
         for principal in &self.principal {
             let principal = principal_of(principal)?;
@@ -325,7 +325,7 @@ impl Acls {
             let mut own = all.clone();
             own.values_mut().for_each(|entries| entries.retain(|entry| entry.principal == principal));
             own.retain(|_, entries| !entries.is_empty());
-            tell(&own, printed);
+            print_result(&own, printed);
         }
         Ok(())
     }
@@ -422,7 +422,7 @@ fn lines(entries: &[Entry]) -> String {
     lines.join("\n")
 }
 
-fn tell(all: &Entries, printed: &mut Printed) {
+fn print_result(all: &Entries, printed: &mut Printed) {
     for (about, entries) in all {
         printed.line(format!("Current ACLs for resource `{about}`:\n{}\n", lines(entries)));
     }

@@ -93,7 +93,7 @@ impl DumpLog {
             };
             dumped.map_err(|error| Failure::new(format!("cannot read {}: {error}", file.display())))?;
         }
-        mismatches.tell(&mut printed);
+        mismatches.print_result(&mut printed);
         Ok(printed)
     }
 
@@ -363,22 +363,24 @@ fn aborted(disk: &Disk, path: &Path, printed: &mut Printed) -> std::io::Result<(
 }
 
 impl Mismatches {
-    fn tell(&self, printed: &mut Printed) {
-        let mut tell = |all: &BTreeMap<PathBuf, Vec<(i64, i64)>>, title: &str, line: fn(i64, i64) -> String| {
+    fn print_result(&self, printed: &mut Printed) {
+        let mut print_result = |all: &BTreeMap<PathBuf, Vec<(i64, i64)>>, title: &str, line: fn(i64, i64) -> String| {
             for (path, pairs) in all {
                 printed.error(format!("{title}{}", path.display()));
                 // Kafka's tool puts each new pair in front.
                 pairs.iter().rev().for_each(|(first, second)| printed.error(line(*first, *second)));
             }
         };
-        tell(&self.index, "Mismatches in :", |index, log| format!("  Index offset: {index}, log offset: {log}"));
-        tell(&self.time_index, "Found timestamp mismatch in :", |index, log| {
+        print_result(&self.index, "Mismatches in :", |index, log| {
+            format!("  Index offset: {index}, log offset: {log}")
+        });
+        print_result(&self.time_index, "Found timestamp mismatch in :", |index, log| {
             format!("  Index timestamp: {index}, log timestamp: {log}")
         });
-        tell(&self.time_offset, "The following indexed offsets are not found in the log.\n", |index, log| {
+        print_result(&self.time_offset, "The following indexed offsets are not found in the log.\n", |index, log| {
             format!("  Indexed offset: {index}, found log offset: {log}")
         });
-        tell(&self.not_consecutive, "Non-consecutive offsets in ", |first, second| {
+        print_result(&self.not_consecutive, "Non-consecutive offsets in ", |first, second| {
             format!("  {first} is followed by {second}")
         });
     }

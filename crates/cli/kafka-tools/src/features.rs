@@ -91,8 +91,8 @@ impl Features {
             Verb::Upgrade(change) => change.run(Operation::Upgrade, &connect()?, &mut printed).await?,
             Verb::Downgrade(change) => change.run(Operation::Downgrade, &connect()?, &mut printed).await?,
             Verb::Disable(change) => change.run(Operation::Disable, &connect()?, &mut printed).await?,
-            Verb::VersionMapping(verb) => verb.tell(&mut printed)?,
-            Verb::FeatureDependencies(verb) => verb.tell(&mut printed)?,
+            Verb::VersionMapping(verb) => verb.print_result(&mut printed)?,
+            Verb::FeatureDependencies(verb) => verb.print_result(&mut printed)?,
         }
         Ok(printed)
     }
@@ -206,7 +206,7 @@ impl Change {
 }
 
 impl VersionMapping {
-    pub(crate) fn tell(&self, printed: &mut Printed) -> Result<(), Failure> {
+    pub(crate) fn print_result(&self, printed: &mut Printed) -> Result<(), Failure> {
         let name = self.release_version.as_deref();
         let version = name.map_or(Some(MetadataVersion::LATEST), MetadataVersion::from_name);
         let Some(version) = version else {
@@ -227,7 +227,7 @@ impl VersionMapping {
 }
 
 impl FeatureDependencies {
-    pub(crate) fn tell(&self, printed: &mut Printed) -> Result<(), Failure> {
+    pub(crate) fn print_result(&self, printed: &mut Printed) -> Result<(), Failure> {
         for text in &self.feature {
             let (name, level) = name_and_level(text)?;
             if name == METADATA_VERSION {

@@ -46,9 +46,9 @@ impl Storage {
         let mut printed = Printed::new();
         match self.verb {
             Verb::Info { config } => info(&config, &mut printed)?,
-            Verb::Format(how) => tell(&how.run()?, &mut printed),
-            Verb::VersionMapping(verb) => verb.tell(&mut printed)?,
-            Verb::FeatureDependencies(verb) => verb.tell(&mut printed)?,
+            Verb::Format(how) => print_result(&how.run()?, &mut printed),
+            Verb::VersionMapping(verb) => verb.print_result(&mut printed)?,
+            Verb::FeatureDependencies(verb) => verb.print_result(&mut printed)?,
             Verb::RandomUuid => printed.line(random_uuid()),
         }
         Ok(printed)
@@ -56,7 +56,7 @@ impl Storage {
 }
 
 /// Prints the message of Kafka's tool for the formatted directories, in the order of its hash map.
-fn tell(formatted: &Formatted, printed: &mut Printed) {
+fn print_result(formatted: &Formatted, printed: &mut Printed) {
     if formatted.directories.is_empty() {
         return printed.line("All of the log directories are already formatted.");
     }

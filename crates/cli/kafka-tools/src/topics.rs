@@ -276,7 +276,7 @@ impl Topics {
             false => BTreeSet::new(),
         };
         for outcome in outcomes {
-            self.tell(printed, &outcome.map_err(|error| message(&error))?, &live);
+            self.print_result(printed, &outcome.map_err(|error| message(&error))?, &live);
         }
         Ok(())
     }
@@ -291,7 +291,7 @@ impl Topics {
         }
     }
 
-    fn tell(&self, printed: &mut Printed, described: &DescribedTopic, live: &BTreeSet<i32>) {
+    fn print_result(&self, printed: &mut Printed, described: &DescribedTopic, live: &BTreeSet<i32>) {
         let unwell = self.unwell();
         let set = described.configs.iter().filter(|entry| entry.source != ConfigSource::Default);
         if !unwell.asked() && (!self.topics_with_overrides || set.count() > 0) {

@@ -52,12 +52,12 @@ impl Stop {
             done = &mut work => return Some(done),
             () = self.asked() => {}
         }
-        let patience = self.asked.unwrap_or_else(Instant::now) + GRACE;
+        let deadline = self.asked.unwrap_or_else(Instant::now) + GRACE;
         tokio::select! {
             biased;
             done = work => Some(done),
             () = self.signal() => None,
-            () = tokio::time::sleep_until(patience) => None,
+            () = tokio::time::sleep_until(deadline) => None,
         }
     }
 

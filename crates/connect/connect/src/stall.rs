@@ -11,42 +11,42 @@ use tokio::time::{Instant, sleep, timeout};
 use vltava_client::environment::{clock, random};
 
 /// A request to Kafka that takes longer is stalled. A change of the leader takes less.
-pub(crate) const KAFKA_PATIENCE: Duration = Duration::from_secs(7);
+pub(crate) const KAFKA_STALL_TIMEOUT: Duration = Duration::from_secs(7);
 /// An operation is stalled when it fails this long after its first failure.
-const RETRY_PATIENCE: Duration = Duration::from_secs(4);
+const RETRY_STALL_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Awaits `work`. If that takes longer than the timeout `patience`, it raises a condition until `work` returns.
+/// Awaits `work`. If that takes longer than `stall_timeout`, it raises a condition until `work` returns.
 pub(crate) async fn watch<T>(
     conditions: &Conditions,
-    patience: Duration,
+    stall_timeout: Duration,
     condition: impl FnOnce() -> Condition,
     work: impl Future<Output = T>,
 ) -> T {
     let mut work = pin!(work);
-    if let Ok(outcome) = timeout(patience, &mut work).await {
+    if let Ok(outcome) = timeout(stall_timeout, &mut work).await {
         return outcome;
     }
     let raiser = conditions.raiser();
-    raiser.raise_now(condition().since(ms_before_now(patience)));
+    raiser.raise_now(condition().since(ms_before_now(stall_timeout)));
     work.await
 }
 
 /// Runs beside a call that may wait for data without a limit. Holds a condition while the call has not been idle for
-/// `patience`.
+/// `stall_timeout`.
 pub(crate) async fn watch_unless_idle(
     conditions: &Conditions,
-    patience: Duration,
+    stall_timeout: Duration,
     condition: impl Fn() -> Condition,
     was_idle: impl Fn() -> bool,
 ) -> Infallible {
     let mut idle_at = Instant::now();
     let mut raiser = None;
     loop {
-        sleep(patience / 4).await;
+        sleep(stall_timeout / 4).await;
         if was_idle() {
             idle_at = Instant::now();
             raiser = None;
-        } else if raiser.is_none() && idle_at.elapsed() >= patience {
+        } else if raiser.is_none() && idle_at.elapsed() >= stall_timeout {
             raiser.insert(conditions.raiser()).raise_now(condition().since(ms_before_now(idle_at.elapsed())));
         }
     }
@@ -69,7 +69,7 @@ impl Stall {
     pub fn failed(&mut self, conditions: &Conditions, condition: impl FnOnce() -> Condition) -> bool {
         let begin = || Series { first: Instant::now(), first_ms: clock().now_ms(), raiser: conditions.raiser() };
         let series = self.0.get_or_insert_with(begin);
-        let is_stalled = series.first.elapsed() >= RETRY_PATIENCE;
+        let is_stalled = series.first.elapsed() >= RETRY_STALL_TIMEOUT;
         if is_stalled {
             series.raiser.raise_now(condition().since(series.first_ms));
         }
@@ -111,7 +111,7 @@ mod tests {
         let conditions = new_conditions("http://worker");
         let mut stall = Stall::default();
         assert!(!stall.failed(&conditions, stalled));
-        tokio::time::advance(RETRY_PATIENCE).await;
+        tokio::time::advance(RETRY_STALL_TIMEOUT).await;
         assert_eq!(conditions.count(), 0);
         assert!(stall.failed(&conditions, stalled));
         assert_eq!(conditions.list().conditions.len(), 1);
@@ -126,13 +126,13 @@ mod tests {
         let steps = async {
             for (idle, expected) in [(true, 0), (false, 1), (true, 0), (false, 1)] {
                 is_idle.set(idle);
-                sleep(KAFKA_PATIENCE * 2).await;
+                sleep(KAFKA_STALL_TIMEOUT * 2).await;
                 assert_eq!(conditions.list().conditions.len(), expected);
             }
         };
         tokio::select! {
             () = steps => {}
-            never = watch_unless_idle(&conditions, KAFKA_PATIENCE, stalled, || is_idle.get()) => match never {},
+            never = watch_unless_idle(&conditions, KAFKA_STALL_TIMEOUT, stalled, || is_idle.get()) => match never {},
         }
         assert_eq!(conditions.count(), 0);
     }
@@ -140,12 +140,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slow_call_holds_the_condition_until_it_returns() {
         let conditions = new_conditions("http://worker");
-        for (time, expected) in [(KAFKA_PATIENCE / 2, 0), (KAFKA_PATIENCE * 2, 1)] {
+        for (time, expected) in [(KAFKA_STALL_TIMEOUT / 2, 0), (KAFKA_STALL_TIMEOUT * 2, 1)] {
             let work = async {
                 sleep(time).await;
                 conditions.list().conditions.len()
             };
-            assert_eq!(watch(&conditions, KAFKA_PATIENCE, stalled, work).await, expected);
+            assert_eq!(watch(&conditions, KAFKA_STALL_TIMEOUT, stalled, work).await, expected);
             assert_eq!(conditions.count(), 0);
         }
     }

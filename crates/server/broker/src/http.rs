@@ -171,7 +171,7 @@ async fn health(State(probes): State<Arc<Probes>>) -> (StatusCode, String) {
     // In an outage of the store, the brokers still serve all other topics, and a load balancer must keep them.
     let is_outage =
         !node.fitness.has_fit_peer() && node.fitness.problems().iter().all(|it| it.cause == Cause::DeniedStore);
-    match unfitness(node) {
+    match health_problems(node) {
         Some(reason) if !is_outage => (StatusCode::SERVICE_UNAVAILABLE, format!("not serving: {reason}\n")),
         _ if !is_serving(node) || lacks_token_keys(node) => not_serving,
         reason => ok(reason),
@@ -179,7 +179,7 @@ async fn health(State(probes): State<Arc<Probes>>) -> (StatusCode, String) {
 }
 
 /// The cause and the remedy of each problem; `None` for a fit node.
-fn unfitness(node: &Node) -> Option<String> {
+fn health_problems(node: &Node) -> Option<String> {
     let problems = node.fitness.problems();
     let texts = problems.iter().map(|it| format!("{}: {}; {}", it.cause.name(), it.describe(), it.cause.remedy()));
     (!problems.is_empty()).then(|| texts.collect::<Vec<_>>().join("\n"))
@@ -199,7 +199,7 @@ async fn live() -> &'static str {
 /// holds. It is a parameter and not a route, so that a probe also works with an image that does not know it.
 async fn ready(State(probes): State<Arc<Probes>>, uri: Uri) -> (StatusCode, String) {
     let node = probes.node.get().filter(|_| uri.query() == Some("in-sync"));
-    let problem = node.and_then(|node| unfitness(node));
+    let problem = node.and_then(|node| health_problems(node));
     let readiness = match (probes.readiness(), node) {
         // A fault that all brokers share must not take all of them out of service.
         (Ok(()), Some(node)) if problem.is_some() && node.fitness.has_fit_peer() => Err(String::new()),

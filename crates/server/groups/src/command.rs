@@ -110,7 +110,7 @@ pub enum Answer {
 impl Answer {
     /// The error response of the same type, for a failure of the log or the driver with this `code`.
     pub(crate) fn refused(self, code: ErrorCode) -> Answer {
-        let told = client_error(code);
+        let reported = client_error(code);
         match self {
             // Heartbeats that a producer's commit has released have nothing to do with that producer.
             held @ (Answer::Heartbeat(_) | Answer::ConsumerHeartbeat(_))
@@ -118,38 +118,42 @@ impl Answer {
             {
                 held
             }
-            Answer::Join(answer) => Answer::Join(JoinAnswer::refused(told, answer.member_id)),
-            Answer::Sync(_) => Answer::Sync(SyncAnswer::refused(told)),
+            Answer::Join(answer) => Answer::Join(JoinAnswer::refused(reported, answer.member_id)),
+            Answer::Sync(_) => Answer::Sync(SyncAnswer::refused(reported)),
             // A member of a group that is still loading is not at risk, because its session starts after the load.
             Answer::Heartbeat(_) if code == ErrorCode::CoordinatorLoadInProgress => Answer::Heartbeat(ErrorCode::None),
-            Answer::Heartbeat(_) => Answer::Heartbeat(told),
-            Answer::ConsumerHeartbeat(_) => Answer::ConsumerHeartbeat(ConsumerHeartbeatAnswer::refused(told.into())),
+            Answer::Heartbeat(_) => Answer::Heartbeat(reported),
+            Answer::ConsumerHeartbeat(_) => {
+                Answer::ConsumerHeartbeat(ConsumerHeartbeatAnswer::refused(reported.into()))
+            }
             Answer::DescribeConsumers(groups) => {
                 let failed =
-                    |group: ConsumerGroupDescription| ConsumerGroupDescription::failed(group.group_id, told, None);
+                    |group: ConsumerGroupDescription| ConsumerGroupDescription::failed(group.group_id, reported, None);
                 Answer::DescribeConsumers(groups.into_iter().map(failed).collect())
             }
             Answer::StreamsHeartbeat(_) => {
-                Answer::StreamsHeartbeat(Box::new(StreamsHeartbeatAnswer { error: told, ..Default::default() }))
+                Answer::StreamsHeartbeat(Box::new(StreamsHeartbeatAnswer { error: reported, ..Default::default() }))
             }
-            Answer::DescribeStreams(_) => Answer::DescribeStreams(Err((told, None))),
-            Answer::Share(_) => Answer::Share(ShareAnswer::Error(told, None)),
-            Answer::Leave(_) => Answer::Leave(LeaveAnswer { error: told, members: Vec::new() }),
-            Answer::Describe(groups) => {
-                Answer::Describe(groups.into_iter().map(|group| DescribedGroup::failed(group.group_id, told)).collect())
-            }
-            Answer::List(_) => Answer::List(Err(told)),
-            Answer::DeleteGroups(groups) => {
-                Answer::DeleteGroups(groups.into_iter().map(|group| DeletedGroup { error: told, ..group }).collect())
-            }
+            Answer::DescribeStreams(_) => Answer::DescribeStreams(Err((reported, None))),
+            Answer::Share(_) => Answer::Share(ShareAnswer::Error(reported, None)),
+            Answer::Leave(_) => Answer::Leave(LeaveAnswer { error: reported, members: Vec::new() }),
+            Answer::Describe(groups) => Answer::Describe(
+                groups.into_iter().map(|group| DescribedGroup::failed(group.group_id, reported)).collect(),
+            ),
+            Answer::List(_) => Answer::List(Err(reported)),
+            Answer::DeleteGroups(groups) => Answer::DeleteGroups(
+                groups.into_iter().map(|group| DeletedGroup { error: reported, ..group }).collect(),
+            ),
             Answer::CommitOffsets(topics) => {
-                Answer::CommitOffsets(topics.into_iter().map(|topic| topic.failed(told)).collect())
+                Answer::CommitOffsets(topics.into_iter().map(|topic| topic.failed(reported)).collect())
             }
             Answer::FetchOffsets(groups) => Answer::FetchOffsets(
                 groups.into_iter().map(|group| FetchedGroup::failed(group.group_id, fetch_code(code))).collect(),
             ),
-            Answer::DeleteOffsets(_) => Answer::DeleteOffsets(DeleteOffsetsAnswer { error: told, topics: Vec::new() }),
-            Answer::Done(_) => Answer::Done(told),
+            Answer::DeleteOffsets(_) => {
+                Answer::DeleteOffsets(DeleteOffsetsAnswer { error: reported, topics: Vec::new() })
+            }
+            Answer::Done(_) => Answer::Done(reported),
         }
     }
 }
@@ -172,7 +176,7 @@ fn client_error(code: ErrorCode) -> ErrorCode {
 fn fetch_code(code: ErrorCode) -> ErrorCode {
     match client_error(code) {
         ErrorCode::CoordinatorNotAvailable if code != ErrorCode::CoordinatorNotAvailable => ErrorCode::NotCoordinator,
-        told => told,
+        reported => reported,
     }
 }
 
@@ -182,10 +186,10 @@ mod tests {
 
     #[test]
     fn log_errors_become_coordinator_errors() {
-        let told = Answer::Heartbeat(ErrorCode::None).refused(ErrorCode::NotLeaderOrFollower);
-        assert_eq!(told, Answer::Heartbeat(ErrorCode::NotCoordinator));
-        let told = Answer::Done(ErrorCode::None).refused(ErrorCode::NotEnoughReplicas);
-        assert_eq!(told, Answer::Done(ErrorCode::CoordinatorNotAvailable));
+        let reported = Answer::Heartbeat(ErrorCode::None).refused(ErrorCode::NotLeaderOrFollower);
+        assert_eq!(reported, Answer::Heartbeat(ErrorCode::NotCoordinator));
+        let reported = Answer::Done(ErrorCode::None).refused(ErrorCode::NotEnoughReplicas);
+        assert_eq!(reported, Answer::Done(ErrorCode::CoordinatorNotAvailable));
     }
 
     #[test]
@@ -196,8 +200,8 @@ mod tests {
 
     #[test]
     fn a_heartbeat_to_a_loading_group_succeeds() {
-        let told = Answer::Heartbeat(ErrorCode::None).refused(ErrorCode::CoordinatorLoadInProgress);
-        assert_eq!(told, Answer::Heartbeat(ErrorCode::None));
+        let reported = Answer::Heartbeat(ErrorCode::None).refused(ErrorCode::CoordinatorLoadInProgress);
+        assert_eq!(reported, Answer::Heartbeat(ErrorCode::None));
     }
 
     #[test]

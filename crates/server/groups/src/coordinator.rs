@@ -1,4 +1,5 @@
-//! `GroupCoordinator`, the ledger of one partition of `__consumer_offsets`, and `Turn`, the context of one decision.
+//! `GroupCoordinator`, the ledger of one partition of `__consumer_offsets`, and `DecisionContext`, the context of one
+//! decision.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -7,10 +8,10 @@ use std::time::Duration;
 use machine::{Ledger, Now, Ticket};
 use types::{ErrorCode, Str};
 
-use crate::classic::{ClassicGroup, GroupTurn};
+use crate::budget::WriteBudget;
+use crate::classic::{ClassicGroup, GroupContext};
 use crate::consumer::{ConsumerEntry, ConsumerGroup, ConsumerRecord};
 use crate::offsets::{OffsetAndMetadata, Offsets, PendingOffsets};
-use crate::room::Room;
 use crate::share::{ShareGroup, ShareRecord};
 use crate::streams::{StreamsGroup, StreamsRecord};
 use crate::timers::Timer;
@@ -43,15 +44,15 @@ impl GroupCoordinator {
     /// than `group.max.size` rebalances.
     pub fn resume(&self, options: GroupOptions, now: Now) -> Soft {
         let mut soft = Soft::new(options, now);
-        let mut turn = Turn::begin(self, &mut soft, now);
+        let mut context = DecisionContext::begin(self, &mut soft, now);
         for (id, stored) in &self.groups {
             if !stored.members.is_empty() {
-                turn.open_group(id).resume();
+                context.open_group(id).resume();
             }
         }
-        self.consumers.iter().for_each(|(id, group)| turn.resume_consumers(id, group));
-        self.streams.iter().for_each(|(id, group)| turn.resume_streams(id, group));
-        self.shares.iter().for_each(|(id, group)| turn.resume_share(id, group));
+        self.consumers.iter().for_each(|(id, group)| context.resume_consumers(id, group));
+        self.streams.iter().for_each(|(id, group)| context.resume_streams(id, group));
+        self.shares.iter().for_each(|(id, group)| context.resume_share(id, group));
         soft
     }
 
@@ -110,44 +111,44 @@ impl Ledger for GroupCoordinator {
     type Soft = Soft;
 
     fn decide(&self, soft: &mut Soft, now: Now, ticket: Ticket, command: Command) -> Decision {
-        let mut turn = Turn::begin(self, soft, now);
+        let mut context = DecisionContext::begin(self, soft, now);
         match command {
-            Command::Join(command) => turn.join(ticket, command),
-            Command::Sync(command) => turn.sync(ticket, command),
-            Command::Heartbeat(command) => turn.heartbeat(ticket, command),
+            Command::Join(command) => context.join(ticket, command),
+            Command::Sync(command) => context.sync(ticket, command),
+            Command::Heartbeat(command) => context.heartbeat(ticket, command),
             Command::ReleaseHeartbeat { group_id, member_id, held } => {
-                turn.release_heartbeat(&group_id, &member_id, held);
-                turn.release_held_consumer(&group_id, &member_id, held);
-                turn.answer(ticket, Answer::Done(ErrorCode::None));
+                context.release_heartbeat(&group_id, &member_id, held);
+                context.release_held_consumer(&group_id, &member_id, held);
+                context.answer(ticket, Answer::Done(ErrorCode::None));
             }
-            Command::Leave(command) => turn.leave(ticket, command),
-            Command::ConsumerHeartbeat(command) => turn.consumer_heartbeat(ticket, command),
-            Command::DescribeConsumers(command) => turn.describe_consumers(ticket, command),
-            Command::StreamsHeartbeat(command) => turn.streams_heartbeat(ticket, &command),
-            Command::DescribeStreams(group_id) => turn.describe_streams(ticket, &group_id),
-            Command::Share(group_id, command) => turn.share_command(ticket, &group_id, command),
+            Command::Leave(command) => context.leave(ticket, command),
+            Command::ConsumerHeartbeat(command) => context.consumer_heartbeat(ticket, command),
+            Command::DescribeConsumers(command) => context.describe_consumers(ticket, command),
+            Command::StreamsHeartbeat(command) => context.streams_heartbeat(ticket, &command),
+            Command::DescribeStreams(group_id) => context.describe_streams(ticket, &group_id),
+            Command::Share(group_id, command) => context.share_command(ticket, &group_id, command),
             Command::TopicsChanged(names) => {
-                turn.share_topics_changed(&names);
-                turn.streams_topics_changed(&names);
-                turn.topics_changed(ticket, &names);
+                context.share_topics_changed(&names);
+                context.streams_topics_changed(&names);
+                context.topics_changed(ticket, &names);
             }
-            Command::Describe(command) => turn.describe(ticket, command),
-            Command::List(command) => turn.list(ticket, &command),
-            Command::DeleteGroups(command) => turn.delete_groups(ticket, command),
-            Command::CommitOffsets(command) => turn.commit_offsets(ticket, command),
-            Command::FetchOffsets(command) => turn.fetch_offsets(ticket, command),
-            Command::DeleteOffsets(command) => turn.delete_offsets(ticket, command),
+            Command::Describe(command) => context.describe(ticket, command),
+            Command::List(command) => context.list(ticket, &command),
+            Command::DeleteGroups(command) => context.delete_groups(ticket, command),
+            Command::CommitOffsets(command) => context.commit_offsets(ticket, command),
+            Command::FetchOffsets(command) => context.fetch_offsets(ticket, command),
+            Command::DeleteOffsets(command) => context.delete_offsets(ticket, command),
             Command::TopicsDeleted(topics) => {
-                turn.find_deleted_share_topics();
-                turn.topics_deleted(ticket, topics);
+                context.find_deleted_share_topics();
+                context.topics_deleted(ticket, topics);
             }
             Command::EndTransaction { producer, coordinator_epoch, committed } => {
-                turn.out.records.push(GroupRecord::EndTransaction { producer, coordinator_epoch, committed });
-                turn.answer(ticket, Answer::Done(ErrorCode::None));
+                context.out.records.push(GroupRecord::EndTransaction { producer, coordinator_epoch, committed });
+                context.answer(ticket, Answer::Done(ErrorCode::None));
             }
         }
-        turn.soft.tally.note(&turn.out.records, false);
-        turn.out
+        context.soft.tally.note(&context.out.records, false);
+        context.out
     }
 
     fn apply(&mut self, record: &GroupRecord) {
@@ -197,22 +198,22 @@ impl Ledger for GroupCoordinator {
     }
 
     fn expire(&self, soft: &mut Soft, now: Now) -> Decision {
-        let mut turn = Turn::begin(self, soft, now);
-        let mut room = Room::new(&turn.soft.options);
+        let mut context = DecisionContext::begin(self, soft, now);
+        let mut budget = WriteBudget::new(&context.soft.options);
         // A timer that is rescheduled for this same moment waits for the next call, so that this call terminates.
-        for _ in 0..turn.soft.timers.count_due(now.monotonic) {
-            let Some(timer) = turn.soft.timers.pop_due(now.monotonic) else { break };
-            let (written, is_cleanup) = (turn.out.records.len(), matches!(timer, Timer::Cleanup));
-            turn.fire(timer);
-            let written = &turn.out.records[written..];
-            turn.soft.tally.note(written, is_cleanup);
+        for _ in 0..context.soft.timers.count_due(now.monotonic) {
+            let Some(timer) = context.soft.timers.pop_due(now.monotonic) else { break };
+            let (written, is_cleanup) = (context.out.records.len(), matches!(timer, Timer::Cleanup));
+            context.fire(timer);
+            let written = &context.out.records[written..];
+            context.soft.tally.note(written, is_cleanup);
             // A change of a topic that all groups read makes all of them write. The remaining ones follow in the next
             // call.
-            if !written.iter().all(|record| room.admits(record)) {
+            if !written.iter().all(|record| budget.admits(record)) {
                 break;
             }
         }
-        turn.out
+        context.out
     }
 
     fn refuse(answer: Answer, code: ErrorCode) -> Answer {
@@ -334,9 +335,8 @@ impl GroupCoordinator {
     }
 }
 
-/// A turn: the context of one decision, with the durable state to read, the soft state to change, and the output so
-/// far.
-pub(crate) struct Turn<'a> {
+/// The context of one decision, with the durable state to read, the soft state to change, and the output so far.
+pub(crate) struct DecisionContext<'a> {
     pub(crate) durable: &'a GroupCoordinator,
     pub(crate) soft: &'a mut Soft,
     pub(crate) now: Now,
@@ -349,8 +349,8 @@ pub(crate) struct Turn<'a> {
     pub(crate) share_drafts: BTreeMap<Str, Option<ShareGroup>>,
 }
 
-impl<'a> Turn<'a> {
-    fn begin(durable: &'a GroupCoordinator, soft: &'a mut Soft, now: Now) -> Turn<'a> {
+impl<'a> DecisionContext<'a> {
+    fn begin(durable: &'a GroupCoordinator, soft: &'a mut Soft, now: Now) -> DecisionContext<'a> {
         while let Some(id) = soft.idle.pop_first() {
             // The group's record is applied by now, and describes it fully.
             if soft.groups.get(id.as_str()).is_some_and(ClassicGroup::is_idle) {
@@ -360,7 +360,7 @@ impl<'a> Turn<'a> {
         // The removals of the last decision are in the log.
         soft.cleared_topics.clear();
         durable.share_usage(soft);
-        Turn {
+        DecisionContext {
             durable,
             soft,
             now,
@@ -373,8 +373,8 @@ impl<'a> Turn<'a> {
 
     fn fire(&mut self, timer: Timer) {
         match timer {
-            Timer::Join(group_id) => self.with_living(&group_id, |mut group| group.join_phase_ended()),
-            Timer::Sync(group_id) => self.with_living(&group_id, |mut group| group.sync_phase_ended()),
+            Timer::Join(group_id) => self.with_live_group(&group_id, |mut group| group.join_phase_ended()),
+            Timer::Sync(group_id) => self.with_live_group(&group_id, |mut group| group.sync_phase_ended()),
             Timer::Session { group, member } if self.consumer_group(&group).is_some() => {
                 self.fence_consumer(&group, &member, Timeout::Session);
             }
@@ -383,11 +383,11 @@ impl<'a> Turn<'a> {
             Timer::ClassicSync { group, member } => self.fence_consumer(&group, &member, Timeout::Sync),
             Timer::Consumers(group_id) => self.reconcile_consumers(&group_id),
             Timer::Session { group, member } => {
-                self.with_living(&group, |mut group| group.session_ended(&member));
+                self.with_live_group(&group, |mut group| group.session_ended(&member));
             }
             Timer::HeldHeartbeat { group, member } => {
                 self.release_consumer(&group, &member);
-                self.with_living(&group, |mut group| group.answer_held_heartbeat(&member, ErrorCode::None));
+                self.with_live_group(&group, |mut group| group.complete_held_heartbeat(&member, ErrorCode::None));
             }
             Timer::StreamsSession { group, member } => self.fence_streams_member(&group, &member, Timeout::Session),
             Timer::StreamsRevocation { group, member } => {
@@ -435,9 +435,9 @@ impl<'a> Turn<'a> {
     }
 
     /// A group with members or pending members.
-    pub(crate) fn living_group(&mut self, group_id: &str) -> Option<GroupTurn<'_>> {
+    pub(crate) fn live_group(&mut self, group_id: &str) -> Option<GroupContext<'_>> {
         let group = self.soft.groups.get_mut(group_id)?;
-        Some(GroupTurn {
+        Some(GroupContext {
             group,
             timers: &mut self.soft.timers,
             options: &self.soft.options,
@@ -450,7 +450,7 @@ impl<'a> Turn<'a> {
     }
 
     /// The group's in-memory state, which is created from its record or as a new group if necessary.
-    pub(crate) fn open_group(&mut self, group_id: &Str) -> GroupTurn<'_> {
+    pub(crate) fn open_group(&mut self, group_id: &Str) -> GroupContext<'_> {
         let stored = self.durable.groups.get(group_id.as_str());
         let key = match self.soft.groups.get_key_value(group_id.as_str()) {
             Some((key, _)) => key.clone(),
@@ -466,7 +466,7 @@ impl<'a> Turn<'a> {
             group.count_in(usage);
             group
         });
-        GroupTurn {
+        GroupContext {
             group,
             timers: &mut self.soft.timers,
             options: &self.soft.options,
@@ -479,8 +479,8 @@ impl<'a> Turn<'a> {
     }
 
     /// Runs `act` on a group that has in-memory state, and marks the group for release if it is idle afterwards.
-    pub(crate) fn with_living<R: Default>(&mut self, group_id: &str, act: impl FnOnce(GroupTurn<'_>) -> R) -> R {
-        let Some(group) = self.living_group(group_id) else { return R::default() };
+    pub(crate) fn with_live_group<R: Default>(&mut self, group_id: &str, act: impl FnOnce(GroupContext<'_>) -> R) -> R {
+        let Some(group) = self.live_group(group_id) else { return R::default() };
         let result = act(group);
         self.note_idle(group_id);
         result

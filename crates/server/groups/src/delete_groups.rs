@@ -9,9 +9,9 @@ use std::collections::{BTreeSet, VecDeque};
 use machine::Ticket;
 use types::{ErrorCode, Str};
 
+use crate::budget::WriteBudget;
 use crate::classic::GroupState;
-use crate::coordinator::Turn;
-use crate::room::Room;
+use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 use crate::{Answer, GroupRecord};
 
@@ -56,7 +56,7 @@ impl Deletion {
     }
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn delete_groups(&mut self, ticket: Ticket, command: DeleteGroups) {
         let deletion = Deletion::new(ticket, command.group_ids);
         if self.soft.deletions.len() >= self.soft.options.max_pending_deletions {
@@ -73,10 +73,10 @@ impl Turn<'_> {
 
     /// Removes as much as one decision may write; the rest follows at once.
     pub(crate) fn continue_deletions(&mut self) {
-        let mut room = Room::new(&self.soft.options);
+        let mut budget = WriteBudget::new(&self.soft.options);
         while let Some(mut deletion) = self.soft.deletions.pop_front() {
             while let Some(group_id) = deletion.left.pop_front() {
-                let Some(error) = self.delete_group(&group_id, &mut room) else {
+                let Some(error) = self.delete_group(&group_id, &mut budget) else {
                     deletion.left.push_front(group_id);
                     self.soft.deletions.push_front(deletion);
                     self.soft.timers.schedule(Timer::Deletions, self.now.monotonic);
@@ -90,17 +90,17 @@ impl Turn<'_> {
     }
 
     /// Deletes a group and returns the result; `None` if the rest of it does not fit into this decision.
-    fn delete_group(&mut self, group_id: &Str, room: &mut Room) -> Option<ErrorCode> {
+    fn delete_group(&mut self, group_id: &Str, budget: &mut WriteBudget) -> Option<ErrorCode> {
         if !self.has_group(group_id) {
             // If the deletion had begun, the last offsets have expired since, and the group with them.
             let is_begun = self.soft.is_being_deleted(group_id);
             return Some(if is_begun { ErrorCode::None } else { ErrorCode::GroupIdNotFound });
         }
         if self.share_group(group_id).is_some() {
-            return self.delete_share_group(group_id, room);
+            return self.delete_share_group(group_id, budget);
         }
-        let living = self.soft.groups.get(group_id.as_str());
-        if living.is_some_and(|group| group.state() != GroupState::Empty) {
+        let live = self.soft.groups.get(group_id.as_str());
+        if live.is_some_and(|group| group.state() != GroupState::Empty) {
             return Some(ErrorCode::NonEmptyGroup);
         }
         let is_consumer = self.consumer_group(group_id).is_some();
@@ -116,7 +116,7 @@ impl Turn<'_> {
         };
         let records = durable.offset_tombstones(group_id).chain(last);
         for record in records {
-            if !room.admits(&record) {
+            if !budget.admits(&record) {
                 self.soft.deleting = Some(group_id.clone());
                 return None;
             }

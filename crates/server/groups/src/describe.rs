@@ -8,7 +8,7 @@ use types::{ErrorCode, Str};
 
 use crate::Answer;
 use crate::classic::{ClassicGroup, GroupState};
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 
 /// A request to describe groups.
 #[derive(Clone, Debug, PartialEq)]
@@ -76,7 +76,7 @@ impl DescribedGroup {
         DescribedGroup { error_message: message, ..DescribedGroup::failed(group_id, error) }
     }
 
-    fn living(group: &ClassicGroup) -> DescribedGroup {
+    fn live(group: &ClassicGroup) -> DescribedGroup {
         let stable_protocol = match group.state() {
             GroupState::Stable => group.protocol_name.clone(),
             _ => None,
@@ -101,7 +101,7 @@ impl DescribedGroup {
     }
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn describe(&mut self, ticket: Ticket, command: DescribeGroups) {
         let is_error = command.reports_missing_group;
         let groups = command.group_ids.into_iter().map(|group_id| self.describe_group(group_id, is_error)).collect();
@@ -110,7 +110,7 @@ impl Turn<'_> {
 
     fn describe_group(&self, group_id: Str, missing_is_error: bool) -> DescribedGroup {
         if let Some(group) = self.soft.groups.get(group_id.as_str()) {
-            return DescribedGroup::living(group);
+            return DescribedGroup::live(group);
         }
         match self.durable.groups.get(group_id.as_str()) {
             Some(stored) => DescribedGroup {

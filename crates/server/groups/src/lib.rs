@@ -1,8 +1,8 @@
 //! Consumer groups and their offsets as a ledger: one `GroupCoordinator` per partition of `__consumer_offsets`.
 //!
 //! ```text
-//!  Command ──> Turn (coordinator.rs) ──> classic/{join,sync,heartbeat,leave}.rs   members come and go
-//!                                        offsets/{commit,fetch,delete,expire}.rs  how far they have read
+//!  Command ──> DecisionContext ────────> classic/{join,sync,heartbeat,leave}.rs   membership of classic groups
+//!              (coordinator.rs)          offsets/{commit,fetch,delete,expire}.rs  committed offsets
 //!                                        consumer/                                groups that the coordinator assigns
 //!                                        streams/                                 streams groups (KIP-1071)
 //!                                        share/                                   share groups (KIP-932)
@@ -11,7 +11,7 @@
 //! ```
 //!
 //! The durable state is in the log: a group's last persisted generation (`StoredGroup`) and its offsets. `Soft` has the
-//! rest, in memory only: state machines, waiting requests, sessions and timers. It holds only *living* groups, which
+//! rest, in memory only: state machines, waiting requests, sessions and timers. It holds only *live* groups, which
 //! have members or pending members. An empty group exists only as its record until the next join.
 //!
 //! The driver must follow these rules:
@@ -24,6 +24,7 @@
 //!   releases it; before any other request on that connection the driver sends `Command::ReleaseHeartbeat`.
 
 mod batch_size;
+mod budget;
 mod census;
 mod classic;
 mod codec;
@@ -39,7 +40,6 @@ mod offsets;
 mod options;
 mod overview;
 mod record;
-mod room;
 mod share;
 mod soft;
 mod stored;

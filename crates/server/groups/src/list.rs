@@ -7,7 +7,7 @@ use types::Str;
 
 use crate::Answer;
 use crate::classic::{CONSUMER, GroupState};
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 
 /// The type of a group, which is the protocol of its members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub struct ListedGroup {
     pub state: &'static str,
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn list(&mut self, ticket: Ticket, command: &ListGroups) {
         let is_wanted = |kind: GroupType| {
             command.types.is_empty() || command.types.iter().any(|wanted| wanted.eq_ignore_ascii_case(kind.name()))
@@ -80,10 +80,10 @@ impl Turn<'_> {
     }
 
     fn list_classic(&self) -> impl Iterator<Item = ListedGroup> {
-        // Every living group is stored as well, from the record that its first join wrote.
+        // Every live group is stored as well, from the record that its first join wrote.
         self.durable.groups.iter().map(|(group_id, stored)| {
             let (state, protocol_type) = match self.soft.groups.get(group_id.as_str()) {
-                Some(living) => (living.state(), &living.protocol_type),
+                Some(live) => (live.state(), &live.protocol_type),
                 None => (GroupState::Empty, &stored.protocol_type),
             };
             ListedGroup {

@@ -68,7 +68,7 @@ impl GroupCoordinator {
         } else {
             let stored = self.groups.get(group_id)?;
             let (state, protocol_type, members) = match soft.groups.get(group_id.as_str()) {
-                Some(living) => (living.state(), &living.protocol_type, living.members.len()),
+                Some(live) => (live.state(), &live.protocol_type, live.members.len()),
                 None => (GroupState::Empty, &stored.protocol_type, 0),
             };
             (GroupType::Classic, protocol_type.clone().unwrap_or_default(), state.name(), members)

@@ -1,4 +1,4 @@
-//! `Soft`: the state that a coordinator keeps only in memory: living groups, waiting requests and timers.
+//! `Soft`: the state that a coordinator keeps only in memory: live groups, waiting requests and timers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -9,12 +9,12 @@ use machine::{Now, Share, Ticket};
 use types::{ErrorCode, Str};
 
 use crate::classic::ClassicGroup;
-use crate::consumer::{ConsumerHeartbeatAnswer, LivingMembers, NoTopics, Topics};
+use crate::consumer::{ConsumerHeartbeatAnswer, LiveMembers, NoTopics, Topics};
 use crate::delete_groups::Deletion;
 use crate::events::{Events, GroupEvent};
 use crate::offsets::DeletedTopic;
-use crate::share::LivingShare;
-use crate::streams::LivingStreams;
+use crate::share::LiveShareGroup;
+use crate::streams::LiveStreamsGroup;
 use crate::tally::Tally;
 use crate::timers::{Timer, Timers};
 use crate::{Answer, GroupOptions, Usage};
@@ -35,19 +35,19 @@ pub struct Soft {
     /// Groups with members or pending members; an idle one stays until its record is applied.
     pub(crate) groups: BTreeMap<Str, ClassicGroup>,
     /// The members of consumer protocol groups that have contacted this coordinator; at most the stored members.
-    pub(crate) consumers: BTreeMap<Str, LivingMembers>,
+    pub(crate) consumers: BTreeMap<Str, LiveMembers>,
     /// Groups of that protocol whose topics may have changed; each has a timer.
     pub(crate) stale_groups: BTreeSet<Str>,
     /// Streams groups with members.
-    pub(crate) streams: BTreeMap<Str, LivingStreams>,
+    pub(crate) streams: BTreeMap<Str, LiveStreamsGroup>,
     /// Share groups with members or an unfinished change of share state.
-    pub(crate) shares: BTreeMap<Str, LivingShare>,
+    pub(crate) shares: BTreeMap<Str, LiveShareGroup>,
     /// The cluster's topics.
     pub(crate) topics: Topics,
     pub(crate) timers: Timers,
     /// Set while a search for expired offsets is unfinished.
     pub(crate) expiry_cursor: Option<crate::offsets::ExpiryCursor>,
-    /// Groups that were found idle, which the next decision drops. There is at most one entry for each living group.
+    /// Groups that were found idle, which the next decision drops. There is at most one entry for each live group.
     pub(crate) idle: BTreeSet<Str>,
     /// DeleteGroups requests that are not done, at most `max_pending_deletions`.
     pub(crate) deletions: VecDeque<Deletion>,
@@ -181,8 +181,8 @@ impl Soft {
             group.abandon(&mut answers);
         }
         for member in self.consumers.values_mut().flat_map(BTreeMap::values_mut) {
-            let told = ConsumerHeartbeatAnswer::refused(ErrorCode::None.into());
-            answers.extend(member.held.take().map(|ticket| (ticket, Answer::ConsumerHeartbeat(told))));
+            let response = ConsumerHeartbeatAnswer::refused(ErrorCode::None.into());
+            answers.extend(member.held.take().map(|ticket| (ticket, Answer::ConsumerHeartbeat(response))));
         }
         answers.extend(self.deletions.drain(..).map(Deletion::abandon));
         let waiting = std::mem::take(&mut self.shares).into_values().filter_map(|group| group.waiting());
@@ -200,7 +200,7 @@ impl Soft {
     /// How many requests wait for a response: joins, syncs, held heartbeats and deletions.
     pub fn waiting(&self) -> usize {
         let held = self.consumers.values().flat_map(BTreeMap::values).filter(|member| member.held.is_some()).count();
-        let of_shares = self.shares.values().filter_map(LivingShare::waiting).count();
+        let of_shares = self.shares.values().filter_map(LiveShareGroup::waiting).count();
         self.groups.values().map(ClassicGroup::waiting).sum::<usize>() + of_shares + held + self.deletions.len()
     }
 

@@ -1,4 +1,4 @@
-//! `StoredGroup`: the content of a group's last GroupMetadata record, which is all that a new coordinator knows of it.
+//! `StoredGroup`: the content of a group's last GroupMetadata record, from which a new coordinator restores the group.
 
 use bytes::Bytes;
 use records::GroupMetadataValue;

@@ -105,7 +105,7 @@ fn alter_partition_is_checked_in_kafkas_order() {
 }
 
 #[test]
-fn the_last_in_sync_replica_keeps_its_place_and_alone_may_lead_again() {
+fn last_isr_member_stays_in_the_isr_and_is_the_only_candidate() {
     let mut cluster = three(PLAIN);
     cluster.alter_isr("t", 0, &[1]).expect("it may");
     cluster.fence(1);

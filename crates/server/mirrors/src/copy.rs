@@ -28,7 +28,7 @@ const REMEDY: &str = "keep the copy with `vltava mirrors failover --topics`, or 
 /// Why a partition makes no progress.
 #[derive(Debug)]
 pub(super) enum Stop {
-    /// The cause may pass.
+    /// The error may be transient.
     Retry(Str),
     /// The cause lasts until an operator acts, usually at the source. The next attempts find that out.
     Blocked(Str),

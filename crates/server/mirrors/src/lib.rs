@@ -102,7 +102,7 @@ type Result<T> = std::result::Result<T, Refusal>;
 /// A partition by topic name and number.
 type Key = (Str, i32);
 
-/// An error that may pass.
+/// A retriable error.
 fn unavailable(message: impl Into<Str>) -> Refusal {
     Refusal::new(ErrorCode::BrokerNotAvailable, message)
 }

@@ -283,7 +283,7 @@ pub(super) fn same_topics(view: &View, topics: &SourceTopics) -> SourceTopics {
     same.map(|(name, topic)| (name.clone(), topic.clone())).collect()
 }
 
-/// Stores a leader's failure, or how far the copy has come, for later leaders.
+/// Stores a leader's failure or its progress, for later leaders.
 fn store_progress(topic: &LocalTopic, status: &Gathered, now_ms: i64) -> Option<TopicUpdate> {
     let leaders: Vec<_> = topic.keys().iter().map(|key| status.leaders.get(key)).collect();
     if let Some(failed) = leaders.iter().flatten().find(|it| it.has_failed) {

@@ -52,7 +52,7 @@ impl Votes {
         self.granted.len() >= self.needed
     }
 
-    /// Returns true if so many voters have rejected the request that the round cannot be won.
+    /// Returns true if the voters that have not rejected the request are too few to win the round.
     pub(crate) fn is_lost(&self) -> bool {
         self.voters.len() - self.rejected.len() < self.needed
     }

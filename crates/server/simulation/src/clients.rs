@@ -1,4 +1,4 @@
-//! The side of the real clients: their hosts, their connections, and their turns.
+//! The side of the real clients: their hosts, their connections, and their time slices.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,22 +18,22 @@ use crate::network::{End, Network};
 use crate::stream::FrameStream;
 
 /// The resolution of tokio's timers.
-const SHORTEST_TURN: Duration = Duration::from_millis(1);
-/// The clients' wall clock stands still during a turn, so this is how far it can be behind.
-const LONGEST_TURN: Duration = Duration::from_millis(20);
+const MIN_TIME_SLICE: Duration = Duration::from_millis(1);
+/// The clients' wall clock does not advance during a time slice, so this is its maximum lag.
+const MAX_TIME_SLICE: Duration = Duration::from_millis(20);
 /// The hosts of nodes have lower numbers.
 const FIRST_HOST: NodeId = 1_000;
 /// The bytes that a connection to a [`TestListener`] buffers in each direction.
 const BUFFER_SIZE: usize = 64 << 10;
 
-/// The clients' current turn.
-pub(crate) struct Turn {
+/// The period in which the clients run while the nodes are paused.
+pub(crate) struct TimeSlice {
     began: Mutex<Instant>,
     has_work: Notify,
 }
 
-impl Turn {
-    /// Gives the nodes the next turn soon, because they have work. Returns how far their time is behind.
+impl TimeSlice {
+    /// Ends the time slice soon, because the nodes have work. Returns how far their time is behind.
     pub(crate) fn end_early(&self) -> Duration {
         self.has_work.notify_one();
         self.began.lock().elapsed()
@@ -48,7 +48,7 @@ struct Shared {
     network: Network,
     executor: Executor,
     clock: Clock,
-    turn: Arc<Turn>,
+    time_slice: Arc<TimeSlice>,
     hosts: Mutex<BTreeMap<String, NodeId>>,
     listeners: Mutex<BTreeMap<u16, mpsc::UnboundedSender<Box<dyn Stream>>>>,
 }
@@ -70,7 +70,7 @@ impl Clients {
             network: network.clone(),
             executor: executor.clone(),
             clock: clock.clone(),
-            turn: Arc::new(Turn { began: Mutex::new(Instant::now()), has_work: Notify::new() }),
+            time_slice: Arc::new(TimeSlice { began: Mutex::new(Instant::now()), has_work: Notify::new() }),
             hosts: Mutex::default(),
             listeners: Mutex::default(),
         }));
@@ -83,16 +83,17 @@ impl Clients {
     /// catch up with.
     pub async fn take_turn(&self) -> Duration {
         let began = Instant::now();
-        *self.0.turn.began.lock() = began;
+        *self.0.time_slice.began.lock() = began;
 
         let next_due = self.0.executor.next_due().unwrap_or(Duration::MAX);
-        let idle_ms = next_due.saturating_sub(self.0.clock.monotonic()).min(LONGEST_TURN).as_millis() as u64;
+        let idle_ms = next_due.saturating_sub(self.0.clock.monotonic()).min(MAX_TIME_SLICE).as_millis() as u64;
         if idle_ms > 1 {
             // Running into the timeout only means that no client has sent anything.
-            let _ = tokio::time::timeout(Duration::from_millis(idle_ms - 1), self.0.turn.has_work.notified()).await;
+            let _ =
+                tokio::time::timeout(Duration::from_millis(idle_ms - 1), self.0.time_slice.has_work.notified()).await;
         }
         // tokio advances a paused clock only when all tasks wait, so the clients finish what they can do now.
-        tokio::time::sleep(SHORTEST_TURN).await;
+        tokio::time::sleep(MIN_TIME_SLICE).await;
         began.elapsed()
     }
 
@@ -107,9 +108,9 @@ impl Clients {
         let (sender, accepted) = mpsc::unbounded_channel();
         self.0.listeners.lock().insert(port, sender.clone());
 
-        let turn = self.0.turn.clone();
+        let time_slice = self.0.time_slice.clone();
         let accept_node = move |network: &Network, end: End| {
-            let stream = FrameStream::new(network.clone(), turn.clone(), end);
+            let stream = FrameStream::new(network.clone(), time_slice.clone(), end);
             sender.send(Box::new(stream)).is_ok()
         };
         self.0.network.serve_test(port, Arc::new(accept_node));
@@ -123,7 +124,7 @@ impl Clients {
         work: impl Future<Output = T> + Send + 'static,
     ) -> oneshot::Receiver<T> {
         let (sender, result) = oneshot::channel();
-        let behind = self.0.turn.end_early();
+        let behind = self.0.time_slice.end_early();
         let _inside = self.0.executor.enter(owner);
         tasks::spawn(async move {
             tasks::sleep(behind).await;
@@ -151,7 +152,7 @@ impl Clients {
         let network = self.0.network.clone();
         let host = network.resolve(name, port)?;
         let end = self.run_as(CLIENTS, async move { network.dial(from, (host, port)).await }).await.ok()??;
-        Some(Box::new(FrameStream::new(self.0.network.clone(), self.0.turn.clone(), end)))
+        Some(Box::new(FrameStream::new(self.0.network.clone(), self.0.time_slice.clone(), end)))
     }
 }
 

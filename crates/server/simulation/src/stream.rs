@@ -10,12 +10,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc::UnboundedReceiver;
 use wire::frame::LENGTH_SIZE;
 
-use crate::clients::Turn;
+use crate::clients::TimeSlice;
 use crate::network::{End, Network, Outbound};
 
 pub(crate) struct FrameStream {
     network: Network,
-    turn: Arc<Turn>,
+    time_slice: Arc<TimeSlice>,
     /// `None` after a shutdown.
     outbound: Option<Outbound>,
     inbound: UnboundedReceiver<bytes::Bytes>,
@@ -25,11 +25,11 @@ pub(crate) struct FrameStream {
 }
 
 impl FrameStream {
-    pub(crate) fn new(network: Network, turn: Arc<Turn>, end: End) -> FrameStream {
+    pub(crate) fn new(network: Network, time_slice: Arc<TimeSlice>, end: End) -> FrameStream {
         let End { outbound, inbound } = end;
         FrameStream {
             network,
-            turn,
+            time_slice,
             outbound: Some(outbound),
             inbound,
             unsent: BytesMut::new(),
@@ -51,7 +51,7 @@ impl AsyncWrite for FrameStream {
 
         stream.unsent.extend_from_slice(bytes);
         while let Some(size) = complete_frame(&stream.unsent) {
-            let delay = stream.turn.end_early() + stream.network.latency();
+            let delay = stream.time_slice.end_early() + stream.network.latency();
             outbound.send_after(delay, stream.unsent.split_to(size).freeze());
         }
         Poll::Ready(Ok(bytes.len()))

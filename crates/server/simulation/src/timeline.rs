@@ -57,7 +57,7 @@ impl Simulation {
 
         // The nodes poll tokio's channels inside this task, which must not make them yield to tokio's scheduler.
         let running = Running { simulation, _entered: entered };
-        tokio::spawn(tokio::task::unconstrained(running.take_turns()));
+        tokio::spawn(tokio::task::unconstrained(running.run_time_slices()));
     }
 
     /// The simulation of this thread, if it has one.
@@ -94,11 +94,11 @@ struct Running {
 }
 
 impl Running {
-    async fn take_turns(self) {
+    async fn run_time_slices(self) {
         loop {
             let time = self.simulation.clients.take_turn().await;
             let until = self.simulation.clock.monotonic() + time;
-            // If this task ended, the test's clients would go on with the real network.
+            // If this task ended, the test's clients would fall back to the real network.
             while catch_unwind(AssertUnwindSafe(|| self.simulation.run_nodes(until))).is_err() {
                 self.simulation.has_panicked.store(true, Ordering::Relaxed);
             }

@@ -6,7 +6,7 @@
 use machine::Ticket;
 use types::{ErrorCode, Str};
 
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::{Answer, Command, Partitions, Producer, Transaction, TransactionState};
 
 /// A request to add partitions to a transaction.
@@ -46,7 +46,7 @@ pub struct VerifiedPartition {
 
 impl VerifyPartitions {
     /// The same response for every partition.
-    pub(crate) fn answered(self, error: ErrorCode) -> Answer {
+    pub(crate) fn response_with(self, error: ErrorCode) -> Answer {
         let partitions = self.partitions.into_iter();
         let verified = partitions.flat_map(|(topic, numbers)| {
             numbers.into_iter().map(move |partition| VerifiedPartition { topic: topic.clone(), partition, error })
@@ -55,7 +55,7 @@ impl VerifyPartitions {
     }
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn add_partitions(&mut self, ticket: Ticket, command: AddPartitions) {
         match self.check_added(&command) {
             Ok(Some(transaction)) => {
@@ -102,8 +102,10 @@ impl Turn<'_> {
 
     pub(crate) fn verify_partitions(&mut self, ticket: Ticket, command: VerifyPartitions) {
         let answer = match self.check_writer(&command.transactional_id, command.producer) {
-            Err(code) => command.answered(code),
-            Ok(transaction) if transaction.state.is_prepared() => command.answered(ErrorCode::ConcurrentTransactions),
+            Err(code) => command.response_with(code),
+            Ok(transaction) if transaction.state.is_prepared() => {
+                command.response_with(ErrorCode::ConcurrentTransactions)
+            }
             Ok(transaction) => {
                 let partitions = command.partitions.iter();
                 let verified = partitions.flat_map(|(topic, numbers)| {

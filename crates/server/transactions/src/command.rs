@@ -72,7 +72,7 @@ impl Command {
     pub(crate) fn refused(self, code: ErrorCode) -> Answer {
         let kind = match self {
             Command::InitProducerId(_) | Command::End(_) => Answer::NeedsProducerId,
-            Command::VerifyPartitions(verify) => verify.answered(ErrorCode::None),
+            Command::VerifyPartitions(verify) => verify.response_with(ErrorCode::None),
             Command::Describe(_) => Answer::Described(Err(ErrorCode::None)),
             Command::List(_) => Answer::Listed(Err(ErrorCode::None)),
             Command::AddPartitions(_) | Command::MarkersWritten(_) | Command::OrderMarkers(_) => {

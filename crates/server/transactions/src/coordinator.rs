@@ -1,5 +1,5 @@
-//! `TransactionCoordinator`, the ledger of one partition of `__transaction_state`, and `Turn`, the context of one
-//! decision.
+//! `TransactionCoordinator`, the ledger of one partition of `__transaction_state`, and `DecisionContext`, the context
+//! of one decision.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -108,9 +108,9 @@ impl Ledger for TransactionCoordinator {
     type Soft = Soft;
 
     fn decide(&self, soft: &mut Soft, now: Now, ticket: Ticket, command: Command) -> Decision {
-        let mut turn = Turn::begin(self, soft, now);
-        turn.decide(ticket, command);
-        turn.out
+        let mut context = DecisionContext::begin(self, soft, now);
+        context.decide(ticket, command);
+        context.out
     }
 
     fn apply(&mut self, record: &TransactionRecord) {
@@ -133,26 +133,26 @@ impl Ledger for TransactionCoordinator {
     }
 
     fn expire(&self, soft: &mut Soft, now: Now) -> Decision {
-        let mut turn = Turn::begin(self, soft, now);
+        let mut context = DecisionContext::begin(self, soft, now);
         let mut written = 0;
         // A timer that is rescheduled for this same moment waits for the next call, so that this call terminates. After
         // a long stop many timers are due at once; those whose records would make the batch too large also wait for the
         // next call.
-        for _ in 0..turn.soft.timers.count_due(now.monotonic) {
-            if written > turn.soft.options.max_record_bytes / 2 {
+        for _ in 0..context.soft.timers.count_due(now.monotonic) {
+            if written > context.soft.options.max_record_bytes / 2 {
                 break;
             }
-            let Some(timer) = turn.soft.timers.pop_due(now.monotonic) else { break };
-            let before = turn.out.records.len();
+            let Some(timer) = context.soft.timers.pop_due(now.monotonic) else { break };
+            let before = context.out.records.len();
             match timer {
-                Timer::TimeOut(id) => turn.time_out(&id),
-                Timer::Markers(id) => turn.order_markers(&id, Ending::Resumed),
-                Timer::Held(id) => turn.stop_holding(&id),
-                Timer::Expiration => turn.remove_expired(),
+                Timer::TimeOut(id) => context.time_out(&id),
+                Timer::Markers(id) => context.order_markers(&id, Ending::Resumed),
+                Timer::Held(id) => context.stop_holding(&id),
+                Timer::Expiration => context.remove_expired(),
             }
-            written += turn.out.records[before..].iter().map(TransactionRecord::estimated_bytes).sum::<usize>();
+            written += context.out.records[before..].iter().map(TransactionRecord::estimated_bytes).sum::<usize>();
         }
-        turn.out
+        context.out
     }
 
     fn refuse(answer: Answer, code: ErrorCode) -> Answer {
@@ -160,21 +160,20 @@ impl Ledger for TransactionCoordinator {
     }
 }
 
-/// A turn: the context of one decision, with the durable state to read, the soft state to change, and the output so
-/// far.
-pub(crate) struct Turn<'a> {
+/// The context of one decision, with the durable state to read, the soft state to change, and the output so far.
+pub(crate) struct DecisionContext<'a> {
     pub(crate) durable: &'a TransactionCoordinator,
     pub(crate) soft: &'a mut Soft,
     pub(crate) now: Now,
     pub(crate) out: Decision,
-    /// The transactions that this turn has changed. One turn may write a transactional id more than once.
+    /// The transactions that this decision has changed. One decision may write a transactional id more than once.
     changed: BTreeMap<Str, Transaction>,
 }
 
-impl<'a> Turn<'a> {
-    fn begin(durable: &'a TransactionCoordinator, soft: &'a mut Soft, now: Now) -> Turn<'a> {
+impl<'a> DecisionContext<'a> {
+    fn begin(durable: &'a TransactionCoordinator, soft: &'a mut Soft, now: Now) -> DecisionContext<'a> {
         durable.share_usage(soft);
-        Turn { durable, soft, now, out: Decision::default(), changed: BTreeMap::new() }
+        DecisionContext { durable, soft, now, out: Decision::default(), changed: BTreeMap::new() }
     }
 
     pub(crate) fn decide(&mut self, ticket: Ticket, command: Command) {
@@ -197,12 +196,12 @@ impl<'a> Turn<'a> {
         self.out.answers.push((ticket, answer));
     }
 
-    /// Adds an order: a side effect that the driver carries out once the records of this turn are committed.
+    /// Adds an order: a side effect that the driver carries out once the records of this decision are committed.
     pub(crate) fn order(&mut self, answer: Answer) {
         self.out.answers.push((DRIVER, answer));
     }
 
-    /// The state of a transactional id, including this turn's records.
+    /// The state of a transactional id, including this decision's records.
     pub(crate) fn transaction(&self, transactional_id: &str) -> Option<&Transaction> {
         self.changed.get(transactional_id).or_else(|| self.durable.transactions.get(transactional_id))
     }

@@ -4,9 +4,9 @@ use machine::Ticket;
 use types::{ErrorCode, Str};
 
 use crate::Answer;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn describe(&mut self, ticket: Ticket, transactional_id: &Str) {
         let described = match self.transaction(transactional_id) {
             _ if transactional_id.is_empty() => Err(ErrorCode::InvalidRequest),

@@ -19,7 +19,7 @@
 use machine::Ticket;
 use types::{ErrorCode, Str};
 
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::markers::Ending;
 use crate::transaction::{LAST_EPOCH, NO_PRODUCER_ID};
 use crate::{Answer, Command, Producer, Transaction, TransactionState};
@@ -49,7 +49,7 @@ enum Next {
     Ending,
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn end(&mut self, ticket: Ticket, command: EndTransaction) {
         let id = command.transactional_id.clone();
         let bumps = command.client_version >= 2;

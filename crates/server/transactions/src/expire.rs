@@ -3,10 +3,10 @@
 //! Only ids without an open transaction expire. Long work is split into decisions that each fit into a batch.
 
 use crate::TransactionRecord;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn remove_expired(&mut self) {
         let options = &self.soft.options;
         let expired_before = self.now.wall_ms.saturating_sub(options.id_expiration_ms);

@@ -6,11 +6,11 @@
 
 use types::Str;
 
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::markers::Ending;
 use crate::{Producer, Transaction, TransactionState};
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     /// Aborts an open transaction that is past its timeout.
     pub(crate) fn time_out(&mut self, transactional_id: &Str) {
         if self.transaction(transactional_id).is_some_and(|it| it.state == TransactionState::Ongoing) {

@@ -2,14 +2,14 @@
 //!
 //! A producer that has ended its transaction begins the next one at once, often before the markers of the first are
 //! written. Kafka rejects that with CONCURRENT_TRANSACTIONS, and the producer retries after a backoff. Here the request
-//! waits, and is decided in the turn that completes the transaction, so both records are written together. It waits at
+//! waits, and is decided in the step that completes the transaction, so both records are written together. It waits at
 //! most `hold_ms`, because the client's request timeout is unknown, and later responses on its connection wait with it.
 
 use machine::Ticket;
 use types::{ErrorCode, Str};
 
 use crate::Command;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 
 /// A request that waits.
@@ -19,7 +19,7 @@ pub(crate) struct Held {
     pub(crate) command: Command,
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     /// Lets a request wait until the transaction of this id is finished.
     pub(crate) fn hold(&mut self, ticket: Ticket, transactional_id: &Str, command: Command) {
         let options = &self.soft.options;

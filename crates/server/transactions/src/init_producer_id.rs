@@ -8,7 +8,7 @@
 use machine::Ticket;
 use types::{ErrorCode, NO_TIMESTAMP, Str};
 
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::markers::Ending;
 use crate::transaction::{LAST_EPOCH, NO_PRODUCER_ID, Partitions};
 use crate::{Answer, Command, Producer, Transaction, TransactionState};
@@ -38,7 +38,7 @@ enum Next {
     NeedsProducerId,
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn init_producer_id(&mut self, ticket: Ticket, command: InitProducerId) {
         let id = command.transactional_id.clone();
         match self.next_producer(&command) {

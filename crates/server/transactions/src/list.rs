@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use machine::Ticket;
 use types::Str;
 
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::{Answer, TransactionState};
 
 /// A ListTransactions request.
@@ -31,7 +31,7 @@ pub struct ListedTransaction {
     pub state: TransactionState,
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn list(&mut self, ticket: Ticket, command: &ListTransactions) {
         let now_ms = self.now.wall_ms;
         let listed = self.durable.transactions.iter().filter(|(_, it)| {

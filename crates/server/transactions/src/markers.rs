@@ -8,7 +8,7 @@
 use machine::Ticket;
 use types::{ErrorCode, Str};
 
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::{Answer, Partitions, Producer, TransactionState};
 
 /// Why a transaction ends.
@@ -60,7 +60,7 @@ pub struct MarkersWritten {
     pub producer: Producer,
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     /// Orders the markers of a transaction that is prepared.
     pub(crate) fn order_markers(&mut self, transactional_id: &Str, ending: Ending) {
         let Some(transaction) = self.transaction(transactional_id).filter(|it| it.state.is_prepared()) else { return };

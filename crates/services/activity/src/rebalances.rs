@@ -34,7 +34,7 @@ impl Repeats {
             cause: report["cause"].as_str()?.to_owned(),
             explanation: report["explanation"].as_str()?.to_owned(),
         };
-        // Short runs of a tool or a job disturb nobody.
+        // Short runs of a tool or a job interrupt no other member.
         (group.member_count > 0 || repeats.cause != "restarts").then_some(repeats)
     }
 

@@ -30,7 +30,9 @@ pub struct Relocation {
 /// The next move that relieves a directory which is 80 % full. It fills no other above 75 %.
 pub fn relieve(directories: &[Directory]) -> Option<Relocation> {
     let open = directories.iter().enumerate().filter(|(_, it)| !it.is_cordoned);
-    let (to, room) = open.map(|(to, it)| (to, it.disk.free_up_to(RELIEVED_PERCENT))).max_by_key(|(_, room)| *room)?;
+    let (to, free_capacity) = open
+        .map(|(to, it)| (to, it.disk.free_up_to(RELIEVED_PERCENT)))
+        .max_by_key(|(_, free_capacity)| *free_capacity)?;
 
     let mut full = directories.iter().enumerate().filter(|(_, it)| it.disk.used_percent() >= FULL_PERCENT);
     full.find_map(|(from, directory)| {
@@ -39,7 +41,7 @@ pub fn relieve(directories: &[Directory]) -> Option<Relocation> {
             .sizes
             .iter()
             .enumerate()
-            .filter(|(_, size)| (excess / MIN_SIZE_DIVISOR + 1..room).contains(*size));
+            .filter(|(_, size)| (excess / MIN_SIZE_DIVISOR + 1..free_capacity).contains(*size));
         let (replica, _) = fitting.min_by_key(|(_, size)| size.abs_diff(excess))?;
         Some(Relocation { from, replica, to })
     })

@@ -81,7 +81,7 @@ pub async fn measure(
     now_ms: TimestampMs,
 ) -> Result<(), Denied> {
     let mut searches = plan(&groups, max_searches);
-    let mut known = ask_brokers(admin, &mut searches).await;
+    let mut known = query_brokers(admin, &mut searches).await;
     let [first, second, third] = searches;
     let results = tokio::join!(search(admin, first), search(admin, second), search(admin, third));
     let mut outcome = Ok(());
@@ -99,7 +99,7 @@ pub async fn measure(
 }
 
 /// Removes the searches that the brokers have done, and returns their results by partition and offset.
-async fn ask_brokers(
+async fn query_brokers(
     admin: &Admin,
     searches: &mut [BTreeMap<TopicPartition, Range<Offset>>],
 ) -> BTreeMap<TopicPartition, BTreeMap<Offset, Unread>> {

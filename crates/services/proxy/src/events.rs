@@ -123,7 +123,7 @@ fn event_stream(body: Body) -> Response {
 }
 
 /// The response to a stream that cannot start. A browser reconnects after the end of a stream, but never after an error
-/// status. So a failure that may pass is the only event of a stream.
+/// status. So a retriable failure is sent as the only event of a stream.
 pub(crate) fn refuse(error: Error, request: &HeaderMap) -> Response {
     let is_browser = request.get(header::ACCEPT).is_some_and(|accepted| accepted == MEDIA_TYPE);
     let is_server_error = HttpError::new(error.code, "").status().is_server_error();

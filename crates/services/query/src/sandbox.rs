@@ -13,7 +13,7 @@ pub(crate) const SHARED_HEAP_BYTES: u64 = 1 << 30;
 const MIN_HEAP_BYTES: u64 = 256 << 20;
 const MAX_VALUE_BYTES: u64 = 256 << 20;
 const STATEMENT_BYTES: i32 = 256 << 10;
-/// SQLite recurses for each level of a statement. Its thread has room for these, also in a debug build.
+/// SQLite recurses for each level of a statement. Its thread's stack is large enough for these, also in a debug build.
 pub(crate) const STACK_BYTES: usize = 32 << 20;
 const EXPRESSION_DEPTH: i32 = 250;
 const PARSER_DEPTH: i32 = 300;

@@ -1,7 +1,7 @@
 //! Who has written and read each topic, and when.
 //!
-//! Each broker keeps a [`Ledger`] of what it has served, and stores it in a file. A caller asks all brokers, so a former
-//! leader still reports the clients that it had. A broker that stops gives the others a [`UsageHandover`].
+//! Each broker keeps a [`Ledger`] of what it has served, and stores it in a file. A caller asks all brokers, so a
+//! former leader still reports the clients that it had. A broker that stops gives the others a [`UsageHandover`].
 //! [`known_since`] and [`Crashes`] say from when their reports together are complete.
 
 mod file;
@@ -188,7 +188,7 @@ impl User {
     }
 }
 
-/// What one broker knows of one topic.
+/// The usage of one topic, as recorded by one broker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TopicUse {

@@ -204,7 +204,7 @@ fn a_new_broker_shortens_no_history_and_a_removed_one_does_unless_it_has_handed_
 }
 
 #[test]
-fn made_up_client_ids_fill_no_memory_and_displace_nobody_else() {
+fn made_up_client_ids_use_bounded_memory_and_evict_no_other_client() {
     let mut ledger = with_topics(2_000);
     ledger.note_user(topic(0), ["User:billing", "nightly", "10.0.0.1"], written(START_MS));
     for number in 0..10_000 {

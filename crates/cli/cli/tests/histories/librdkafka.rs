@@ -278,7 +278,7 @@ impl Work {
         })
     }
 
-    /// `None` if the consumer has failed for good.
+    /// `None` after a fatal error of the consumer.
     fn poll(&self, client: &mut Client, recording: &mut Recording) -> Option<Polled> {
         let answer = client.call("poll", json!([MAX_POLL_RECORDS, POLL])).ok()?;
         let mut records = Vec::new();

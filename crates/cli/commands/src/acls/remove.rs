@@ -5,7 +5,7 @@ use terminal::exit::Failure;
 use terminal::output::{Report, counted};
 use vltava_client::{Acl, AclFilter, AclPermission, Admin, AdminError, Granted, PatternFilter, PatternType};
 
-use super::{Resources, operation, principal, tell, words};
+use super::{Resources, add_to_report, operation, principal, words};
 
 /// The prefixed ACLs that a warning names.
 const MAX_NAMED: usize = 3;
@@ -67,7 +67,7 @@ impl Remove {
         removed.sort();
         removed.dedup();
         super::warn_of_owners(admin, &removed).await;
-        tell(&mut report, &removed, "no matching ACLs");
+        add_to_report(&mut report, &removed, "no matching ACLs");
 
         if !has_resources {
             report.set("executed", true);
@@ -122,7 +122,7 @@ async fn find(admin: &Admin, filters: &[AclFilter]) -> Result<Vec<Acl>, AdminErr
 async fn preview(admin: &Admin, filters: &[AclFilter]) -> Result<Report, Failure> {
     let found = find(admin, filters).await?;
     let mut report = Report::new();
-    tell(&mut report, &found, "no matching ACLs");
+    add_to_report(&mut report, &found, "no matching ACLs");
     report.set("executed", false);
 
     if found.iter().any(|acl| acl.permission == AclPermission::Deny) {

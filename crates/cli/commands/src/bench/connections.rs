@@ -28,7 +28,7 @@ impl Connections {
         // The first request opens the connection, and the second reuses it.
         for (what, key) in [("connected and got a response", "connect"), ("got a second response", "ask")] {
             let began = Instant::now();
-            let times = ask_each(&clients).await?;
+            let times = query_each(&clients).await?;
             let seconds = began.elapsed().as_secs_f64();
             let rate = self.count as f64 / seconds;
             report.line(format!("{} clients {what} in {seconds:.3} s, {rate:.0}/s: {}", self.count, times.text()));
@@ -39,7 +39,7 @@ impl Connections {
     }
 }
 
-async fn ask_each(clients: &[Admin]) -> Result<Times, Failure> {
+async fn query_each(clients: &[Admin]) -> Result<Times, Failure> {
     let mut asking = JoinSet::new();
     for client in clients {
         let client = client.clone();

@@ -43,8 +43,8 @@ impl Balancer {
         status.waits.iter().for_each(|wait| report.line(format!("  {}", wait.text)));
 
         let brokers: Vec<NodeId> = admin.nodes().await?.iter().map(|it| it.id).collect();
-        super::tell_load(&mut report, admin, &brokers).await;
-        tell_moves(&mut report, &status);
+        super::print_load(&mut report, admin, &brokers).await;
+        print_moves(&mut report, &status);
         report.set("state", status.state());
         report.set("draining", status.draining);
         report.set("waits", json!(status.waits));
@@ -52,7 +52,7 @@ impl Balancer {
     }
 }
 
-fn tell_moves(report: &mut Report, status: &Status) {
+fn print_moves(report: &mut Report, status: &Status) {
     let mut table = Table::new(&["TOPIC", "PARTITION", "FROM", "TO", "SIZE", "REASON"]);
     for it in &status.moves {
         let (from, to) = (list(&it.from), list(&it.to));

@@ -98,7 +98,7 @@ impl History {
 
         report.set("changes", serde_json::to_value(&history.changes).unwrap_or_default());
         report.set("has_more", history.next_offset.is_some());
-        crate::usage::tell_unknown(&mut report, history.notes);
+        crate::usage::print_unknown(&mut report, history.notes);
         Ok(report)
     }
 
@@ -143,7 +143,7 @@ fn print_csv(mut history: history::History) -> Result<Report, Failure> {
         Some(failure) => report.refuse("topic", CHANGE_HISTORY, failure),
         None => history.notes.extend(history.next_offset.map(|_| LIMIT_NOTE.to_owned())),
     }
-    crate::usage::tell_unknown(&mut report, history.notes);
+    crate::usage::print_unknown(&mut report, history.notes);
     Ok(report)
 }
 

@@ -133,7 +133,7 @@ impl Describe {
         report.set("controller", cluster.controller);
         report.set("nodes", Value::Array(nodes));
         if !admin.is_for_controllers() && active.len() > 1 {
-            tell_load(&mut report, admin, &active).await;
+            print_load(&mut report, admin, &active).await;
         }
         if !admin.is_for_controllers() {
             let mut found = ::health::conditions::read(admin, &Default::default()).await;
@@ -145,7 +145,7 @@ impl Describe {
 }
 
 /// Apache Kafka reports no load, and neither does a broker to a caller without Describe on the cluster.
-async fn tell_load(report: &mut Report, admin: &Admin, brokers: &[i32]) {
+async fn print_load(report: &mut Report, admin: &Admin, brokers: &[i32]) {
     let loads = Vec::from_iter(activity::load::read(admin, brokers, 0).await.brokers);
     if !loads.is_empty() {
         report.line("");

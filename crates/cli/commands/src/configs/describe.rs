@@ -43,7 +43,7 @@ impl Describe {
                         report.line("");
                     }
                     report.line(title(&resource));
-                    self.tell(&mut report, &entries);
+                    self.add_to_report(&mut report, &entries);
                     let configs: Vec<Value> = entries.into_iter().map(document).collect();
                     documents.push(json!({
                         "kind": kind_name(resource.kind), "name": resource.name, "configs": configs,
@@ -62,7 +62,7 @@ impl Describe {
         named && (self.all || !self.key.is_empty() || set)
     }
 
-    fn tell(&self, report: &mut Report, entries: &[&ConfigEntry]) {
+    fn add_to_report(&self, report: &mut Report, entries: &[&ConfigEntry]) {
         let mut table = Table::new(&["KEY", "VALUE", "FROM"]);
         for entry in entries {
             let value = match (&entry.value, entry.is_sensitive) {

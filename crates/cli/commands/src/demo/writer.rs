@@ -58,7 +58,7 @@ impl Writer {
         }
     }
 
-    /// Writes so many ticks that end now, and waits for their acknowledgements.
+    /// Writes this number of ticks, ending at the current time, and waits for their acknowledgements.
     async fn write(&mut self, ticks: i64) -> Result<(), Failure> {
         let now_ms = Clock::system().now_ms();
         let mut deliveries = Vec::new();

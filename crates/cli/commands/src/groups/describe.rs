@@ -47,7 +47,7 @@ impl Describe {
                     }
                     let total = Total::of(admin, &lags).await;
                     let mut document = document(&group, &lags, &total);
-                    self.tell(&mut report, &group, &lags, &total);
+                    self.add_to_report(&mut report, &group, &lags, &total);
                     if let Some(repeats) = repeating.get(&id) {
                         report.line(format!("the group keeps rebalancing: {}", repeats.text()));
                     }
@@ -65,7 +65,7 @@ impl Describe {
         Ok(report)
     }
 
-    fn tell(
+    fn add_to_report(
         &self,
         report: &mut Report,
         group: &GroupDescription,

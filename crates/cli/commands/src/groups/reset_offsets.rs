@@ -130,7 +130,7 @@ impl ResetOffsets {
                 file.map_or(Ok(()), |file| file.check_use(std::slice::from_ref(group)))?;
                 let is_new = is_unknown(admin, group).await;
                 rows = self.reset(admin, group, file, &mut report).await?;
-                self.tell_of_new_group(&mut report, group, is_new && !rows.is_empty());
+                self.note_new_group(&mut report, group, is_new && !rows.is_empty());
             }
             None if file.is_some_and(OffsetsFile::has_rows_without_group) => {
                 return Err(Failure::usage(
@@ -156,7 +156,7 @@ impl ResetOffsets {
                 counted(at_end, "partition")
             ));
         }
-        self.tell(&mut report, &rows);
+        self.add_to_report(&mut report, &rows);
         Ok(report)
     }
 
@@ -208,7 +208,7 @@ impl ResetOffsets {
     }
 
     /// A mistyped name would create a group, so the report points out a new one.
-    fn tell_of_new_group(&self, report: &mut Report, group: &str, is_new: bool) {
+    fn note_new_group(&self, report: &mut Report, group: &str, is_new: bool) {
         report.set("new_group", is_new);
         let group = terminal::visible(group);
         match (is_new, self.execute) {
@@ -218,7 +218,7 @@ impl ResetOffsets {
         }
     }
 
-    fn tell(&self, report: &mut Report, rows: &[Row]) {
+    fn add_to_report(&self, report: &mut Report, rows: &[Row]) {
         if self.export {
             let group = |row: &Row| self.all_groups.then(|| row.group.clone());
             let line = |row: &Row| csv::line(group(row).as_deref(), &row.key, row.planned.offset);

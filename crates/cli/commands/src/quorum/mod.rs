@@ -52,7 +52,7 @@ impl Describe {
         connect.run(async |admin: Admin| {
             let quorum = admin.describe_quorum().await?;
             let mut report = Report::new();
-            tell(&mut report, &quorum);
+            add_to_report(&mut report, &quorum);
             report.set("leader", quorum.leader);
             report.set("leader_epoch", quorum.leader_epoch);
             report.set("high_watermark", quorum.high_watermark);
@@ -70,7 +70,7 @@ impl Describe {
     }
 }
 
-fn tell(report: &mut Report, quorum: &QuorumDescription) {
+fn add_to_report(report: &mut Report, quorum: &QuorumDescription) {
     report.line(format!(
         "leader {} in epoch {}, committed to offset {}",
         quorum.leader, quorum.leader_epoch, quorum.high_watermark

@@ -15,7 +15,7 @@ use super::lines::{Warn, invalid};
 
 /// What may come next.
 #[derive(Clone, Copy, PartialEq)]
-enum Place {
+enum State {
     Outside,
     /// In an array, at its start or after a comma.
     BeforeItem,
@@ -27,7 +27,7 @@ pub(super) struct JsonValues<'a> {
     /// The maximum size of a value in bytes.
     limit: usize,
     warn: Warn<'a>,
-    place: Place,
+    state: State,
     line: u64,
     /// A terminal reports its end only once.
     has_ended: bool,
@@ -36,21 +36,21 @@ pub(super) struct JsonValues<'a> {
 
 impl<'a> JsonValues<'a> {
     pub(super) fn new(input: Box<dyn BufRead + 'a>, charset: Charset, limit: usize, warn: Warn<'a>) -> JsonValues<'a> {
-        JsonValues { input, limit, warn, place: Place::Outside, line: 1, has_ended: false, charset }
+        JsonValues { input, limit, warn, state: State::Outside, line: 1, has_ended: false, charset }
     }
 
     /// The next value, with the number of its first line.
     pub(super) fn next_value(&mut self) -> io::Result<Option<(u64, String)>> {
         loop {
             let Some(&byte) = self.buffer()?.first() else {
-                return if self.place == Place::Outside { Ok(None) } else { Err(self.unclosed_array()) };
+                return if self.state == State::Outside { Ok(None) } else { Err(self.unclosed_array()) };
             };
-            self.place = match (self.place, byte) {
+            self.state = match (self.state, byte) {
                 // RFC 7464 puts RS before each value, and DOS ends a file with SUB.
-                (place, b' ' | b'\t' | b'\r' | b'\n') | (place @ Place::Outside, 0x1e | 0x1a) => place,
-                (Place::Outside, b'[') | (Place::AfterItem, b',') => Place::BeforeItem,
-                (Place::BeforeItem | Place::AfterItem, b']') => Place::Outside,
-                (Place::AfterItem, _) => {
+                (state, b' ' | b'\t' | b'\r' | b'\n') | (state @ State::Outside, 0x1e | 0x1a) => state,
+                (State::Outside, b'[') | (State::AfterItem, b',') => State::BeforeItem,
+                (State::BeforeItem | State::AfterItem, b']') => State::Outside,
+                (State::AfterItem, _) => {
                     return Err(invalid(self.line, "expected a comma or ] after the array's item"));
                 }
                 (_, b',' | b']' | b'}') => {
@@ -93,12 +93,12 @@ impl<'a> JsonValues<'a> {
             let shown = excerpt(text.lines().nth(index).unwrap_or_default().trim());
             return Err(invalid(first_line + index as u64, format!("invalid JSON: {reason}, in '{shown}'")));
         }
-        if self.place == Place::BeforeItem {
+        if self.state == State::BeforeItem {
             // A number at the end of a truncated file may lack digits.
             if !is_complete {
                 return Err(self.unclosed_array());
             }
-            self.place = Place::AfterItem;
+            self.state = State::AfterItem;
         }
         Ok((first_line, compact(&text)))
     }

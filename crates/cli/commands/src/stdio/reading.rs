@@ -224,7 +224,7 @@ pub(super) async fn run_selected(
     };
     let keeps = commits && result.is_ok();
     let ended = async {
-        let kept = if keeps { keep_places(&mut consumer, &touched, uncommitted).await } else { Ok(()) };
+        let kept = if keeps { commit_positions(&mut consumer, &touched, uncommitted).await } else { Ok(()) };
         let closed = consumer.close().await;
         kept.and(closed.map_err(Failure::from))
     };
@@ -262,7 +262,7 @@ fn is_member(consumer: &Consumer) -> bool {
 }
 
 /// Commits the start positions of the partitions without records, and the offsets whose commit has failed before.
-async fn keep_places(
+async fn commit_positions(
     consumer: &mut Consumer,
     touched: &BTreeSet<TopicPartition>,
     uncommitted: BTreeMap<TopicPartition, CommittedOffset>,

@@ -200,14 +200,14 @@ impl Describe {
                     }
                     let tiers = read_tiers(admin, &described, &chosen).await;
                     let claim = owners.claim_on(owners::TOPIC, &name);
-                    tell(&mut report, &described, claim, &chosen, &tiers, extents.as_ref());
+                    add_to_report(&mut report, &described, claim, &chosen, &tiers, extents.as_ref());
                     let mut document = document(&described, &chosen, &tiers, extents.as_ref());
                     if let Some(claim) = claim {
                         document["owner"] = claim.owner.as_str().into();
                         document["orphaned"] = claim.is_orphaned().into();
                     }
                     if let Some(usage) = &usage {
-                        crate::usage::tell_users(&mut report, &mut document, usage, &name);
+                        crate::usage::print_users(&mut report, &mut document, usage, &name);
                     }
                     topics.push(document);
                 }
@@ -219,7 +219,7 @@ impl Describe {
         }
         report.set("topics", Value::Array(topics));
         if let Some(usage) = usage {
-            crate::usage::tell_unknown(&mut report, usage.notes);
+            crate::usage::print_unknown(&mut report, usage.notes);
         }
         let subjects: Vec<_> =
             names.into_iter().map(|name| Subject { topic: Some(name), ..Subject::default() }).collect();
@@ -238,7 +238,7 @@ async fn read_tiers(admin: &Admin, described: &DescribedTopic, chosen: &[&Partit
     chosen.iter().map(|it| found.get(&it.partition).copied().unwrap_or_default()).collect()
 }
 
-fn tell(
+fn add_to_report(
     report: &mut Report,
     described: &DescribedTopic,
     claim: Option<&Claim>,

@@ -11,7 +11,7 @@ use types::SharedSort;
 use vltava_client::{Admin, TopicDescription};
 
 use super::extent::{Extent, Extents, size_cell};
-use crate::usage::{add_to_document, ago, bytes_cell, tell_unknown};
+use crate::usage::{add_to_document, ago, bytes_cell, print_unknown};
 
 /// List topics.
 #[derive(Debug, Args)]
@@ -97,7 +97,7 @@ impl List {
         }
         report.set("topics", topics.into_iter().map(|topic| topic.document).collect::<Vec<_>>());
         if needs_usage {
-            tell_unknown(&mut report, notes);
+            print_unknown(&mut report, notes);
         }
         Ok(report)
     }

@@ -18,8 +18,8 @@ use vltava_client::{
     ProducerConfig, ProducerRecord,
 };
 
+use super::locations::Locations;
 use super::merge::Destination;
-use super::places::Places;
 use super::progress::Progress;
 use super::saved::{Listed, corrupt};
 
@@ -108,7 +108,7 @@ pub(super) struct Target<'a> {
 
 impl Target<'_> {
     /// The group and the partition whose offset has the progress. That partition must exist, and the origin may not.
-    fn place(&self, epoch: LeaderEpoch) -> (String, TopicPartition) {
+    fn progress_key(&self, epoch: LeaderEpoch) -> (String, TopicPartition) {
         if self.topic == &*self.origin.topic {
             (redrive::progress_group(&format!("resend.{epoch}")), self.origin.clone())
         } else {
@@ -147,7 +147,7 @@ impl Target<'_> {
         progress: &Progress,
         records: &[Record],
     ) -> Result<(), Failure> {
-        let (group, partition) = self.place(epoch);
+        let (group, partition) = self.progress_key(epoch);
         producer.begin_transaction().map_err(Failure::new)?;
 
         // The progress goes first, so that no record is written if it cannot be stored.
@@ -163,7 +163,7 @@ impl Target<'_> {
     }
 
     async fn stored(&self, epoch: LeaderEpoch) -> Result<String, Failure> {
-        let (group, partition) = self.place(epoch);
+        let (group, partition) = self.progress_key(epoch);
         let wanted = Some(std::slice::from_ref(&partition));
         let mut reads = 0;
         loop {
@@ -201,7 +201,7 @@ impl Target<'_> {
             None => format!("{}{RUN}{run}", parse(&stored)?),
         };
 
-        let (group, partition) = self.place(epoch);
+        let (group, partition) = self.progress_key(epoch);
         let result = self.admin.alter_group_offsets(&group, [(partition, committed(text.clone()))]).await;
         let result: Result<(), AdminError> = result.and_then(|it| it.into_values().collect());
         result
@@ -235,7 +235,7 @@ impl Destination for Target<'_> {
 
     async fn checkpoint(&self, copy: &Listed, next: Offset) -> Result<(), Failure> {
         if self.is_local && self.writer.is_some() {
-            Places(self.admin).mark(copy, self.topic, next).await?;
+            Locations(self.admin).mark(copy, self.topic, next).await?;
         }
         Ok(())
     }

@@ -1,11 +1,11 @@
 //! `vltava log resend [PATH…]`: produces the records that brokers saved before a truncation, each once.
 //!
-//! `places` finds and reads the copies, `saved` decides which of their batches are due, `merge` makes one log of a
+//! `locations` finds and reads the copies, `saved` decides which of their batches are due, `merge` makes one log of a
 //! partition's copies, and `destination` stores its records together with the `progress`.
 
 mod destination;
+mod locations;
 mod merge;
-mod places;
 mod progress;
 mod saved;
 #[cfg(test)]
@@ -27,8 +27,8 @@ use types::TopicPartition;
 use vltava_client::{Admin, ProducerConfig};
 
 use self::destination::{Target, Writer};
+use self::locations::{Listing, Locations};
 use self::merge::{Counts, Destination};
-use self::places::{Listing, Places};
 use self::progress::Progress;
 use self::saved::{Listed, Saved};
 
@@ -96,7 +96,7 @@ struct Row {
 struct Run<'a> {
     options: &'a Resend,
     admin: &'a Admin,
-    places: Places<'a>,
+    locations: Locations<'a>,
     /// Every broker has listed its copies.
     is_complete: bool,
     /// The cluster may have forgotten the progress of a copy that was made before this time.
@@ -107,17 +107,17 @@ struct Run<'a> {
 
 impl Resend {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
-        let local = (!self.paths.is_empty()).then(|| places::in_directories(&self.paths)).transpose()?;
+        let local = (!self.paths.is_empty()).then(|| locations::in_directories(&self.paths)).transpose()?;
         let report = block_on(self.execute(local))?;
         Ok(report.print(self.connect.json)?)
     }
 
     async fn execute(&self, local: Option<Listing>) -> Result<Report, Failure> {
         let (admin, config) = self.clients()?;
-        let places = Places(&admin);
+        let locations = Locations(&admin);
         let Listing { copies, missing } = match local {
             Some(listing) => listing,
-            None => places.on_brokers().await?,
+            None => locations.on_brokers().await?,
         };
 
         let mut report = Report::new();
@@ -133,7 +133,7 @@ impl Resend {
         let is_complete = missing.is_empty();
         let expired_before_ms = Clock::system().now_ms().saturating_sub(destination::retention_ms(&admin).await);
         let mut run =
-            Run { options: self, admin: &admin, places, is_complete, expired_before_ms, report, rows: Vec::new() };
+            Run { options: self, admin: &admin, locations, is_complete, expired_before_ms, report, rows: Vec::new() };
         for (topic, copies) in self.select(copies) {
             if self.discard {
                 run.discard(copies).await;
@@ -194,7 +194,7 @@ impl Run<'_> {
         if self.options.dry_run {
             return false;
         }
-        let result = self.places.delete(copy).await;
+        let result = self.locations.delete(copy).await;
         result.map_err(|error| self.report.refuse("copy", copy, error)).is_ok()
     }
 
@@ -256,7 +256,7 @@ impl Run<'_> {
     async fn send_partition(&mut self, target: &Target<'_>, listed: &[&Listed]) {
         let (copies, are_all_read) = self.scan(listed).await;
         let result = match self.check_progress(target, &copies).await {
-            Ok(()) => merge::send(&self.places, target, target.topic, &copies, self.options.allow_duplicates).await,
+            Ok(()) => merge::send(&self.locations, target, target.topic, &copies, self.options.allow_duplicates).await,
             Err(error) => Err(error),
         };
         terminal::end_progress();
@@ -286,7 +286,7 @@ impl Run<'_> {
         }
         if target.is_local {
             for listed in copies.iter().map(|it| &it.listed) {
-                self.places.mark(listed, target.topic, listed.sent_before(target.topic)).await?;
+                self.locations.mark(listed, target.topic, listed.sent_before(target.topic)).await?;
             }
             return Ok(());
         }
@@ -319,7 +319,7 @@ impl Run<'_> {
         let mut copies = Vec::new();
         let mut failed = BTreeSet::new();
         for &copy in listed {
-            match Saved::scan(&self.places, copy).await {
+            match Saved::scan(&self.locations, copy).await {
                 Ok(saved) => copies.push(saved),
                 Err(error) => {
                     self.report.refuse("copy", copy, error);
@@ -349,7 +349,7 @@ impl Run<'_> {
         let mut are_all_marked = true;
         for (copy, counts) in copies.iter().zip(counts) {
             let is_outdated = !self.options.dry_run && counts.next > copy.listed.sent_before(topic);
-            if is_outdated && let Err(error) = self.places.mark(&copy.listed, topic, counts.next).await {
+            if is_outdated && let Err(error) = self.locations.mark(&copy.listed, topic, counts.next).await {
                 self.report.refuse("copy", &copy.listed, format!("it is sent, but cannot be marked as sent: {error}"));
                 are_all_marked = false;
             }

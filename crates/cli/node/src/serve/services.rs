@@ -1,4 +1,5 @@
-//! Services inside a node. Each is a client of the node and has its own threads, so that it cannot stall or stop the broker.
+//! Services inside a node. Each is a client of the node and has its own threads, so that it cannot stall or stop the
+//! broker.
 
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -270,7 +271,8 @@ impl Launch {
         (Attempt { stop, ended }, address)
     }
 
-    /// Tries until the service listens. One that ends after that is not started again, because it may have left work behind.
+    /// Tries until the service listens. One that ends after that is not started again, because it may have left work
+    /// behind.
     async fn repeat(
         &self,
         running: &mut Option<Attempt>,
@@ -418,7 +420,7 @@ mod tests {
     }
 
     #[derive(Debug, PartialEq, Eq)]
-    enum Door {
+    enum Protection {
         Closed,
         Open,
         OpenByAccident,
@@ -426,7 +428,7 @@ mod tests {
     }
 
     /// `keys` are the service's, separated by spaces. `CLIENT.` stands for the prefix of its own connection.
-    fn door(service: Service, keys: &str) -> Door {
+    fn protection(service: Service, keys: &str) -> Protection {
         let name = service.name();
         let mut all = vec!["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned()];
         all.push("vltava.store.url=file:///lake".to_owned());
@@ -435,10 +437,10 @@ mod tests {
         let (node, _) = terminal::config_file::load(None, &all).unwrap();
 
         match &check(&node, None).services[..] {
-            [] => Door::Refused,
-            [it, ..] if it.http.requires_authentication() => Door::Closed,
-            [it, ..] if exposure::in_node(&it.http, &node).is_some() => Door::OpenByAccident,
-            _ => Door::Open,
+            [] => Protection::Refused,
+            [it, ..] if it.http.requires_authentication() => Protection::Closed,
+            [it, ..] if exposure::in_node(&it.http, &node).is_some() => Protection::OpenByAccident,
+            _ => Protection::Open,
         }
     }
 
@@ -449,26 +451,26 @@ mod tests {
         const VERIFIER: &str = "http.authentication.security.protocol=SASL_PLAINTEXT";
         for service in [Service::Connect, Service::Registry, Service::Proxy, Service::Tables, Service::Console] {
             for (keys, expected) in [
-                ("", Door::OpenByAccident),
-                ("http.authentication=auto", Door::OpenByAccident),
-                ("listeners=http://localhost:1,http://[::]:2", Door::OpenByAccident),
-                ("listener=localhost:1", Door::Open),
-                ("listener=[::1]:1", Door::Open),
-                ("http.authentication=NONE", Door::Open),
-                (SASL, Door::Closed),
-                (&format!("{VERIFIER} http.authentication=required"), Door::Closed),
-                (&format!("{VERIFIER} authentication.method=BASIC"), Door::Closed),
-                (&format!("{VERIFIER} listener.name.http.authentication.method=BASIC"), Door::Closed),
-                (&format!("{VERIFIER} rest.extension.classes=a.BasicAuthSecurityRestExtension"), Door::Closed),
-                (&format!("{SASL} authentication.method=BASIC authentication.roles=admin"), Door::Refused),
-                ("http.authentication=perhaps", Door::Refused),
-                ("resource.extension.classes=com.example.RequireApiKey", Door::Refused),
-                ("schema.registry.resource.extension.class=com.example.RequireApiKey", Door::Refused),
-                ("rest.extension.classes=com.example.RequireApiKey", Door::Refused),
-                ("listener.name.outside.ssl.client.authentication=REQUIRED", Door::Refused),
-                ("http.consumer.enabled=false", Door::Refused),
+                ("", Protection::OpenByAccident),
+                ("http.authentication=auto", Protection::OpenByAccident),
+                ("listeners=http://localhost:1,http://[::]:2", Protection::OpenByAccident),
+                ("listener=localhost:1", Protection::Open),
+                ("listener=[::1]:1", Protection::Open),
+                ("http.authentication=NONE", Protection::Open),
+                (SASL, Protection::Closed),
+                (&format!("{VERIFIER} http.authentication=required"), Protection::Closed),
+                (&format!("{VERIFIER} authentication.method=BASIC"), Protection::Closed),
+                (&format!("{VERIFIER} listener.name.http.authentication.method=BASIC"), Protection::Closed),
+                (&format!("{VERIFIER} rest.extension.classes=a.BasicAuthSecurityRestExtension"), Protection::Closed),
+                (&format!("{SASL} authentication.method=BASIC authentication.roles=admin"), Protection::Refused),
+                ("http.authentication=perhaps", Protection::Refused),
+                ("resource.extension.classes=com.example.RequireApiKey", Protection::Refused),
+                ("schema.registry.resource.extension.class=com.example.RequireApiKey", Protection::Refused),
+                ("rest.extension.classes=com.example.RequireApiKey", Protection::Refused),
+                ("listener.name.outside.ssl.client.authentication=REQUIRED", Protection::Refused),
+                ("http.consumer.enabled=false", Protection::Refused),
             ] {
-                assert_eq!(door(service, keys), expected, "{service:?}: {keys}");
+                assert_eq!(protection(service, keys), expected, "{service:?}: {keys}");
             }
         }
     }

@@ -46,7 +46,7 @@ impl Display for Position {
     }
 }
 
-/// How far an unfinished snapshot has come. It reads the tables in the order of their names.
+/// The progress of an unfinished snapshot, which reads the tables in the order of their names.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 pub(super) struct Cursor {
     pub table: String,

@@ -40,7 +40,7 @@ pub(super) struct Partial {
     pub kind: &'static str,
 }
 
-/// How far an unfinished snapshot has come.
+/// The progress of an unfinished snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Progress {
     /// The OIDs of the tables that are complete.

@@ -24,7 +24,7 @@ use wire::JoinGroupResponse;
 
 use crate::herder::{Health, Herder, Leader};
 use crate::metrics::ClientKind;
-use crate::stall::{self, KAFKA_PATIENCE};
+use crate::stall::{self, KAFKA_STALL_TIMEOUT};
 use assignor::Assignor;
 use protocol::{Assignment, Metadata};
 
@@ -156,9 +156,9 @@ impl Member {
         loop {
             self.herder.leader.send_replace(Leader::Unknown);
             self.herder.environment.metrics.begin_rebalance();
-            let patience = self.herder.config.rebalance_timeout() + KAFKA_PATIENCE;
+            let stall_timeout = self.herder.config.rebalance_timeout() + KAFKA_STALL_TIMEOUT;
             let is_slow = || self.stalled("the rebalance of its group does not end");
-            match stall::watch(&self.herder.environment.conditions, patience, is_slow, self.rebalance()).await {
+            match stall::watch(&self.herder.environment.conditions, stall_timeout, is_slow, self.rebalance()).await {
                 Ok((generation, assignment)) => self.stay(generation, &assignment).await,
                 Err(GroupError::Member(MemberError::Rebalance | MemberError::Lost(ErrorCode::IllegalGeneration))) => {}
                 Err(error @ GroupError::Member(MemberError::Lost(_))) => return error.to_string(),

@@ -25,7 +25,7 @@ const IDLE_POLL: Duration = Duration::from_secs(3600);
 /// After a failure, a poll that lasts this long without an error shows that the topic can be read again.
 const RECOVERY_POLL: Duration = Duration::from_secs(2);
 /// A start may have a long topic to read.
-const OPEN_PATIENCE: Duration = Duration::from_secs(30);
+const OPEN_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_QUEUED_READS: usize = 64;
 
 /// A topic and the clients that use it.
@@ -244,7 +244,7 @@ async fn until_available<T, F: Future<Output = Result<T>>>(
     let mut retry = settings.conditions.retry(Backoff::constant(RETRY_DELAY));
     loop {
         let is_slow = || stalled("the topic has not been opened and read to its end yet".to_owned());
-        match stall::watch(&settings.conditions, OPEN_PATIENCE, is_slow, attempt()).await {
+        match stall::watch(&settings.conditions, OPEN_STALL_TIMEOUT, is_slow, attempt()).await {
             Err(error) if error.kind == ErrorKind::Retriable => {
                 tokio::time::sleep(retry.passing(stalled(format!("the topic is unavailable: {error}")))).await;
             }

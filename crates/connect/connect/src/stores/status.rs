@@ -16,7 +16,7 @@ use types::Backoff;
 
 use super::log::{Entry, LogSettings, TopicLog};
 use crate::job::Job;
-use crate::stall::{self, KAFKA_PATIENCE};
+use crate::stall::{self, KAFKA_STALL_TIMEOUT};
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const TOPIC_PREFIX: &str = "status-topic-";
@@ -188,7 +188,7 @@ impl StatusStore {
         let mut retry = conditions.retry(Backoff::constant(RETRY_DELAY));
         loop {
             self.shared.changed.notified().await;
-            while let Err(error) = stall::watch(conditions, KAFKA_PATIENCE, is_slow, self.flush()).await {
+            while let Err(error) = stall::watch(conditions, KAFKA_STALL_TIMEOUT, is_slow, self.flush()).await {
                 let delay = match error.kind {
                     ErrorKind::Retriable => retry.passing(stalled(&error.message)),
                     _ => retry.lasting(stalled(&error.message)),

@@ -15,7 +15,7 @@ use super::control::until;
 use super::errors::BadRecord;
 use super::sender::{Sent, located, send_failure, without_restart};
 use super::source::{Notice, PendingOffsets, Shared, UNACKNOWLEDGED, delivered};
-use crate::stall::{KAFKA_PATIENCE, Stall};
+use crate::stall::{KAFKA_STALL_TIMEOUT, Stall};
 
 /// What a record and a batch in flight cost besides their keys and values.
 const RECORD_OVERHEAD_BYTES: usize = 64;
@@ -97,14 +97,14 @@ struct Acknowledger {
 
 impl Acknowledger {
     async fn run(mut self, mut jobs: mpsc::UnboundedReceiver<Job>) {
-        let (control, patience) = (self.shared.control.clone(), self.shared.patience);
+        let (control, stall_timeout) = (self.shared.control.clone(), self.shared.stall_timeout);
         loop {
             let (outcome, flushed) = tokio::select! {
                 biased;
                 () = until(self.due) => (self.store().await, None),
                 job = jobs.recv() => match job {
                     Some(Job::Batch(sent, _permit)) => {
-                        (control.monitor.watch(patience, UNACKNOWLEDGED, self.acknowledge(sent)).await, None)
+                        (control.monitor.watch(stall_timeout, UNACKNOWLEDGED, self.acknowledge(sent)).await, None)
                     }
                     Some(Job::Flush(done)) => (self.store().await, Some(done)),
                     None => return,
@@ -186,7 +186,8 @@ impl Acknowledger {
                 monitor.store_differences().await?;
                 self.shared.offsets.store.write(&changes).await
             };
-            if let Err(error) = monitor.watch(KAFKA_PATIENCE, "the write of its offsets does not return", writing).await
+            if let Err(error) =
+                monitor.watch(KAFKA_STALL_TIMEOUT, "the write of its offsets does not return", writing).await
             {
                 metrics.add_commit_failure();
                 self.offsets.add(changes);

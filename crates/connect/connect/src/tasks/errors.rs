@@ -20,7 +20,7 @@ use super::control::Control;
 use super::host::Start;
 use super::pipeline::{Failure, Stage, to_json};
 use crate::metrics::ClientKind;
-use crate::stall::{KAFKA_PATIENCE, Stall};
+use crate::stall::{KAFKA_STALL_TIMEOUT, Stall};
 use crate::stores::log::{create_topic, partition_count, send_error};
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(300);
@@ -256,7 +256,7 @@ impl ErrorHandler {
         loop {
             let Some(delivery) = queue.unacknowledged.lock().last().cloned() else { return Ok(()) };
             let cause = "Kafka has not acknowledged a record for the dead letter queue";
-            let _ = self.control.monitor.watch(KAFKA_PATIENCE, cause, delivery).await;
+            let _ = self.control.monitor.watch(KAFKA_STALL_TIMEOUT, cause, delivery).await;
             let mut unacknowledged = queue.unacknowledged.lock();
             let outcome = |delivery: &Delivery| {
                 futures_util::FutureExt::now_or_never(tokio::task::unconstrained(delivery.clone()))

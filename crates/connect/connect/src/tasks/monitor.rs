@@ -15,9 +15,9 @@ use crate::offsets::differences::{Differences, Updates};
 use crate::stall::{self, Stall};
 
 /// A plug-in's call that takes longer is stalled. An upload or a bulk request may take many seconds.
-pub(super) const PLUGIN_PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const PLUGIN_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same for a source's `poll`, which may make many requests, such as one for each group of a cluster.
-const POLL_PATIENCE: Duration = Duration::from_secs(60);
+const POLL_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The shortest time between two writes of differences that no commit waits for.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -56,22 +56,23 @@ impl Monitor {
         kind.because(cause).connector(&self.connector).task(self.task as i32)
     }
 
-    /// Awaits `work`. The task is stalled for this `cause` while that takes longer than `patience`.
+    /// Awaits `work`. The task is stalled for this `cause` while that takes longer than `stall_timeout`.
     pub fn watch<T>(
         &self,
-        patience: Duration,
+        stall_timeout: Duration,
         cause: &'static str,
         work: impl Future<Output = T>,
     ) -> impl Future<Output = T> {
-        stall::watch(&self.conditions, patience, move || self.condition(&TASK_STALLED, cause), work)
+        stall::watch(&self.conditions, stall_timeout, move || self.condition(&TASK_STALLED, cause), work)
     }
 
-    /// Runs beside a source's `poll`. An idle source waits for `interrupt`, so a call that does not is working or hangs.
+    /// Runs beside a source's `poll`. An idle source waits for `interrupt`, so a call that does not is working or
+    /// hangs.
     pub async fn watch_poll(&self, interrupt: &watch::Sender<bool>) -> Infallible {
         // The task's host has one receiver, and each wait has another.
         let was_idle = || self.has_waited.swap(false, Ordering::Relaxed) || interrupt.receiver_count() > 1;
         let condition = || self.condition(&TASK_STALLED, "a poll of the other system does not return");
-        stall::watch_unless_idle(&self.conditions, POLL_PATIENCE, condition, was_idle).await
+        stall::watch_unless_idle(&self.conditions, POLL_STALL_TIMEOUT, condition, was_idle).await
     }
 
     /// Counts a failure of an operation that holds up the records. Returns whether the task is stalled.
@@ -84,7 +85,8 @@ impl Monitor {
         self.updated.notify_one();
     }
 
-    /// Stores the reported differences. This must precede each commit of offsets, after which no restart finds them again.
+    /// Stores the reported differences. This must precede each commit of offsets, after which no restart finds them
+    /// again.
     pub async fn store_differences(&self) -> Result<()> {
         let _storing = self.storing.lock().await;
         let updates = self.updates.lock().clone();

@@ -17,7 +17,7 @@ use vltava_client::watch;
 use super::control::Control;
 use super::host::Start;
 use super::keys::{check_overrides, common_keys, find_connector, joined};
-use super::monitor::{Monitor, PLUGIN_PATIENCE};
+use super::monitor::{Monitor, PLUGIN_STALL_TIMEOUT};
 use super::sink::Caution;
 use super::{Target, TaskEnvironment, TaskOwner, TaskSpec, TaskState, sink, source};
 use crate::{cause, stall};
@@ -212,7 +212,7 @@ async fn run_once(
     let starting = Box::pin(start(environment, spec, control, caution));
     let started = tokio::select! {
         biased;
-        started = stall::watch(&environment.conditions, PLUGIN_PATIENCE, is_slow, starting) => started,
+        started = stall::watch(&environment.conditions, PLUGIN_STALL_TIMEOUT, is_slow, starting) => started,
         () = control.stopped() => return Ok(()),
     };
     let running = started.inspect_err(|_| environment.metrics.task_startup_failures.add(1))?;

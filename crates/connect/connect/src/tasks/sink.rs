@@ -19,7 +19,7 @@ use vltava_client::{CommitError, Consumer, ConsumerError, ConsumerRecords, Rebal
 use super::control::{Control, until};
 use super::errors::{Attempts, BadRecord, ErrorHandler, Remedy};
 use super::host::{CommitRequest, Services, Start};
-use super::monitor::PLUGIN_PATIENCE;
+use super::monitor::PLUGIN_STALL_TIMEOUT;
 use super::pipeline::{Failure, Pipeline};
 use super::restart::catch_panic;
 use super::subscription::{Progress, Watch};
@@ -27,7 +27,7 @@ use super::topics::ActiveTopics;
 use super::{Client, Target, TaskState};
 use crate::metrics::ClientKind;
 use crate::offsets::topic_ids::TopicIds;
-use crate::stall::{KAFKA_PATIENCE, Stall};
+use crate::stall::{KAFKA_STALL_TIMEOUT, Stall};
 
 /// The loop is woken by events, so a poll may wait for long.
 const POLL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -104,7 +104,7 @@ impl Member {
                 }
             }
         };
-        control.monitor.watch(PLUGIN_PATIENCE, "a call to the other system does not return", serving).await
+        control.monitor.watch(PLUGIN_STALL_TIMEOUT, "a call to the other system does not return", serving).await
     }
 
     async fn respond(&mut self, (offsets, done): CommitRequest) {
@@ -128,7 +128,7 @@ impl Member {
         let committing = self.consumer.commit_offsets(offsets.clone());
         self.control
             .monitor
-            .watch(KAFKA_PATIENCE, "the group coordinator has not committed the offsets", committing)
+            .watch(KAFKA_STALL_TIMEOUT, "the group coordinator has not committed the offsets", committing)
             .await?;
         self.open.extend(offsets.into_iter().map(|(partition, offset)| (partition, Some(offset))));
         Ok(())

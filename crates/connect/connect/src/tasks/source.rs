@@ -18,7 +18,7 @@ use super::sender::{Sender, explain_denied_write, is_denied_write, max_bytes_in_
 use super::{Target, TaskState};
 use crate::metrics::ClientKind;
 use crate::offsets::{Change, canonical};
-use crate::stall::KAFKA_PATIENCE;
+use crate::stall::KAFKA_STALL_TIMEOUT;
 
 /// How long a stopping task's `poll` may ignore the interruption before it is cancelled.
 const POLL_STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ pub(super) struct Shared {
     pub producer: Producer,
     pub max_bytes_in_flight: usize,
     /// How long an acknowledgement may take before the task is stalled.
-    pub patience: Duration,
+    pub stall_timeout: Duration,
     pub offsets: Arc<StoredOffsets>,
     pub errors: Arc<ErrorHandler>,
     pub control: Arc<Control>,
@@ -95,7 +95,7 @@ pub(super) struct Source {
     /// The notice that has interrupted the last poll.
     first_notice: Option<Notice>,
     interrupt: watch::Sender<bool>,
-    patience: Duration,
+    stall_timeout: Duration,
     errors: Arc<ErrorHandler>,
     control: Arc<Control>,
     /// Whether a call of the plug-in has failed. Its errors may be about another cluster.
@@ -107,7 +107,7 @@ impl Source {
         let (environment, spec, control) = (&start.environment, &start.spec, start.control.clone());
         let config = environment.settings.producer_config(spec, "connector-producer")?;
         let max_bytes_in_flight = max_bytes_in_flight(&config);
-        let patience = KAFKA_PATIENCE + config.linger;
+        let stall_timeout = KAFKA_STALL_TIMEOUT + config.linger;
         let producer = match environment.settings.exactly_once {
             true => exactly_once::producer(&start, config).await?,
             false => Producer::new(config).map_err(Error::fatal)?,
@@ -122,7 +122,7 @@ impl Source {
         let shared = Shared {
             producer,
             max_bytes_in_flight,
-            patience,
+            stall_timeout,
             offsets: offsets.clone(),
             errors: errors.clone(),
             control: control.clone(),
@@ -145,7 +145,7 @@ impl Source {
             notices,
             first_notice: None,
             interrupt,
-            patience,
+            stall_timeout,
             errors,
             control,
             has_plugin_failed: false,
@@ -223,7 +223,7 @@ impl Source {
             if !batch.records.is_empty() {
                 control.metrics.batch_times.record_since(began);
             }
-            control.monitor.watch(self.patience, UNACKNOWLEDGED, self.send(batch)).await?;
+            control.monitor.watch(self.stall_timeout, UNACKNOWLEDGED, self.send(batch)).await?;
             // A busy source must not keep its thread from the producer and from other tasks.
             tokio::task::yield_now().await;
         }
@@ -282,7 +282,7 @@ impl Source {
             Guarantee::AtLeastOnce(acknowledger) => acknowledger.flush().await,
             Guarantee::ExactlyOnce(transactions) if transactions.waits_for_connector() => {}
             Guarantee::ExactlyOnce(transactions) => {
-                self.control.monitor.watch(self.patience, UNACKNOWLEDGED, transactions.commit()).await?;
+                self.control.monitor.watch(self.stall_timeout, UNACKNOWLEDGED, transactions.commit()).await?;
             }
         }
         self.pass_notices().await

@@ -58,15 +58,16 @@ pub struct Ending {
     /// `expires on DAY` or `expired on DAY`.
     pub end: String,
     /// The file or the key with the node's certificate.
-    place: String,
+    location: String,
 }
 
 impl Ending {
     /// The whole message for these listeners.
     pub fn describe(&self, listeners: &str) -> String {
-        let Ending { issuer, end, place } = self;
-        let of_ca = issuer.as_ref().map(|name| format!("the CA {name}, which has signed the certificate in {place},"));
-        let certificate = of_ca.unwrap_or_else(|| format!("the certificate in {place}"));
+        let Ending { issuer, end, location } = self;
+        let of_ca =
+            issuer.as_ref().map(|name| format!("the CA {name}, which has signed the certificate in {location},"));
+        let certificate = of_ca.unwrap_or_else(|| format!("the certificate in {location}"));
         format!(
             "listener {listeners}: {certificate} {end}; clients reject an expired certificate, so replace it (no \
              restart is needed)"
@@ -123,7 +124,7 @@ impl Encryption {
         let source = Source { settings: &loaded.settings, listener: &self.listener, with_sasl: self.with_sasl };
         let verb = if left < 0 { "expired" } else { "expires" };
         let ending =
-            || Ending { issuer, end: format!("{verb} on {}", tls::day(end)), place: source.place_of_certificate() };
+            || Ending { issuer, end: format!("{verb} on {}", tls::day(end)), location: source.certificate_location() };
         (left < EXPIRY_WARNING_SECONDS).then(ending)
     }
 
@@ -145,7 +146,7 @@ impl Encryption {
         match ends.own.filter(|&end| end < now_ms / 1000) {
             // Such a certificate would lock out the administrators who could revert the change.
             Some(end) => Err(tried
-                .failed(&tried.place_of_certificate(), format_args!("the certificate expired on {}", tls::day(end)))),
+                .failed(&tried.certificate_location(), format_args!("the certificate expired on {}", tls::day(end)))),
             None => Ok(()),
         }
     }
@@ -291,7 +292,7 @@ impl Source<'_> {
     }
 
     /// The file or the key that holds the node's certificate.
-    fn place_of_certificate(&self) -> String {
+    fn certificate_location(&self) -> String {
         let file = self.text("ssl.keystore.location").filter(|_| self.inline_identity().is_none());
         file.unwrap_or_else(|| "ssl.keystore.certificate.chain".to_owned())
     }

@@ -263,7 +263,7 @@ impl Authentication {
                 let told = format!(
                     "SASL mechanism '{mechanism}' requested by client is not supported for re-authentication of mechanism '{earlier}'"
                 );
-                return self.refuse(&mut phase, told.clone(), told);
+                return self.reject(&mut phase, told.clone(), told);
             }
         };
         match step {
@@ -287,7 +287,7 @@ impl Authentication {
                 None => {
                     let told =
                         format!("Authentication failed due to invalid credentials with SASL mechanism {mechanism}");
-                    self.refuse(&mut phase, told, "the delegation token has just expired or been removed".to_owned())
+                    self.reject(&mut phase, told, "the delegation token has just expired or been removed".to_owned())
                 }
             },
             Err(refused) => {
@@ -299,7 +299,7 @@ impl Authentication {
                         "Authentication failed during {what} due to invalid credentials with SASL mechanism {mechanism}"
                     )
                 };
-                self.refuse(&mut phase, told, format!("{mechanism}: {}", refused.reason))
+                self.reject(&mut phase, told, format!("{mechanism}: {}", refused.reason))
             }
         }
     }
@@ -328,7 +328,7 @@ impl Authentication {
                     self.enter(phase, Phase::Failed);
                     return Heard::Retry { reason };
                 }
-                self.refuse(phase, format!("Authentication failed: {cause}"), reason)
+                self.reject(phase, format!("Authentication failed: {cause}"), reason)
             }
             None => {
                 self.enter(phase, Phase::Failed);
@@ -353,7 +353,7 @@ impl Authentication {
                 known.name(),
                 principal.name()
             );
-            return self.refuse(phase, told, "re-authentication as another principal".to_owned());
+            return self.reject(phase, told, "re-authentication as another principal".to_owned());
         }
         let expires_us = lifetime.map_or(NEVER, |lifetime| micros(now.saturating_add(lifetime)));
         self.expires_us.store(expires_us, Ordering::Release);
@@ -361,7 +361,7 @@ impl Authentication {
         Heard::Done { token, lifetime }
     }
 
-    fn refuse(&self, phase: &mut Phase, told: String, reason: String) -> Heard {
+    fn reject(&self, phase: &mut Phase, told: String, reason: String) -> Heard {
         self.enter(phase, Phase::Failed);
         Heard::Refused { told, reason: Some(reason) }
     }

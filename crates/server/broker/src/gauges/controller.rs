@@ -12,7 +12,7 @@ const RUNNING: f64 = 3.0;
 
 /// The recent rates of the controller's counters.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct ControllerRates {
     idle: Recent,
     records: Recent,
     fetched: Recent,
@@ -77,7 +77,7 @@ fn registration_state(fenced: bool, leaving: bool) -> f64 {
     }
 }
 
-impl Pace {
+impl ControllerRates {
     /// Prints the metrics of the metadata log's thread, which serves the quorum, the controller and the broker.
     pub(super) fn print(&self, node: &Node, page: &mut Page) {
         let (status, now) = (node.kraft.status(), node.clock.monotonic());

@@ -21,7 +21,7 @@ use replicas::metrics::Delayed;
 use types::TimestampMs;
 
 use broker_state::node::Node;
-use controller::Pace;
+use controller::ControllerRates;
 use process::Threads;
 use rates::Rates;
 
@@ -29,7 +29,7 @@ use rates::Rates;
 struct Printer {
     started_ms: TimestampMs,
     threads: Threads,
-    pace: Pace,
+    controller_rates: ControllerRates,
     rates: Rates,
     /// The durations of log fsyncs, in microseconds.
     syncs: Arc<Summary>,
@@ -43,8 +43,8 @@ pub fn register(node: &Arc<Node>) {
         directory.watch_syncs(move |time| syncs.record(time.as_micros() as u64));
     }
     let started_ms = node.clock.now_ms();
-    let (threads, pace, rates) = (Threads::of_this_node(), Pace::default(), Rates::default());
-    let printer = Printer { started_ms, threads, pace, rates, syncs };
+    let (threads, controller_rates, rates) = (Threads::of_this_node(), ControllerRates::default(), Rates::default());
+    let printer = Printer { started_ms, threads, controller_rates, rates, syncs };
     let weak: Weak<Node> = Arc::downgrade(node);
     node.metrics.registry.collect_with(move |page| {
         if let Some(node) = weak.upgrade() {
@@ -108,7 +108,7 @@ impl Printer {
             );
         }
         controller::cluster(node, page);
-        self.pace.print(node, page);
+        self.controller_rates.print(node, page);
         page.times("kafka_log_logflushstats_logflushrateandtimems", &[], &self.syncs);
 
         requests(node, page);

@@ -19,7 +19,7 @@ pub(super) async fn watch(node: &Node) -> String {
         tasks::sleep(CHECK_INTERVAL).await;
         let contacts = node.kraft.contacts();
         let has_leader = node.kraft.reaches_controller();
-        if !has_leader && is_hopeless(node, &contacts) {
+        if !has_leader && is_rejected_by_quorum(node, &contacts) {
             return format!(
                 "cannot join the controller quorum: {}",
                 list(contacts.iter().filter(|it| it.is_misconfigured()))
@@ -64,8 +64,8 @@ pub(super) async fn warn_without_quorum(node: Arc<Node>) {
     }
 }
 
-/// Do so many peers reject this node that no majority remains, or do all bootstrap servers?
-fn is_hopeless(node: &Node, contacts: &[Contact]) -> bool {
+/// Whether all bootstrap servers reject this node, or enough peers that the others are no majority.
+fn is_rejected_by_quorum(node: &Node, contacts: &[Contact]) -> bool {
     let misconfigured = contacts.iter().filter(|it| it.is_misconfigured());
     let (as_voters, as_servers) = misconfigured.partition::<Vec<_>, _>(|it| it.id >= 0);
     let (voters, servers) =

@@ -33,7 +33,7 @@ use crate::kraft::Kraft;
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_PER_PARTITION: Duration = Duration::from_micros(50);
 
-/// Is told of each move that has started, and with a cause of each that was cancelled.
+/// Called when a move starts, and with the cause when one is cancelled.
 pub type Recorder<'a> = &'a (dyn Fn(&Move, Option<&'static str>) + Sync);
 
 /// A broker's last load, and when it arrived.

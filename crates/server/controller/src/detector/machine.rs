@@ -34,7 +34,7 @@ const WITNESSES: usize = 3;
 /// A controller that was replaced for its silence gets twice the timeout for this long.
 const DAMPING_PERIOD: Duration = Duration::from_secs(60);
 
-/// What this node knows of the cluster.
+/// This node's view of the cluster.
 #[derive(Clone, Debug, Default)]
 pub(super) struct View {
     /// The last known active controller.

@@ -107,7 +107,7 @@ impl Active {
     }
 
     /// The disk is full, so the decisions past `log_end` did not happen. `image` is what the log holds.
-    pub(super) fn take_back(&mut self, image: ClusterImage, log_end: Offset) {
+    pub(super) fn roll_back(&mut self, image: ClusterImage, log_end: Offset) {
         self.ledger = Controller::from_image(self.ledger.options().clone(), image);
         while let Some((_, answer, reply)) = self.waiting.pop_back_if(|(end, ..)| *end > log_end) {
             // The client may have disconnected.

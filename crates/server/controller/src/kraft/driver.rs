@@ -140,7 +140,7 @@ impl Driver {
         driver.read_checksums();
         driver.carry_out(out)?;
         if !driver.disk.is_blocked {
-            driver.notes.tell(&driver.machine, driver.parts.kraft.status());
+            driver.notes.publish_status(&driver.machine, driver.parts.kraft.status());
         }
         Ok(driver)
     }
@@ -215,7 +215,7 @@ impl Driver {
         }
         self.store_committed();
         self.offer_committed();
-        self.notes.tell(&self.machine, self.parts.kraft.status());
+        self.notes.publish_status(&self.machine, self.parts.kraft.status());
         if let Some(active) = &mut self.active {
             active.committed(self.committed_end);
             if self.uncommitted.is_empty() {
@@ -563,7 +563,7 @@ impl Driver {
         if let Command::BrokerHeartbeat(heartbeat) | Command::HeartbeatWithLogs(heartbeat, _) = &*queued.command
             && active.image().broker(heartbeat.broker_id).is_some()
         {
-            status.heard(heartbeat.broker_id, now.monotonic);
+            status.note_heartbeat(heartbeat.broker_id, now.monotonic);
         }
         active.decide(*queued.command, Some(queued.reply), self.log.end(), now);
     }
@@ -614,7 +614,7 @@ impl Driver {
                 );
                 let mut image = self.committed.clone();
                 self.uncommitted.iter().try_for_each(|(_, it)| image.apply(it)).map_err(|error| error.to_string())?;
-                active.take_back(image, base);
+                active.roll_back(image, base);
                 return Ok(());
             }
         };

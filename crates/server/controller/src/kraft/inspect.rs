@@ -15,7 +15,7 @@ use runtime::Disk;
 use storage::inspect::{BatchFile, Corruption, FileKind, Found, SmallFile, base_offset, read_small, trusted_end};
 use types::{CLUSTER_METADATA, Offset, TopicPartition};
 
-use super::log::{check_start, damaged_at, decode_batch, read_quorum_state, stream_checkpoint};
+use super::log::{check_start, corruption_message, decode_batch, read_quorum_state, stream_checkpoint};
 use super::{bootstrap, foreign, identity};
 
 /// What the check keeps of the records.
@@ -133,7 +133,7 @@ fn read_segment(
                 }
             }
         };
-        return if (from..flushed).contains(&next) { Err(damaged_at(path, &damage)) } else { Ok(false) };
+        return if (from..flushed).contains(&next) { Err(corruption_message(path, &damage)) } else { Ok(false) };
     }
     Ok(true)
 }

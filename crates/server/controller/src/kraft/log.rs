@@ -362,7 +362,7 @@ impl MetadataLog {
         // KAFKA-14104: a corrupt metadata log must not be trusted.
         self.read_from(&mut unread, visit).map_err(|reason| {
             match first_corruption(&self.disk, &self.path, unread.start, Offset::MAX) {
-                Ok(Some((path, damage))) => damaged_at(&path, &damage),
+                Ok(Some((path, damage))) => corruption_message(&path, &damage),
                 _ => format!("{}: {reason}", self.path.display()),
             }
         })
@@ -447,7 +447,7 @@ pub fn damaged(what: impl Display) -> String {
     )
 }
 
-pub(super) fn damaged_at(path: &Path, damage: &Corruption) -> String {
+pub(super) fn corruption_message(path: &Path, damage: &Corruption) -> String {
     damaged(format!("{} at byte {}: {}", path.display(), damage.position, damage.reason))
 }
 

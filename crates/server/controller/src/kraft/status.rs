@@ -104,7 +104,7 @@ impl Status {
         self.heartbeats.lock().get(&broker).copied()
     }
 
-    pub(super) fn heard(&self, broker: NodeId, now: Duration) {
+    pub(super) fn note_heartbeat(&self, broker: NodeId, now: Duration) {
         self.heartbeats.lock().insert(broker, now);
     }
 
@@ -207,7 +207,7 @@ impl Notes {
     }
 
     /// Publishes the driver's current state in `status`.
-    pub(super) fn tell(&mut self, quorum: &Quorum, status: &Status) {
+    pub(super) fn publish_status(&mut self, quorum: &Quorum, status: &Status) {
         self.report = Report {
             role: Some(quorum.role()),
             epoch: quorum.epoch(),

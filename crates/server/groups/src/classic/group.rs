@@ -1,4 +1,4 @@
-//! `ClassicGroup`: the in-memory state of a classic group, its queries and its record. `turn.rs` changes it.
+//! `ClassicGroup`: the in-memory state of a classic group, its queries and its record. `context.rs` changes it.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ pub(crate) struct InitialDelay {
     pub(crate) remaining_ms: i32,
 }
 
-/// A living group: a classic group that has in-memory state, because it has members or pending members.
+/// A live group: a classic group that has in-memory state, because it has members or pending members.
 #[derive(Debug)]
 pub(crate) struct ClassicGroup {
     pub(crate) id: Str,
@@ -181,7 +181,7 @@ impl ClassicGroup {
     }
 
     /// A member's JoinGroup response at the end of the join phase. Only the leader gets the member list.
-    pub(crate) fn join_answer(&self, member_id: &Str) -> JoinAnswer {
+    pub(crate) fn join_response(&self, member_id: &Str) -> JoinAnswer {
         JoinAnswer {
             error: ErrorCode::None,
             generation: self.generation,
@@ -205,7 +205,7 @@ impl ClassicGroup {
     }
 
     /// The SyncGroup response with this assignment.
-    pub(crate) fn sync_answer(&self, assignment: Bytes) -> SyncAnswer {
+    pub(crate) fn sync_response(&self, assignment: Bytes) -> SyncAnswer {
         SyncAnswer {
             error: ErrorCode::None,
             protocol_type: self.protocol_type.clone(),

@@ -13,9 +13,9 @@
 use machine::Ticket;
 use types::{ErrorCode, Str};
 
-use super::{GroupState, GroupTurn};
+use super::{GroupContext, GroupState};
 use crate::Answer;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 
 /// What is left of a third of the session timeout for the network.
@@ -36,7 +36,7 @@ pub struct Heartbeat {
     pub is_own_client: bool,
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn heartbeat(&mut self, ticket: Ticket, command: Heartbeat) {
         if self.has_consumers(&command.group_id) {
             self.heartbeat_consumers(ticket, &command);
@@ -45,7 +45,7 @@ impl Turn<'_> {
         let refusal = if command.group_id.is_empty() {
             Err(ErrorCode::InvalidGroupId)
         } else {
-            match self.living_group(&command.group_id) {
+            match self.live_group(&command.group_id) {
                 Some(mut group) => group.heartbeat(ticket, &command),
                 None => Err(ErrorCode::UnknownMemberId),
             }
@@ -57,16 +57,16 @@ impl Turn<'_> {
 
     /// Responds to the member's held heartbeat, if it has this ticket.
     pub(crate) fn release_heartbeat(&mut self, group_id: &str, member_id: &str, held: Ticket) {
-        if let Some(mut group) = self.living_group(group_id) {
+        if let Some(mut group) = self.live_group(group_id) {
             let current = group.group.members.get(member_id).and_then(|member| member.held_heartbeat);
             if current == Some(held) {
-                group.answer_held_heartbeat(member_id, ErrorCode::None);
+                group.complete_held_heartbeat(member_id, ErrorCode::None);
             }
         }
     }
 }
 
-impl GroupTurn<'_> {
+impl GroupContext<'_> {
     fn heartbeat(&mut self, ticket: Ticket, command: &Heartbeat) -> Result<(), ErrorCode> {
         self.group.validate_member(&command.member_id, command.instance_id.as_deref())?;
         if command.generation != self.group.generation {
@@ -77,7 +77,7 @@ impl GroupTurn<'_> {
             GroupState::PreparingRebalance | GroupState::CompletingRebalance | GroupState::Stable => {}
         }
         self.restart_session(&command.member_id);
-        self.answer_held_heartbeat(&command.member_id, ErrorCode::None);
+        self.complete_held_heartbeat(&command.member_id, ErrorCode::None);
         match self.group.state() {
             GroupState::PreparingRebalance => Err(ErrorCode::RebalanceInProgress),
             GroupState::Stable if self.hold(ticket, command) => Ok(()),
@@ -103,7 +103,7 @@ impl GroupTurn<'_> {
     }
 
     /// Responds to the member's held heartbeat, if it has one.
-    pub(crate) fn answer_held_heartbeat(&mut self, member_id: &str, code: ErrorCode) {
+    pub(crate) fn complete_held_heartbeat(&mut self, member_id: &str, code: ErrorCode) {
         let Some(member) = self.group.members.get_mut(member_id) else { return };
         let Some(ticket) = member.held_heartbeat.take() else { return };
         let timer = Timer::HeldHeartbeat { group: self.group.id.clone(), member: member.member_id.clone() };
@@ -112,11 +112,11 @@ impl GroupTurn<'_> {
     }
 
     /// Responds to all held heartbeats of the group.
-    pub(crate) fn answer_held_heartbeats(&mut self, code: ErrorCode) {
+    pub(crate) fn complete_held_heartbeats(&mut self, code: ErrorCode) {
         let holding = self.group.members.iter().filter(|member| member.held_heartbeat.is_some());
         let holding: Vec<Str> = holding.map(|member| member.member_id.clone()).collect();
         for member_id in holding {
-            self.answer_held_heartbeat(&member_id, code);
+            self.complete_held_heartbeat(&member_id, code);
         }
     }
 }

@@ -13,8 +13,8 @@ use machine::{Ticket, for_newcomers, limits};
 use types::{ErrorCode, Str};
 
 use super::member::{Member, bytes_of, bytes_with, detached_protocols};
-use super::{GroupState, GroupTurn};
-use crate::coordinator::Turn;
+use super::{GroupContext, GroupState};
+use crate::coordinator::DecisionContext;
 use crate::{Answer, GroupRecord, RebalanceReason};
 
 /// The maximum length of a protocol type. The group keeps it even when it has no member to which it could be charged.
@@ -113,7 +113,7 @@ pub fn new_member_id(client_id: &str, instance_id: Option<&str>, random: [u8; 16
     Str::from(text)
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn join(&mut self, ticket: Ticket, command: JoinGroup) {
         let joins_consumers = self.has_consumers(&command.group_id);
         let replaces_consumers = !joins_consumers && self.consumer_group(&command.group_id).is_some();
@@ -142,7 +142,7 @@ impl Turn<'_> {
                 self.out.records.extend(tombstones);
                 self.forget_streams_group(&group_id);
             }
-            let Some(group) = self.living_group(&group_id) else { return };
+            let Some(group) = self.live_group(&group_id) else { return };
             // Written now, so that the group is stored before its first generation.
             let record = group.group.empty_record();
             self.out.records.push(record);
@@ -190,7 +190,7 @@ fn refused(error: ErrorCode, member_id: Str) -> Result<(), Refused> {
     Err(Box::new(JoinAnswer::refused(error, member_id)))
 }
 
-impl GroupTurn<'_> {
+impl GroupContext<'_> {
     fn join(&mut self, ticket: Ticket, mut command: JoinGroup) -> Result<(), Refused> {
         if !self.has_capacity_for(&command.member_id) {
             self.rejections.note_for(&limits::CLASSIC_MEMBERS, &self.group.id, 0);
@@ -290,7 +290,7 @@ impl GroupTurn<'_> {
         if let Err(code) = self.group.validate_member(&member_id, command.instance_id.as_deref()) {
             return refused(code, member_id);
         }
-        self.answer_held_heartbeat(&member_id, ErrorCode::None);
+        self.complete_held_heartbeat(&member_id, ErrorCode::None);
         let member = self.group.members.get(&member_id);
         let is_changed = member.is_some_and(|member| !member.has_protocols(&command.protocols));
         let reason = if is_changed { RebalanceReason::SubscriptionChanged } else { RebalanceReason::LeaderRejoined };
@@ -303,7 +303,7 @@ impl GroupTurn<'_> {
                 self.update_member(ticket, &member_id, command, reason);
             }
             GroupState::CompletingRebalance | GroupState::Stable => {
-                let answer = self.group.join_answer(&member_id);
+                let answer = self.group.join_response(&member_id);
                 self.answer(ticket, Answer::Join(answer));
             }
             GroupState::Empty | GroupState::Dead => return refused(ErrorCode::UnknownMemberId, member_id),

@@ -5,8 +5,8 @@
 use machine::Ticket;
 use types::{ErrorCode, Str};
 
-use super::{GroupState, GroupTurn};
-use crate::coordinator::Turn;
+use super::{GroupContext, GroupState};
+use crate::coordinator::DecisionContext;
 use crate::{Answer, RebalanceReason};
 
 /// Members leave a group.
@@ -47,7 +47,7 @@ pub struct LeftMember {
     pub error: ErrorCode,
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn leave(&mut self, ticket: Ticket, command: LeaveGroup) {
         if command.group_id.is_empty() {
             let answer = LeaveAnswer { error: ErrorCode::InvalidGroupId, members: Vec::new() };
@@ -58,7 +58,7 @@ impl Turn<'_> {
             self.leave_consumers(ticket, command);
             return;
         }
-        let codes = self.with_living(&command.group_id, |mut group| group.leave(&command.members));
+        let codes = self.with_live_group(&command.group_id, |mut group| group.leave(&command.members));
         // If the group has no members, every member id is unknown.
         let codes = codes.into_iter().chain(std::iter::repeat(ErrorCode::UnknownMemberId));
         let members = command.members.into_iter().zip(codes).map(|(member, error)| LeftMember {
@@ -71,7 +71,7 @@ impl Turn<'_> {
     }
 }
 
-impl GroupTurn<'_> {
+impl GroupContext<'_> {
     fn leave(&mut self, members: &[LeavingMember]) -> Vec<ErrorCode> {
         let mut codes = Vec::with_capacity(members.len());
         let mut first_to_leave = None;

@@ -14,6 +14,7 @@
 //! The first generation waits until no member has joined for `group.initial.rebalance.delay.ms`, and at least 3 ms.
 //! Otherwise early members would learn of later ones only at their first heartbeat.
 
+mod context;
 mod group;
 mod heartbeat;
 mod join;
@@ -27,15 +28,14 @@ mod state;
 mod static_member;
 mod subscription;
 mod sync;
-mod turn;
 
+pub(crate) use context::GroupContext;
 pub(crate) use group::ClassicGroup;
 pub use heartbeat::Heartbeat;
 pub use join::{JoinAnswer, JoinGroup, JoinedMember, new_member_id};
 pub use leave::{LeaveAnswer, LeaveGroup, LeavingMember, LeftMember};
 pub use state::GroupState;
 pub use sync::{SyncAnswer, SyncGroup};
-pub(crate) use turn::GroupTurn;
 
 /// The protocol type of consumers. Only its metadata is parsed, to find the topics that a group reads.
 pub(crate) const CONSUMER: &str = "consumer";

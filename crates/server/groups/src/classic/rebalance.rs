@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use types::{ErrorCode, Str};
 
 use super::group::InitialDelay;
-use super::{GroupState, GroupTurn, SyncAnswer};
+use super::{GroupContext, GroupState, SyncAnswer};
 use crate::timers::Timer;
 use crate::{Answer, EventKind, RebalanceReason, Timeout};
 
 /// If no member has rejoined, the join phase is extended by the rebalance timeout. This minimum prevents a tight loop.
 const MIN_RETRY_MS: i32 = 100;
 
-impl GroupTurn<'_> {
+impl GroupContext<'_> {
     /// Begins a rebalance. Waiting syncs and held heartbeats get their responses now, so that those members rejoin.
     pub(crate) fn prepare_rebalance(&mut self, reason: RebalanceReason, member_id: Option<&str>) {
         let started = EventKind::ClassicRebalance { generation: self.group.generation, reason };
@@ -25,7 +25,7 @@ impl GroupTurn<'_> {
         }
         self.group.pending_syncs.clear();
         self.timers.cancel(Timer::Sync(self.group.id.clone()));
-        self.answer_held_heartbeats(ErrorCode::RebalanceInProgress);
+        self.complete_held_heartbeats(ErrorCode::RebalanceInProgress);
         let is_initial = self.group.state() == GroupState::Empty;
         self.transition_to(GroupState::PreparingRebalance);
         if is_initial {
@@ -87,7 +87,7 @@ impl GroupTurn<'_> {
             self.store(self.group.record());
         } else if self.elect_leader() {
             self.next_generation(GroupState::CompletingRebalance);
-            self.answer_joins();
+            self.respond_to_joins();
         } else {
             // Only static members are left, and none has rejoined. Wait until they return or their sessions expire.
             self.await_joins(self.group.members.rebalance_timeout_ms().max(MIN_RETRY_MS));
@@ -115,10 +115,10 @@ impl GroupTurn<'_> {
         self.group.pending_syncs.clear();
     }
 
-    fn answer_joins(&mut self) {
+    fn respond_to_joins(&mut self) {
         for member_id in self.group.members.ids() {
-            let answer = self.group.join_answer(&member_id);
-            self.answer_waiting_join(&member_id, answer);
+            let answer = self.group.join_response(&member_id);
+            self.complete_waiting_join(&member_id, answer);
             self.restart_session(&member_id);
             if let Some(member) = self.group.members.get_mut(&member_id) {
                 member.is_new = false;
@@ -146,13 +146,13 @@ impl GroupTurn<'_> {
     pub(crate) fn fail_syncs(&mut self, code: ErrorCode) {
         self.group.members.assign(BTreeMap::new());
         for member_id in self.group.members.ids() {
-            self.answer_waiting_sync(&member_id, SyncAnswer::refused(code));
+            self.complete_waiting_sync(&member_id, SyncAnswer::refused(code));
         }
     }
 
     /// Responds to the member's waiting sync, if it has one. Restarts its session, which may have expired during the
     /// wait.
-    pub(crate) fn answer_waiting_sync(&mut self, member_id: &Str, answer: SyncAnswer) {
+    pub(crate) fn complete_waiting_sync(&mut self, member_id: &Str, answer: SyncAnswer) {
         let waiting = self.group.members.get_mut(member_id).and_then(|member| member.awaiting_sync.take());
         if let Some(ticket) = waiting {
             self.answer(ticket, Answer::Sync(answer));

@@ -1,9 +1,9 @@
 //! Handles session timeouts.
 
-use super::{GroupState, GroupTurn};
+use super::{GroupContext, GroupState};
 use crate::{RebalanceReason, Timeout};
 
-impl GroupTurn<'_> {
+impl GroupContext<'_> {
     /// Handles the session timeout of a member or a pending member.
     pub(crate) fn session_ended(&mut self, member_id: &str) {
         let is_excused = self.group.members.get(member_id).is_some_and(|member| member.is_excused());

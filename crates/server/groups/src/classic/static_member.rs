@@ -5,10 +5,10 @@ use machine::Ticket;
 use types::{ErrorCode, Str};
 
 use super::join::{JoinAnswer, JoinGroup};
-use super::{GroupState, GroupTurn};
+use super::{GroupContext, GroupState};
 use crate::{Answer, RebalanceReason};
 
-impl GroupTurn<'_> {
+impl GroupContext<'_> {
     pub(crate) fn replace_static_member(&mut self, ticket: Ticket, command: JoinGroup, old_id: Str, new_id: Str) {
         let old_leader = self.group.leader.clone();
         let can_skip = command.supports_skipping_assignment;
@@ -29,7 +29,7 @@ impl GroupTurn<'_> {
 
     /// Gives the member its new id, and fences the requests that still wait under the old one.
     fn fence(&mut self, old_id: &Str, new_id: &Str) {
-        self.answer_waiting_join(old_id, JoinAnswer::refused(ErrorCode::FencedInstanceId, old_id.clone()));
+        self.complete_waiting_join(old_id, JoinAnswer::refused(ErrorCode::FencedInstanceId, old_id.clone()));
         self.cancel_member_timers(old_id);
         let Some(mut member) = self.group.members.remove(old_id) else { return };
         let syncing = member.awaiting_sync.take();
@@ -59,7 +59,7 @@ impl GroupTurn<'_> {
             return;
         }
         self.store(record);
-        let mut answer = self.group.join_answer(new_id);
+        let mut answer = self.group.join_response(new_id);
         if can_skip {
             answer.skip_assignment = self.group.is_leader(new_id);
         } else {
@@ -68,6 +68,6 @@ impl GroupTurn<'_> {
             answer.leader = old_leader.unwrap_or_default();
             answer.members.clear();
         }
-        self.answer_waiting_join(new_id, answer);
+        self.complete_waiting_join(new_id, answer);
     }
 }

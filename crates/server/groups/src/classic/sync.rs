@@ -6,8 +6,8 @@ use bytes::Bytes;
 use machine::Ticket;
 use types::{ErrorCode, Str};
 
-use super::{GroupState, GroupTurn};
-use crate::coordinator::Turn;
+use super::{GroupContext, GroupState};
+use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 use crate::{Answer, GroupRecord};
 
@@ -49,7 +49,7 @@ impl SyncAnswer {
     }
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn sync(&mut self, ticket: Ticket, command: SyncGroup) {
         if self.has_consumers(&command.group_id) {
             self.sync_consumers(ticket, &command);
@@ -58,7 +58,7 @@ impl Turn<'_> {
         let refusal = if command.group_id.is_empty() {
             Err(ErrorCode::InvalidGroupId)
         } else {
-            match self.living_group(&command.group_id) {
+            match self.live_group(&command.group_id) {
                 Some(mut group) => group.sync(ticket, command),
                 None => Err(ErrorCode::UnknownMemberId),
             }
@@ -69,11 +69,11 @@ impl Turn<'_> {
     }
 }
 
-impl GroupTurn<'_> {
+impl GroupContext<'_> {
     fn sync(&mut self, ticket: Ticket, command: SyncGroup) -> Result<(), ErrorCode> {
         self.check_sync(&command)?;
         let member_id = command.member_id.clone();
-        self.answer_held_heartbeat(&member_id, ErrorCode::None);
+        self.complete_held_heartbeat(&member_id, ErrorCode::None);
         match self.group.state() {
             GroupState::Empty | GroupState::Dead => return Err(ErrorCode::UnknownMemberId),
             GroupState::PreparingRebalance => return Err(ErrorCode::RebalanceInProgress),
@@ -87,7 +87,7 @@ impl GroupTurn<'_> {
             GroupState::Stable => {
                 self.note_synced(&member_id);
                 let assignment = self.group.members.get(&member_id).map(|member| member.assignment.clone());
-                let answer = self.group.sync_answer(assignment.unwrap_or_default());
+                let answer = self.group.sync_response(assignment.unwrap_or_default());
                 self.answer(ticket, Answer::Sync(answer));
             }
         }
@@ -136,8 +136,8 @@ impl GroupTurn<'_> {
         self.store(record);
         for member_id in self.group.members.ids() {
             let assignment = self.group.members.get(&member_id).map(|member| member.assignment.clone());
-            let answer = self.group.sync_answer(assignment.unwrap_or_default());
-            self.answer_waiting_sync(&member_id, answer);
+            let answer = self.group.sync_response(assignment.unwrap_or_default());
+            self.complete_waiting_sync(&member_id, answer);
         }
         self.transition_to(GroupState::Stable);
         self.tally.classic_rebalances += 1;
@@ -157,6 +157,6 @@ impl GroupTurn<'_> {
 }
 
 /// Whether both values are set and differ.
-fn differs(told: &Option<Str>, ours: &Option<Str>) -> bool {
-    matches!((told, ours), (Some(told), Some(ours)) if told != ours)
+fn differs(requested: &Option<Str>, ours: &Option<Str>) -> bool {
+    matches!((requested, ours), (Some(requested), Some(ours)) if requested != ours)
 }

@@ -20,14 +20,14 @@ use super::partitions::{Partitions, collect, holds};
 use super::regex::Viewer;
 use super::topics::Topics;
 use crate::classic::CONSUMER;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 use crate::{
     Answer, Heartbeat, JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup, LeavingMember, LeftMember, RebalanceReason,
     SyncAnswer, SyncGroup,
 };
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     /// Whether this is a group of the consumer protocol with members. A classic group can replace an empty one.
     pub(crate) fn has_consumers(&self, group_id: &str) -> bool {
         self.consumer_group(group_id).is_some_and(|group| !group.is_empty())
@@ -110,8 +110,8 @@ impl Turn<'_> {
             return Err(ErrorCode::IllegalGeneration.into());
         }
         let (protocol, metadata) = member.classic_protocol().cloned().unwrap_or_default();
-        if command.protocol_type.as_ref().is_some_and(|told| told.as_str() != CONSUMER)
-            || command.protocol_name.as_ref().is_some_and(|told| *told != protocol)
+        if command.protocol_type.as_ref().is_some_and(|requested| requested.as_str() != CONSUMER)
+            || command.protocol_name.as_ref().is_some_and(|requested| *requested != protocol)
         {
             return Err(ErrorCode::InconsistentGroupProtocol.into());
         }

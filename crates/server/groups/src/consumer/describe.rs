@@ -8,7 +8,7 @@ use super::member::{ConsumerMember, partitions_of};
 use super::partitions::Partitions;
 use super::state::ConsumerGroupState;
 use crate::Answer;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 
 /// A request to describe groups.
 #[derive(Clone, Debug, PartialEq)]
@@ -66,7 +66,7 @@ impl ConsumerGroupDescription {
     }
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn describe_consumers(&mut self, ticket: Ticket, command: DescribeConsumerGroups) {
         let described = command.group_ids.into_iter().map(|group_id| match self.consumer_group(&group_id) {
             Some(group) => self.describe_consumer_group(group_id, group),

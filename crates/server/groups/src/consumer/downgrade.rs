@@ -16,11 +16,11 @@ use super::heartbeat::{Change, Refusal};
 use super::member::ConsumerMember;
 use super::partitions::Partitions;
 use crate::classic::{CONSUMER, ClassicGroup};
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::stored::{StoredGroup, StoredMember};
 use crate::{GroupRecord, JoinAnswer, JoinGroup, RebalanceReason};
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     /// Whether the group is downgraded when this member is removed.
     pub(super) fn may_downgrade_without(&self, group: &ConsumerGroup, member_id: &Str) -> bool {
         group.len() > 1 && group.len() - 1 <= self.soft.options.max_group_size && self.is_left_classic(group, member_id)
@@ -74,7 +74,7 @@ impl Turn<'_> {
         if has_changed || !is_settled {
             group.prepare_rebalance(RebalanceReason::StaticMemberReplaced, Some(&change.id));
         }
-        let answer = group.group.join_answer(&change.id);
+        let answer = group.group.join_response(&change.id);
         // The leader skips the assignment, because the group already has one.
         Ok(JoinAnswer { skip_assignment: command.supports_skipping_assignment, members: Vec::new(), ..answer })
     }
@@ -162,7 +162,7 @@ fn elected(spoken: &MemberProtocols) -> Option<Str> {
     votes.into_iter().max_by_key(|(_, count)| *count).map(|(name, _)| name.clone())
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     /// Removes an empty group of the consumer protocol, so that a classic group can take its id.
     pub(crate) fn remove_empty_consumer_group(&mut self, group_id: &Str) {
         let mut records = self.consumer_tombstones(group_id);

@@ -45,7 +45,7 @@ pub struct ConsumerGroup {
     promised_bytes: usize,
     /// The number of members that subscribe to a pattern, and the largest number of topics that a pattern matches.
     pattern_readers: usize,
-    most_matched: usize,
+    max_matched_topics: usize,
 }
 
 impl ConsumerGroup {
@@ -87,7 +87,7 @@ impl ConsumerGroup {
     /// The approximate memory of the group. A target is charged in full at once, so members need no more memory to
     /// reach it.
     pub(crate) fn bytes(&self) -> usize {
-        let matched = self.pattern_readers * self.most_matched * size::MATCHED_BYTES;
+        let matched = self.pattern_readers * self.max_matched_topics * size::MATCHED_BYTES;
         self.subscription_bytes + self.target_bytes + self.held_bytes.max(self.promised_bytes) + matched
     }
 
@@ -238,7 +238,7 @@ impl ConsumerGroup {
             None => self.regexes.remove(regex.as_str()),
         };
         self.target_bytes -= before.map_or(0, |resolved| size::of_pattern(regex, &resolved));
-        self.most_matched = self.regexes.values().map(|resolved| resolved.topics.len()).max().unwrap_or(0);
+        self.max_matched_topics = self.regexes.values().map(|resolved| resolved.topics.len()).max().unwrap_or(0);
     }
 
     /// Changes a member, and creates it if necessary: after compaction, any of its records may come first.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The previous member epoch is accepted if the member owns only assigned partitions, because the response with the new
-//! epoch was probably lost. A response without changes can be held (`holding.rs`) until there is one: see `tend.rs`.
+//! epoch was probably lost. A response without changes can be held (`holding.rs`) until there is one (`refresh.rs`).
 //! The heartbeat of a member that must revoke partitions, or confirm its assignment, is never held.
 
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ use super::record::ConsumerEntry;
 use super::regex::{ResolvedRegex, Viewer, compile, resolve};
 use super::target::INITIAL_EPOCH;
 use super::{Assignor, ConsumerOptions};
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 use crate::{Answer, RebalanceReason};
 
@@ -112,7 +112,7 @@ impl ConsumerHeartbeatAnswer {
         }
     }
 
-    pub(crate) fn told(
+    pub(crate) fn for_member(
         member_id: &Str,
         member_epoch: i32,
         heartbeat_interval_ms: i32,
@@ -151,7 +151,7 @@ impl Change {
     }
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn consumer_heartbeat(&mut self, ticket: Ticket, command: ConsumerHeartbeat) {
         let done = check_request(&command, self.soft.options.of_group(&command.group_id));
         let done = done.and_then(|()| match command.member_epoch {
@@ -206,22 +206,22 @@ impl Turn<'_> {
             || is_full
             || partitions_of(&after.assigned) != partitions_of(&change.before.assigned);
         self.release_consumer(&group_id, &change.id);
-        let living = self.soft.consumers.entry(group_id.clone()).or_default().entry(change.id.clone()).or_default();
-        living.viewer = after.pattern().is_some().then_some(command.viewer);
-        living.is_own_client = command.is_own_client;
+        let live = self.soft.consumers.entry(group_id.clone()).or_default().entry(change.id.clone()).or_default();
+        live.viewer = after.pattern().is_some().then_some(command.viewer);
+        live.is_own_client = command.is_own_client;
         // A full heartbeat alone is no change, because every member sends one to a new coordinator.
         let has_changed =
             command.member_epoch == JOINS || partitions_of(&after.assigned) != partitions_of(&change.before.assigned);
         if has_changed || !is_quiet {
-            living.recent_change.note(self.now);
+            live.recent_change.note(self.now);
         }
 
         let is_confirmed = match &owned {
             Some(owned) => *owned == partitions_of(&after.assigned),
-            None => living.unconfirmed_since.is_none() && !has_changed,
+            None => live.unconfirmed_since.is_none() && !has_changed,
         };
-        let since = living.unconfirmed_since.filter(|_| !has_changed).unwrap_or(self.now.monotonic);
-        living.unconfirmed_since = (!is_confirmed).then_some(since);
+        let since = live.unconfirmed_since.filter(|_| !has_changed).unwrap_or(self.now.monotonic);
+        live.unconfirmed_since = (!is_confirmed).then_some(since);
         // A client may drop a response that takes longer than the interval, and then never requests the assignment
         // again.
         let unconfirmed_ms = self.now.monotonic.saturating_sub(since).as_millis();
@@ -238,7 +238,7 @@ impl Turn<'_> {
         }
         let assignment = has_news.then(|| partitions_of(&after.assigned));
         let interval_ms = self.next_interval_ms(&group_id, &change.id);
-        let answer = ConsumerHeartbeatAnswer::told(&change.id, after.epoch, interval_ms, assignment);
+        let answer = ConsumerHeartbeatAnswer::for_member(&change.id, after.epoch, interval_ms, assignment);
         self.answer(ticket, Answer::ConsumerHeartbeat(answer));
         Ok(())
     }
@@ -274,8 +274,8 @@ impl Turn<'_> {
             let is_old = resolved_ms.is_none_or(|at| !(0..refresh_ms).contains(&self.now.wall_ms.saturating_sub(at)));
             // Since the coordinator started, it may have had no subscriber with whose permissions it could match new
             // topics.
-            let living = self.soft.consumers.get(draft.id.as_str()).and_then(|all| all.get(change.id.as_str()));
-            if is_old || (!is_new && !change.after.is_classic() && living.is_none_or(|it| it.viewer.is_none())) {
+            let live = self.soft.consumers.get(draft.id.as_str()).and_then(|all| all.get(change.id.as_str()));
+            if is_old || (!is_new && !change.after.is_classic() && live.is_none_or(|it| it.viewer.is_none())) {
                 let mut tried = draft.clone();
                 let are_others = self.resolve_pattern(&mut tried, pattern, viewer);
                 // If more topics do not fit into memory, the pattern keeps its previous ones.

@@ -11,11 +11,11 @@ use super::heartbeat::{ConsumerHeartbeat, Refusal, check_instance, unknown_membe
 use super::member::{AWAY, ConsumerMember};
 use super::partitions::HeldPartitions;
 use super::record::ConsumerEntry;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 use crate::{Answer, EventKind, RebalanceReason, Timeout};
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(super) fn consumer_leave(&mut self, ticket: Ticket, command: &ConsumerHeartbeat) -> Result<(), Refusal> {
         let (draft, _) = self.open_consumers(&command.group_id, false)?;
         let group = draft.group();

@@ -3,7 +3,7 @@
 //! ```text
 //!  heartbeat ─▶ heartbeat.rs ── a member's changes ──▶ epoch + 1 ─▶ target.rs ─▶ assignors/
 //!                    │                                                   the target assignment
-//!                    └────────▶ reconcile.rs  the member's next assignment ─▶ respond, or hold it ─▶ tend.rs
+//!                    └────────▶ reconcile.rs  the member's next assignment ─▶ respond, or hold it ─▶ refresh.rs
 //!  records  ◀── draft.rs        record.rs, member.rs, group.rs: the durable state
 //!  classic members in such a group: classic_members.rs · groups that change protocol: upgrade.rs, downgrade.rs
 //! ```
@@ -19,27 +19,27 @@ mod assignors;
 mod classic_members;
 mod codec;
 mod consumer_protocol;
+mod context;
 mod describe;
 mod downgrade;
 mod draft;
 mod group;
 mod heartbeat;
 mod leave;
-mod living;
+mod live;
 mod member;
 mod offsets;
 mod options;
 mod partitions;
 mod reconcile;
 mod record;
+mod refresh;
 mod regex;
 mod resume;
 mod size;
 mod state;
 mod target;
-mod tend;
 mod topics;
-mod turn;
 mod upgrade;
 
 pub use assignors::{AssignmentSpec, Assignor, MemberSpec};
@@ -48,7 +48,7 @@ pub use describe::{ConsumerGroupDescription, ConsumerMemberDescription, Describe
 pub use group::ConsumerGroup;
 pub(crate) use heartbeat::Refusal;
 pub use heartbeat::{ConsumerHeartbeat, ConsumerHeartbeatAnswer};
-pub(crate) use living::LivingMembers;
+pub(crate) use live::LiveMembers;
 pub use member::{ClassicMember, ConsumerMember, MemberState};
 pub(crate) use offsets::HeldSince;
 pub use options::{ConsumerOptions, MigrationPolicy};

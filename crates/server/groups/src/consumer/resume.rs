@@ -4,10 +4,10 @@ use types::Str;
 
 use super::group::ConsumerGroup;
 use super::member::{AWAY, MemberState};
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     /// Creates a group's in-memory state. Its topics may have changed while no coordinator had it loaded.
     pub(crate) fn resume_consumers(&mut self, group_id: &Str, group: &ConsumerGroup) {
         if group.is_empty() {

@@ -13,10 +13,10 @@ use super::partitions::{HeldPartitions, collect};
 use super::record::ConsumerEntry;
 use super::topics::Topics;
 use crate::classic::{ClassicGroup, GroupState};
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::{Answer, GroupRecord, JoinAnswer, SyncAnswer};
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     /// Rewrites the classic group as a group of the consumer protocol.
     pub(super) fn upgrade(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
         let group_id = draft.id.clone();
@@ -25,19 +25,19 @@ impl Turn<'_> {
             Err(Refusal::new(ErrorCode::GroupIdNotFound, message))
         };
         draft.write_beside(GroupRecord::group_tombstone(&group_id));
-        let living = self.soft.groups.get(group_id.as_str());
-        let Some(living) = living.filter(|group| group.state() != GroupState::Empty) else { return Ok(()) };
+        let live = self.soft.groups.get(group_id.as_str());
+        let Some(live) = live.filter(|group| group.state() != GroupState::Empty) else { return Ok(()) };
         let options = self.soft.options.of_group(&group_id);
         if !options.migration.allows_upgrade() {
             return refused("online upgrade is disabled");
         }
-        if !living.uses_consumer_protocol() {
+        if !live.uses_consumer_protocol() {
             return refused("the group does not use the consumer embedded protocol");
         }
-        if living.members.len() > options.max_group_size {
+        if live.members.len() > options.max_group_size {
             return refused("the group size exceeds the consumer group maximum size");
         }
-        let members = match members_of(living, &self.soft.topics) {
+        let members = match members_of(live, &self.soft.topics) {
             Ok(members) => members,
             Err(reason) => return refused(reason),
         };
@@ -46,12 +46,12 @@ impl Turn<'_> {
         }
         let hash = self.soft.topics.hash_of(&draft.group().subscribed_topics());
         // An unfinished rebalance must still happen, so a new target follows.
-        let epoch = living.generation.saturating_add(i32::from(living.state() != GroupState::Stable));
+        let epoch = live.generation.saturating_add(i32::from(live.state() != GroupState::Stable));
         draft.write(ConsumerEntry::epoch(epoch, hash));
         for (id, member) in &members {
             draft.write(ConsumerEntry::target(id, &partitions_of(&member.assigned)));
         }
-        draft.write(ConsumerEntry::target_epoch(living.generation, 0));
+        draft.write(ConsumerEntry::target_epoch(live.generation, 0));
         for (id, member) in &members {
             draft.write(ConsumerEntry::assignment(id, member));
         }
@@ -65,14 +65,14 @@ impl Turn<'_> {
         let mut waiting = Vec::new();
         classic.abandon(&mut waiting);
         for (ticket, answer) in waiting {
-            let told = match answer {
+            let response = match answer {
                 Answer::Join(joining) => {
                     Answer::Join(JoinAnswer::refused(ErrorCode::RebalanceInProgress, joining.member_id))
                 }
                 Answer::Sync(_) => Answer::Sync(SyncAnswer::refused(ErrorCode::RebalanceInProgress)),
                 _ => Answer::Heartbeat(ErrorCode::RebalanceInProgress),
             };
-            self.answer(ticket, told);
+            self.answer(ticket, response);
         }
         for member in classic.members.iter() {
             self.restart_classic_session(group_id, &member.member_id, member.session_timeout_ms);

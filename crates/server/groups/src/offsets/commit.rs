@@ -11,7 +11,7 @@ use super::by_partition::MAX_ENTRY_BYTES;
 use super::{OffsetAndMetadata, PartitionResult};
 use crate::classic::GroupState;
 use crate::consumer::HeldSince;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::streams::TasksSince;
 use crate::{Answer, GroupRecord, Producer};
 
@@ -114,7 +114,7 @@ impl Held {
     }
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn commit_offsets(&mut self, ticket: Ticket, command: CommitOffsets) {
         let mut records = Vec::new();
         let checked = self.check_commit(&command);
@@ -184,7 +184,7 @@ impl Turn<'_> {
 
     fn check_classic_commit(&mut self, command: &CommitOffsets) -> Result<(), ErrorCode> {
         let is_transactional = command.transaction.is_some();
-        let Some(mut group) = self.living_group(&command.group_id) else { return self.check_empty_commit(command) };
+        let Some(mut group) = self.live_group(&command.group_id) else { return self.check_empty_commit(command) };
         let state = group.group.state();
         if command.generation < 0 && state == GroupState::Empty {
             return Ok(());
@@ -201,7 +201,7 @@ impl Turn<'_> {
         if is_transactional {
             return Ok(());
         }
-        group.answer_held_heartbeat(&command.member_id, ErrorCode::None);
+        group.complete_held_heartbeat(&command.member_id, ErrorCode::None);
         match state {
             GroupState::CompletingRebalance => Err(ErrorCode::RebalanceInProgress),
             _ => {
@@ -215,8 +215,8 @@ impl Turn<'_> {
     fn check_empty_commit(&self, command: &CommitOffsets) -> Result<(), ErrorCode> {
         let exists = self.has_group(&command.group_id);
         if command.generation < 0 {
-            let has_room = exists || self.has_capacity_for_group();
-            return if has_room { Ok(()) } else { Err(ErrorCode::PolicyViolation) };
+            let has_capacity = exists || self.has_capacity_for_group();
+            return if has_capacity { Ok(()) } else { Err(ErrorCode::PolicyViolation) };
         }
         Err(match (exists, command.reports_missing_group) {
             (true, _) => ErrorCode::UnknownMemberId,

@@ -7,7 +7,7 @@ use types::{ErrorCode, Str};
 
 use super::PartitionResult;
 use crate::classic::GroupState;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::{Answer, GroupCoordinator, GroupRecord};
 
 /// A request to delete offsets.
@@ -37,7 +37,7 @@ pub struct DeletedOffsets {
     pub partitions: Vec<PartitionResult>,
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn delete_offsets(&mut self, ticket: Ticket, command: DeleteOffsets) {
         let answer = match self.check_delete_offsets(&command.group_id).and_then(|()| self.delete_unread(&command)) {
             Ok(topics) => DeleteOffsetsAnswer { error: ErrorCode::None, topics },

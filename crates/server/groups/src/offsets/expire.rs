@@ -15,9 +15,9 @@ use std::collections::BTreeMap;
 use types::{Str, TimestampMs};
 
 use super::OffsetAndMetadata;
+use crate::budget::WriteBudget;
 use crate::classic::{ClassicGroup, GroupState};
-use crate::coordinator::Turn;
-use crate::room::Room;
+use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 use crate::{GroupRecord, StoredGroup};
 
@@ -54,17 +54,17 @@ fn remaining<'a, T>(
     first.into_iter().flat_map(move |first| groups.range(first..))
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     /// Searches all groups. If the tombstones do not fit into one decision, the next one follows at once.
     pub(crate) fn remove_expired(&mut self) {
-        let mut room = Room::new(&self.soft.options);
+        let mut budget = WriteBudget::new(&self.soft.options);
         let durable = self.durable;
         let resumed = self.soft.expiry_cursor.take();
         for (group_id, stored) in remaining(&durable.groups, Stage::Classic, resumed.as_ref()) {
             let records = self.expired_records(group_id, stored);
             let is_buried = matches!(records.last(), Some(GroupRecord::GroupMetadata { value: None, .. }));
             for record in records {
-                if !room.admits(&record) {
+                if !budget.admits(&record) {
                     self.soft.expiry_cursor = Some((Stage::Classic, group_id.clone()));
                     self.soft.timers.schedule(Timer::Cleanup, self.now.monotonic);
                     return;
@@ -85,7 +85,7 @@ impl Turn<'_> {
                 records.extend(self.consumer_tombstones(group_id));
             }
             for record in records {
-                if !room.admits(&record) {
+                if !budget.admits(&record) {
                     self.soft.expiry_cursor = Some((Stage::Consumer, group_id.clone()));
                     self.soft.timers.schedule(Timer::Cleanup, self.now.monotonic);
                     return;
@@ -96,13 +96,13 @@ impl Turn<'_> {
                 self.forget_consumer_group(group_id);
             }
         }
-        let is_done = self.expire_streams(&mut room, resumed.as_ref());
+        let is_done = self.expire_streams(&mut budget, resumed.as_ref());
         let interval_ms = if is_done { self.soft.options.retention_check_interval_ms } else { 0 };
         self.soft.timers.schedule(Timer::Cleanup, self.now.after_ms(interval_ms));
     }
 
     /// The same for streams groups. Returns false if the decision is full before the end.
-    fn expire_streams(&mut self, room: &mut Room, resumed: Option<&ExpiryCursor>) -> bool {
+    fn expire_streams(&mut self, budget: &mut WriteBudget, resumed: Option<&ExpiryCursor>) -> bool {
         let durable = self.durable;
         for (group_id, _) in remaining(&durable.streams, Stage::Streams, resumed) {
             let Some(group) = self.streams_group(group_id) else { continue };
@@ -114,7 +114,7 @@ impl Turn<'_> {
                 records.extend(self.streams_tombstones(group_id));
             }
             for record in records {
-                if !room.admits(&record) {
+                if !budget.admits(&record) {
                     self.soft.expiry_cursor = Some((Stage::Streams, group_id.clone()));
                     return false;
                 }
@@ -129,16 +129,16 @@ impl Turn<'_> {
 
     /// The tombstones for a group's expired offsets, followed by the group's own if nothing remains.
     fn expired_records(&self, group_id: &Str, stored: &StoredGroup) -> Vec<GroupRecord> {
-        let living = self.soft.groups.get(group_id.as_str());
-        let since = match living {
-            Some(group) => since_of_living(group),
+        let live = self.soft.groups.get(group_id.as_str());
+        let since = match live {
+            Some(group) => since_of_live(group),
             None => since_of_stored(stored),
         };
         let committed = self.durable.offsets.group(group_id).into_iter().flatten().map(|(topic, _)| topic);
-        let read = living.map(|group| group.read_among(committed)).unwrap_or_default();
+        let read = live.map(|group| group.read_among(committed)).unwrap_or_default();
         let is_read = |topic: &str| read.contains(topic.as_bytes());
         let (mut records, all_expired) = self.expired_offsets(group_id, since, is_read);
-        if all_expired && !self.durable.pending.has_group(group_id) && living.is_none_or(ClassicGroup::is_idle) {
+        if all_expired && !self.durable.pending.has_group(group_id) && live.is_none_or(ClassicGroup::is_idle) {
             records.push(GroupRecord::group_tombstone(group_id));
         }
         records
@@ -183,7 +183,7 @@ impl Turn<'_> {
     }
 }
 
-fn since_of_living(group: &ClassicGroup) -> Since {
+fn since_of_live(group: &ClassicGroup) -> Since {
     match group.state() {
         _ if group.protocol_type.is_none() => Since::Commit,
         GroupState::Empty => group.state_timestamp().map_or(Since::Commit, Since::Moment),

@@ -9,7 +9,7 @@ use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset, Str, Uuid};
 use super::OffsetAndMetadata;
 use super::by_partition::Topics;
 use crate::Answer;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 
 /// A request for committed offsets.
 #[derive(Clone, Debug, PartialEq)]
@@ -103,7 +103,7 @@ impl FetchedPartition {
     }
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn fetch_offsets(&mut self, ticket: Ticket, command: FetchOffsets) {
         let require_stable = command.require_stable;
         let groups = command.groups.into_iter().map(|group| self.fetch_group(group, require_stable)).collect();

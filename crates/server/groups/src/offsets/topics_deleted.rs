@@ -3,8 +3,8 @@
 use machine::Ticket;
 use types::{ErrorCode, Str, Uuid};
 
-use crate::coordinator::Turn;
-use crate::room::Room;
+use crate::budget::WriteBudget;
+use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 use crate::{Answer, GroupCoordinator, GroupRecord};
 
@@ -17,7 +17,7 @@ pub struct DeletedTopic {
     pub topic_id: Uuid,
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     /// Queues the removal of the topics' offsets. If the queue is full, the offsets of further topics are left to
     /// expire.
     pub(crate) fn topics_deleted(&mut self, ticket: Ticket, topics: Vec<DeletedTopic>) {
@@ -34,10 +34,10 @@ impl Turn<'_> {
 
     /// Removes as many offsets of deleted topics as one decision may write; the rest follows at once.
     pub(crate) fn remove_deleted_topics(&mut self) {
-        let mut room = Room::new(&self.soft.options);
+        let mut budget = WriteBudget::new(&self.soft.options);
         while let Some(topic) = self.soft.deleted_topics.front().cloned() {
             for record in self.durable.topic_tombstones(&topic) {
-                if !room.admits(&record) {
+                if !budget.admits(&record) {
                     self.soft.timers.schedule(Timer::DeletedTopics, self.now.monotonic);
                     return;
                 }

@@ -11,11 +11,11 @@ use bytes::{Buf, BufMut, Bytes};
 use machine::Ticket;
 use types::{ErrorCode, NO_OFFSET, Offset, Str, Uuid};
 
+use super::context::INITIAL_EPOCH;
 use super::group::{ShareGroup, StateTopics};
 use super::record::{Entry, ShareRecord};
-use super::turn::INITIAL_EPOCH;
 use crate::consumer::Refusal;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::{GroupCoordinator, GroupRecord};
 
 /// The encoded size of a topic without its partitions, and of a partition.
@@ -149,7 +149,7 @@ impl GroupCoordinator {
     }
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     /// Creates the group if it does not exist.
     pub(super) fn carry_share_offsets(
         &mut self,

@@ -8,7 +8,7 @@ use types::{ErrorCode, Offset, Str, Uuid};
 
 use super::{ShareGroup, StateFailures, StateOrder};
 use crate::consumer::Refusal;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::{Answer, Partitions};
 
 /// The settings of one share group: its own, or else the broker's.
@@ -105,7 +105,7 @@ impl From<Refusal> for ShareAnswer {
     }
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn share_command(&mut self, ticket: Ticket, group_id: &Str, command: ShareCommand) {
         // With `None`, the response waits for the result of an order.
         let result = match command {

@@ -9,18 +9,18 @@ use machine::limits::{self, Rejections};
 use types::{ErrorCode, Str};
 
 use super::assignor::{assign, assignable, each};
+use super::context::Draft;
 use super::record::Entry;
-use super::turn::Draft;
 use super::{ShareAnswer, ShareAssignment, ShareGroup, ShareHeartbeat, ShareMember, ShareOptions};
 use crate::consumer::Refusal;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 use crate::{EventKind, RebalanceReason, Timeout, Topics};
 
 const JOINS: i32 = 0;
 const LEAVES: i32 = -1;
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(super) fn share_heartbeat(&mut self, group_id: &Str, request: &ShareHeartbeat) -> Result<ShareAnswer, Refusal> {
         validate(group_id, request)?;
         let joins = request.member_epoch == JOINS;
@@ -31,11 +31,11 @@ impl Turn<'_> {
             self.remove_share_member(draft, &member_id, RebalanceReason::Left)?;
             return Ok(ShareAnswer::Heartbeat { member_epoch: LEAVES, interval_ms: 0, assignment: None });
         }
-        let (living, topics) = (self.soft.shares.get(&group_id), &self.soft.topics);
-        if living.is_some_and(|it| it.waiting().is_some()) {
+        let (live, topics) = (self.soft.shares.get(&group_id), &self.soft.topics);
+        if live.is_some_and(|it| it.waiting().is_some()) {
             return Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, "The group's offsets are being changed."));
         }
-        let is_stale = !living.is_some_and(|it| it.is_current) && has_other_topics(&draft.group, topics);
+        let is_stale = !live.is_some_and(|it| it.is_current) && has_other_topics(&draft.group, topics);
         let reason = draft.update_member(&member_id, request).or(is_stale.then_some(RebalanceReason::TopicsChanged));
         if let Some(reason) = reason {
             draft.bump_epoch(topics);
@@ -51,16 +51,16 @@ impl Turn<'_> {
             self.recheck_share(&group_id);
         }
         let holding = self.soft.options.holding(&group_id, request.is_own_client);
-        let living = self.soft.shares.entry(group_id).or_default();
-        living.is_current = true;
+        let live = self.soft.shares.entry(group_id).or_default();
+        live.is_current = true;
         if has_changed || is_assigning {
-            living.recent_change.note(self.now);
+            live.recent_change.note(self.now);
         }
         // A member with the previous epoch has missed a response.
         let is_unknown = is_new || request.topics.is_some() || request.member_epoch != assignment.epoch;
         Ok(ShareAnswer::Heartbeat {
             member_epoch: assignment.epoch,
-            interval_ms: living.recent_change.interval_ms(self.now, holding, options.heartbeat_interval_ms, members),
+            interval_ms: live.recent_change.interval_ms(self.now, holding, options.heartbeat_interval_ms, members),
             assignment: is_unknown.then(|| Arc::unwrap_or_clone(assignment.partitions)),
         })
     }

@@ -5,7 +5,7 @@
 //!  state.rs     ─▶ an order to the driver: initialize or delete share state ─▶ its result
 //!  offsets.rs   ─▶ the same orders, for administrators
 //!  carried.rs   ─▶ the same orders, for a restore or a mirror
-//!  records ◀── turn.rs        record.rs, group.rs: the durable state
+//!  records ◀── context.rs     record.rs, group.rs: the durable state
 //! ```
 //!
 //! A partition is assigned only after its share state is initialized. Members may share a partition, so there is no
@@ -14,16 +14,16 @@
 mod assignor;
 mod carried;
 mod command;
+mod context;
 mod group;
 mod heartbeat;
 mod offsets;
 mod record;
 mod state;
-mod turn;
 
 pub use carried::{CarriedOffsets, CarriedTopic};
 pub use command::{ShareAnswer, ShareCommand, ShareHeartbeat, ShareOptions};
+pub(crate) use context::LiveShareGroup;
 pub use group::{ShareAssignment, ShareGroup, ShareMember};
 pub use record::ShareRecord;
 pub use state::{StateChange, StateFailures, StateOrder};
-pub(crate) use turn::LivingShare;

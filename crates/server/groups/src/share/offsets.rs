@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use machine::Ticket;
 use types::{ErrorCode, Offset, Str, Uuid};
 
+use super::context::Draft;
 use super::record::Entry;
-use super::turn::Draft;
+use crate::budget::WriteBudget;
 use crate::consumer::Refusal;
-use crate::coordinator::Turn;
-use crate::room::Room;
+use crate::coordinator::DecisionContext;
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     /// Creates the group if it does not exist.
     pub(super) fn alter_share_offsets(
         &mut self,
@@ -45,7 +45,7 @@ impl Turn<'_> {
     }
 
     /// Deletes a group whose offsets are deleted. Returns `None` if the decision is full.
-    pub(crate) fn delete_share_group(&mut self, group_id: &Str, room: &mut Room) -> Option<ErrorCode> {
+    pub(crate) fn delete_share_group(&mut self, group_id: &Str, budget: &mut WriteBudget) -> Option<ErrorCode> {
         let mut draft = match self.share_draft(group_id).and_then(|draft| self.check_idle(&draft).map(|()| draft)) {
             Ok(draft) if draft.group.topics.names.is_empty() => draft,
             Ok(_) => return Some(ErrorCode::CoordinatorLoadInProgress),
@@ -53,7 +53,7 @@ impl Turn<'_> {
         };
         // Kafka's replay requires this order.
         [Entry::TargetEpoch(None), Entry::Topics(None), Entry::Group(None)].into_iter().for_each(|it| draft.write(it));
-        if draft.records.iter().take_while(|record| room.admits(record)).count() == 0 {
+        if draft.records.iter().take_while(|record| budget.admits(record)).count() == 0 {
             return None;
         }
         self.out.records.append(&mut draft.records);

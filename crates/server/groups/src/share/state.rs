@@ -11,10 +11,10 @@ use machine::{DRIVER, Ticket};
 use types::{Backoff, ErrorCode, NO_OFFSET, Offset, Str, Uuid};
 
 use super::ShareAnswer;
+use super::context::{Draft, LiveShareGroup};
 use super::group::StateTopics;
-use super::turn::{Draft, LivingShare};
 use crate::consumer::Refusal;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 use crate::{Answer, Soft, TopicFacts, Topics};
 
@@ -53,7 +53,7 @@ pub(super) struct PendingOrder {
     request: Option<(Ticket, StateFailures)>,
 }
 
-impl LivingShare {
+impl LiveShareGroup {
     /// The request that waits for the order's result.
     pub(crate) fn waiting(&self) -> Option<Ticket> {
         Some(self.pending.as_ref()?.request.as_ref()?.0)
@@ -71,7 +71,7 @@ impl Soft {
     }
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     /// Finishes deletions, and then initializes the subscribed and the added partitions that have no state.
     pub(crate) fn reconcile_share_state(&mut self, group_id: &Str) {
         let Ok(draft) = self.share_draft(group_id) else { return };
@@ -158,16 +158,16 @@ impl Turn<'_> {
     ) -> Result<(), Refusal> {
         let order = Arc::new(StateOrder { group_id: draft.id.clone(), state_epoch: draft.group.epoch, changes });
         self.commit_share(draft, false)?;
-        let living = self.soft.shares.entry(order.group_id.clone()).or_default();
-        living.pending = Some(PendingOrder { order: order.clone(), request });
+        let live = self.soft.shares.entry(order.group_id.clone()).or_default();
+        live.pending = Some(PendingOrder { order: order.clone(), request });
         self.answer(DRIVER, Answer::Share(ShareAnswer::Order(order)));
         Ok(())
     }
 
     pub(super) fn finish_order(&mut self, order: &Arc<StateOrder>, mut failures: StateFailures) {
         let group_id = &order.group_id;
-        let Some(living) = self.soft.shares.get_mut(group_id) else { return };
-        let Some(pending) = living.pending.take_if(|it| Arc::ptr_eq(&it.order, order)) else { return };
+        let Some(live) = self.soft.shares.get_mut(group_id) else { return };
+        let Some(pending) = live.pending.take_if(|it| Arc::ptr_eq(&it.order, order)) else { return };
         if pending.request.is_none() {
             // Such a partition has state already, left by an earlier group of this name.
             failures.retain(|_, code| *code != ErrorCode::FencedStateEpoch);
@@ -190,11 +190,11 @@ impl Turn<'_> {
 
     fn retry_share_state(&mut self, group_id: &Str) {
         let max_ms = self.soft.options.of_share_group(group_id).max_retry_backoff_ms;
-        let living = self.soft.shares.entry(group_id.clone()).or_default();
-        living.failures = living.failures.saturating_add(1);
+        let live = self.soft.shares.entry(group_id.clone()).or_default();
+        live.failures = live.failures.saturating_add(1);
         // A ledger has no source of randomness.
         let backoff = Backoff::new(FIRST_BACKOFF, Duration::from_millis(max_ms.max(0) as u64));
-        let backoff_ms = backoff.exact_delay(living.failures).as_millis() as i64;
+        let backoff_ms = backoff.exact_delay(live.failures).as_millis() as i64;
         self.soft.timers.schedule(Timer::ShareState(group_id.clone()), self.now.after_ms(backoff_ms));
     }
 

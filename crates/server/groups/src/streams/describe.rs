@@ -8,7 +8,7 @@ use types::Str;
 use super::group::{StreamsGroup, StreamsGroupState};
 use super::member::TaskSets;
 use crate::Answer;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 
 /// A streams group.
 #[derive(Clone, Debug, PartialEq)]
@@ -42,7 +42,7 @@ pub struct StreamsMemberDescription {
     pub target: TaskSets,
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn describe_streams(&mut self, ticket: Ticket, group_id: &str) {
         let described = match self.streams_draft(group_id) {
             Ok(draft) => Ok(self.streams_description(&draft.group)),

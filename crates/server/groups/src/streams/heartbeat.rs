@@ -10,24 +10,24 @@ use machine::limits::{self, Rejections};
 use streams_plan::PlanError;
 use types::{ErrorCode, Str};
 
+use super::context::{Draft, LiveStreamsGroup};
 use super::group::{Basis, StreamsGroup};
 use super::member::{Assignment, Member, Progress};
 use super::record::Entry;
 use super::request::{JOINS, LEAVES, LEAVES_TEMPORARILY, StreamsHeartbeat};
 use super::response::{Outcome, StreamsHeartbeatAnswer};
 use super::topology::{Planned, Topology};
-use super::turn::{Draft, LivingStreams};
 use super::{StreamsOptions, reconcile, static_member};
 use crate::classic::GroupState;
 use crate::consumer::Refusal;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 use crate::{Answer, GroupRecord, RebalanceReason};
 
 /// The epoch of members that wait for the group's first assignment.
 const INITIAL_EPOCH: i32 = 1;
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(crate) fn streams_heartbeat(&mut self, ticket: Ticket, request: &StreamsHeartbeat) {
         let max_bytes = self.soft.options.max_uncompressed_bytes();
         let topology_bytes = request.topology.as_ref().map_or(0, super::topology::value_bytes);
@@ -58,19 +58,19 @@ impl Turn<'_> {
             draft.replace_member(old, &member_id);
         }
         let replaced = accept_topology(&mut draft, request)?;
-        let mut living = self.living_streams(&draft, &options);
+        let mut live = self.live_streams_group(&draft, &options);
         if !draft.records.is_empty() {
             // The topology may have changed.
-            living.planned = None;
+            live.planned = None;
         }
         let planned =
-            living.planned.get_or_insert_with(|| Arc::new(draft.group.topology.plan(&self.soft.topics))).clone();
+            live.planned.get_or_insert_with(|| Arc::new(draft.group.topology.plan(&self.soft.topics))).clone();
         if let Err(PlanError::InvalidTopology(message)) = &planned.result {
             return Err(Refusal::new(ErrorCode::StreamsInvalidTopology, message));
         }
 
         let before = update_member(&mut draft, &member_id, request, &planned, &options, &self.soft.rejections)?;
-        let is_delayed = self.now.monotonic < living.delayed_until;
+        let is_delayed = self.now.monotonic < live.delayed_until;
         if !is_delayed {
             draft.update_target(&planned, &options, self.now.wall_ms);
         }
@@ -81,10 +81,10 @@ impl Turn<'_> {
 
         let (group_id, group) = (draft.id.clone(), draft.group.clone());
         if !draft.records.is_empty() {
-            living.recent_change.note(self.now);
+            live.recent_change.note(self.now);
         }
         if request.shutdown_application {
-            living.shutdown_by.get_or_insert_with(|| member_id.clone());
+            live.shutdown_by.get_or_insert_with(|| member_id.clone());
         }
         self.commit_streams(draft, joins)?;
         // An empty classic group of this id is converted.
@@ -97,21 +97,21 @@ impl Turn<'_> {
             group: &group,
             member: &member,
             planned: &planned,
-            living: &living,
+            live: &live,
             topics: &self.soft.topics,
             is_delayed,
             holding: self.soft.options.holding(&group_id, request.is_own_client),
         };
         let response = outcome.response(&before.assignment, &options, self.now);
         for gone in replaced.iter().chain(&predecessor) {
-            living.delivered_with.remove(gone);
+            live.delivered_with.remove(gone);
         }
         if response.tasks.is_some() && response.member_epoch != request.member_epoch {
-            living.delivered_with.insert(member_id, response.member_epoch);
+            live.delivered_with.insert(member_id, response.member_epoch);
         } else if response.tasks.is_some() {
-            living.delivered_with.remove(&member_id);
+            live.delivered_with.remove(&member_id);
         }
-        self.soft.streams.insert(group_id, living);
+        self.soft.streams.insert(group_id, live);
         Ok(response)
     }
 
@@ -138,10 +138,10 @@ impl Turn<'_> {
     }
 
     /// The group's in-memory state. The first member of an empty group starts the initial delay.
-    fn living_streams(&self, draft: &Draft, options: &StreamsOptions) -> LivingStreams {
+    fn live_streams_group(&self, draft: &Draft, options: &StreamsOptions) -> LiveStreamsGroup {
         if draft.group.is_empty() {
             let delayed_until = self.now.after_ms(options.initial_rebalance_delay_ms.into());
-            return LivingStreams { delayed_until, ..LivingStreams::default() };
+            return LiveStreamsGroup { delayed_until, ..LiveStreamsGroup::default() };
         }
         self.soft.streams.get(&draft.id).cloned().unwrap_or_default()
     }

@@ -2,18 +2,18 @@
 
 use types::Str;
 
+use super::context::Draft;
 use super::heartbeat::unknown_member;
 use super::record::Entry;
 use super::request::{LEAVES, StreamsHeartbeat};
 use super::response::StreamsHeartbeatAnswer;
 use super::static_member::check_instance;
-use super::turn::Draft;
 use crate::consumer::Refusal;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 use crate::{EventKind, RebalanceReason, Timeout};
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     pub(super) fn leave_streams(&mut self, request: &StreamsHeartbeat) -> Result<StreamsHeartbeatAnswer, Refusal> {
         let mut draft = self.streams_draft(&request.group_id)?;
         check_instance(&draft.group, request)?;
@@ -63,8 +63,8 @@ impl Turn<'_> {
         self.cancel_streams_timers(&group_id, member_id);
         if is_empty {
             self.soft.streams.remove(&group_id);
-        } else if let Some(living) = self.soft.streams.get_mut(&group_id) {
-            living.delivered_with.remove(member_id);
+        } else if let Some(live) = self.soft.streams.get_mut(&group_id) {
+            live.delivered_with.remove(member_id);
         }
         Ok(())
     }

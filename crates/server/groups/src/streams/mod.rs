@@ -5,12 +5,13 @@
 //!       ├────────▶ topology.rs   task counts and internal topics ─▶ epoch + 1
 //!       ├────────▶ target.rs     the target assignment, by the sticky assignor
 //!       └────────▶ reconcile.rs  the member's next step ─▶ response.rs
-//!  records ◀────── turn.rs       record.rs, member.rs, group.rs: the durable state
+//!  records ◀────── context.rs    record.rs, member.rs, group.rs: the durable state
 //! ```
 //!
 //! An active task never has two owners, and a process never has a task twice. Only heartbeats compute assignments, and
 //! no heartbeat is delayed: members of a group that is changing get a short heartbeat interval instead.
 
+mod context;
 mod describe;
 mod group;
 mod heartbeat;
@@ -25,8 +26,8 @@ mod response;
 mod static_member;
 mod target;
 mod topology;
-mod turn;
 
+pub(crate) use context::LiveStreamsGroup;
 pub use describe::{StreamsGroupDescription, StreamsMemberDescription};
 pub use group::{StreamsGroup, StreamsGroupState};
 pub use member::{Task, TaskSets};
@@ -35,4 +36,3 @@ pub use options::StreamsOptions;
 pub use record::StreamsRecord;
 pub use request::StreamsHeartbeat;
 pub use response::{EndpointPartitions, StreamsHeartbeatAnswer, StreamsStatus};
-pub(crate) use turn::LivingStreams;

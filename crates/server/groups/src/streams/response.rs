@@ -7,11 +7,11 @@ use streams_plan::{InternalTopic, PlanError};
 use types::{ErrorCode, Str};
 
 use super::StreamsOptions;
+use super::context::LiveStreamsGroup;
 use super::group::{StreamsGroup, StreamsGroupState};
 use super::member::{Assignment, Member, Task, TaskSets};
 use super::request::{JOINS, StreamsHeartbeat};
 use super::topology::{Planned, inputs};
-use super::turn::LivingStreams;
 use crate::consumer::{Refusal, Topics};
 use crate::holding::Holding;
 
@@ -81,7 +81,7 @@ pub(super) struct Outcome<'a> {
     pub(super) group: &'a StreamsGroup,
     pub(super) member: &'a Member,
     pub(super) planned: &'a Planned,
-    pub(super) living: &'a LivingStreams,
+    pub(super) live: &'a LiveStreamsGroup,
     pub(super) topics: &'a Topics,
     /// The initial rebalance delay has not ended.
     pub(super) is_delayed: bool,
@@ -93,7 +93,7 @@ impl Outcome<'_> {
         let (request, assignment) = (self.request, &self.member.assignment);
         let joins = request.member_epoch == JOINS;
         // A member that reports other tasks or an old epoch may have missed a response.
-        let has_tasks = self.living.delivered_with.get(&request.member_id) == Some(&request.member_epoch);
+        let has_tasks = self.live.delivered_with.get(&request.member_id) == Some(&request.member_epoch);
         let sends_tasks = joins
             || assignment.tasks != before.tasks
             || request.member_epoch != before.epoch
@@ -122,7 +122,7 @@ impl Outcome<'_> {
         if matches!(self.group.state(), StreamsGroupState::Assigning | StreamsGroupState::Reconciling) {
             return holding.short_interval_ms(configured_ms, members);
         }
-        self.living.recent_change.interval_ms(now, Some(holding), configured_ms, members)
+        self.live.recent_change.interval_ms(now, Some(holding), configured_ms, members)
     }
 
     fn statuses(&self) -> Vec<(StreamsStatus, String)> {
@@ -147,7 +147,7 @@ impl Outcome<'_> {
                 statuses.push((StreamsStatus::IncorrectlyPartitionedTopics, detail));
             }
         }
-        if let Some(member_id) = &self.living.shutdown_by {
+        if let Some(member_id) = &self.live.shutdown_by {
             let member_id: String = member_id.chars().take(types::MAX_TOPIC_NAME_LENGTH).collect();
             let detail = format!("Member {member_id} had a fatal error and requested the shutdown of the application.");
             statuses.push((StreamsStatus::ShutdownApplication, detail));

@@ -5,12 +5,12 @@
 
 use types::{ErrorCode, Str};
 
+use super::context::Draft;
 use super::group::StreamsGroup;
 use super::heartbeat::unknown_member;
 use super::member::Assignment;
 use super::record::Entry;
 use super::request::{JOINS, LEAVES_TEMPORARILY, StreamsHeartbeat};
-use super::turn::Draft;
 use crate::consumer::Refusal;
 
 /// Checks that the request's instance id belongs to its member. For a join that replaces a member, returns the old id.

@@ -6,11 +6,11 @@ use streams_plan::{Assignment, Member, Plan, TaskId};
 use types::Str;
 
 use super::StreamsOptions;
+use super::context::Draft;
 use super::group::StreamsGroup;
 use super::member::{Task, TaskSets};
 use super::record::Entry;
 use super::topology::Planned;
-use super::turn::Draft;
 
 impl Draft {
     /// Brings the target to the group epoch. A group that runs no task does not wait for the assignment interval.

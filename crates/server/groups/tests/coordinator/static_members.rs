@@ -97,7 +97,7 @@ fn a_static_member_that_returns_while_the_leader_assigns_causes_a_rebalance() {
 }
 
 #[test]
-fn a_static_member_keeps_its_place_in_a_rebalance_that_it_misses() {
+fn static_member_stays_in_the_group_if_it_misses_a_rebalance() {
     let mut play = group_with_static_leader();
     play.ask("c joins", Command::Join(join("c")));
     play.ask("b rejoins", Command::Join(rejoin("b")));

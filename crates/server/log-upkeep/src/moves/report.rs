@@ -76,14 +76,14 @@ pub async fn report_now(moves: &Moves) {
 /// The number of replicas whose directory is not yet reported to the controller.
 pub fn unreported(moves: &Moves) -> usize {
     let is_told = moves.logs.cluster.image().metadata_version().has_directories();
-    if is_told { news(moves).len() } else { 0 }
+    if is_told { misplaced_replicas(moves).len() } else { 0 }
 }
 
 async fn report(moves: &Moves) -> Result<(), String> {
     if !moves.logs.cluster.image().metadata_version().has_directories() {
         return Ok(());
     }
-    let mut all = news(moves);
+    let mut all = misplaced_replicas(moves);
     while !all.is_empty() {
         let rest = all.split_off(all.len().min(MAX_ASSIGNMENTS));
         let command = AssignReplicasToDirs {
@@ -103,7 +103,7 @@ async fn report(moves: &Moves) -> Result<(), String> {
 }
 
 /// The replicas whose directory differs from the one in the metadata.
-fn news(moves: &Moves) -> Vec<(Uuid, Uuid, i32)> {
+fn misplaced_replicas(moves: &Moves) -> Vec<(Uuid, Uuid, i32)> {
     let (image, node, directories) = (moves.logs.cluster.image(), moves.logs.node, &moves.logs.directories);
     let open = moves.logs.partitions.all().into_iter().filter_map(|replica| {
         let registration = image.topic_by_id(replica.topic_id())?.partitions.get(&replica.number())?;

@@ -21,7 +21,7 @@ const VERIFY_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(scrubber: Arc<Scrubber>) {
     let confirmed = Notify::new();
-    tokio::join!(ask_leaders(&scrubber, &confirmed), verify_leaders(&scrubber, &confirmed));
+    tokio::join!(query_leaders(&scrubber, &confirmed), verify_leaders(&scrubber, &confirmed));
 }
 
 fn in_state(scrubber: &Scrubber, state: LaterStart) -> Vec<Arc<Partition>> {
@@ -30,7 +30,7 @@ fn in_state(scrubber: &Scrubber, state: LaterStart) -> Vec<Arc<Partition>> {
     partitions
 }
 
-async fn ask_leaders(scrubber: &Scrubber, confirmed: &Notify) {
+async fn query_leaders(scrubber: &Scrubber, confirmed: &Notify) {
     let mut backoff = Backoff::constant(QUERY_RETRY_INTERVAL);
     loop {
         let noticed = in_state(scrubber, LaterStart::Noticed);
@@ -39,7 +39,7 @@ async fn ask_leaders(scrubber: &Scrubber, confirmed: &Notify) {
             continue;
         }
         for partition in noticed {
-            tasks::timeout(QUERY_TIMEOUT, ask_leader(scrubber, &partition)).await;
+            tasks::timeout(QUERY_TIMEOUT, query_leader(scrubber, &partition)).await;
             if partition.later_start() == Some(LaterStart::Confirmed) {
                 confirmed.notify_one();
             }
@@ -49,7 +49,7 @@ async fn ask_leaders(scrubber: &Scrubber, confirmed: &Notify) {
 }
 
 /// Returns whether the leader has responded.
-async fn ask_leader(scrubber: &Scrubber, partition: &Partition) -> bool {
+async fn query_leader(scrubber: &Scrubber, partition: &Partition) -> bool {
     let ((leader, epoch), own) = (partition.current_leader(), partition.explained_log_start());
     let mut query = ReplicaQuery::default();
     query.set_log_start(own.to_field());
@@ -84,7 +84,7 @@ async fn verify_leaders(scrubber: &Scrubber, confirmed: &Notify) {
             let (leader, epoch) = partition.current_leader();
             let verified = scrubber.verify_on(leader, &partition, 0..partition.high_watermark(), Gaps::Allowed).await;
             // The missing records may have expired meanwhile.
-            let has_responded = tasks::timeout(QUERY_TIMEOUT, ask_leader(scrubber, &partition)).await == Some(true);
+            let has_responded = tasks::timeout(QUERY_TIMEOUT, query_leader(scrubber, &partition)).await == Some(true);
             if verified.is_ok() && has_responded && partition.later_start() == Some(LaterStart::Confirmed) {
                 partition.set_later_start(epoch, Some(LaterStart::Replaceable));
             }

@@ -122,7 +122,7 @@ fn alter_one(
     check_epochs(sender, partition, wanted)?;
     let recovery_state = check_set(partition, wanted)?;
     check_members(draft, partition, wanted)?;
-    check_fitness(draft, &topic, partition, wanted)?;
+    check_broker_health(draft, &topic, partition, wanted)?;
     let mut change = draft.change(&topic, wanted.partition, partition);
     change.isr = wanted.isr.iter().map(|member| member.broker_id).collect();
     change.leader_recovery_state = recovery_state;
@@ -189,8 +189,8 @@ fn check_set(partition: &Partition, wanted: &NewPartitionState) -> Result<Leader
     if isr.windows(2).any(|pair| pair[0] == pair[1]) {
         return invalid("The ISR contains a duplicate broker.".to_owned());
     }
-    if let Some(stranger) = isr.iter().find(|id| !partition.replicas.contains(id)) {
-        return invalid(format!("Broker {stranger} is not a replica of the partition."));
+    if let Some(non_replica) = isr.iter().find(|id| !partition.replicas.contains(id)) {
+        return invalid(format!("Broker {non_replica} is not a replica of the partition."));
     }
     if !isr.contains(&partition.leader) {
         return invalid("The ISR does not contain the leader.".to_owned());
@@ -210,7 +210,7 @@ fn check_set(partition: &Partition, wanted: &NewPartitionState) -> Result<Leader
 }
 
 /// A broker with a hung disk or stale metadata may join only an ISR that is too small without it.
-fn check_fitness(
+fn check_broker_health(
     draft: &Draft<'_>,
     topic: &Topic,
     partition: &Partition,

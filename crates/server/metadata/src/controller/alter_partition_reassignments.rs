@@ -80,7 +80,7 @@ fn alter_one(
     };
     match replicas {
         Some(target) => begin(draft, topic, number, partition, &target, may_change_factor),
-        None => take_back(draft, topic, number, partition),
+        None => cancel_reassignment(draft, topic, number, partition),
     }
 }
 
@@ -111,7 +111,12 @@ fn begin(
     Ok(())
 }
 
-fn take_back(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &Partition) -> Result<(), Refusal> {
+fn cancel_reassignment(
+    draft: &mut Draft<'_>,
+    topic: &Topic,
+    number: i32,
+    partition: &Partition,
+) -> Result<(), Refusal> {
     if !partition.is_reassigning() {
         return Err(Refusal::new(ErrorCode::NoReassignmentInProgress, "The partition is not being reassigned."));
     }

@@ -17,7 +17,7 @@ use records::{BrokerRegistrationChangeRecord, MetadataRecord};
 use types::{NodeId, Offset, Uuid};
 
 use super::draft::Draft;
-use super::elections::{Departure, elect_for_leaderless_partitions, remove_from_in_sync_sets, remove_from_partitions};
+use super::elections::{Departure, elect_for_leaderless_partitions, remove_from_isrs, remove_from_partitions};
 use super::fencing::fence;
 use super::soft::{Session, Soft};
 use crate::Refusal;
@@ -81,7 +81,7 @@ pub(super) fn heartbeat(
         match next {
             State::Fenced | State::ShutDown => fence(draft, command.broker_id),
             State::Unfenced => unfence(draft, soft, &broker),
-            State::Leaving => begin_to_leave(draft, &broker),
+            State::Leaving => begin_controlled_shutdown(draft, &broker),
         }
     }
     take_directories_offline(draft, &command);
@@ -154,12 +154,12 @@ fn unfence(draft: &mut Draft<'_>, soft: &mut Soft, broker: &Broker) {
     elect_for_leaderless_partitions(draft);
 }
 
-fn begin_to_leave(draft: &mut Draft<'_>, broker: &Broker) {
+fn begin_controlled_shutdown(draft: &mut Draft<'_>, broker: &Broker) {
     if !broker.in_controlled_shutdown {
         let record = BrokerRegistrationChangeRecord { in_controlled_shutdown: 1, ..change_of(broker) };
         draft.push(MetadataRecord::BrokerRegistrationChange(record));
     }
-    remove_from_in_sync_sets(draft, broker.id, Departure::Clean);
+    remove_from_isrs(draft, broker.id, Departure::Clean);
 }
 
 fn take_directories_offline(draft: &mut Draft<'_>, command: &BrokerHeartbeat) {

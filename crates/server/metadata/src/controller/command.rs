@@ -151,7 +151,7 @@ pub enum Answer {
     NoOp(Result<(), Refusal>),
 }
 
-pub(super) fn carry_out(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, command: Command) -> Answer {
+pub(super) fn execute(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, command: Command) -> Answer {
     match command {
         Command::Activate(it) => Answer::Activate(Ok(bootstrap::activate(draft, soft, now, it))),
         Command::RegisterBroker(it) => {
@@ -165,7 +165,7 @@ pub(super) fn carry_out(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, comman
         }
         Command::HeartbeatWithLogs(it, report) => {
             best_log::receive(draft, soft, it.broker_id, it.broker_epoch, report);
-            carry_out(draft, soft, now, Command::BrokerHeartbeat(it))
+            execute(draft, soft, now, Command::BrokerHeartbeat(it))
         }
         Command::BrokerHeartbeat(it) => Answer::BrokerHeartbeat(broker_heartbeat::heartbeat(draft, soft, now, it)),
         Command::FenceBroker(it) => Answer::FenceBroker(Ok(hints::fence_on_hint(draft, soft, now, it))),

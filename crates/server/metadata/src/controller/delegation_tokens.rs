@@ -118,7 +118,7 @@ fn check_capacity(draft: &Draft<'_>, new: &DelegationTokenRecord) -> Result<(), 
 
 /// Renews a token, and returns its new expiry time.
 pub(super) fn renew(draft: &mut Draft<'_>, now: Now, command: &ChangeDelegationToken) -> Result<TimestampMs, Refusal> {
-    let record = living(draft, now, command)?;
+    let record = changeable_token(draft, now, command)?;
     let longest = draft.options().token_expiry_ms;
     let period = if command.period_ms > 0 { longest.min(command.period_ms) } else { longest };
     Ok(extend(draft, record, now.wall_ms.saturating_add(period)))
@@ -126,7 +126,7 @@ pub(super) fn renew(draft: &mut Draft<'_>, now: Now, command: &ChangeDelegationT
 
 /// Expires a token: at once if the period is negative, otherwise after the period.
 pub(super) fn expire(draft: &mut Draft<'_>, now: Now, command: &ChangeDelegationToken) -> Result<TimestampMs, Refusal> {
-    let record = living(draft, now, command)?;
+    let record = changeable_token(draft, now, command)?;
     if command.period_ms >= 0 {
         return Ok(extend(draft, record, now.wall_ms.saturating_add(command.period_ms)));
     }
@@ -145,7 +145,11 @@ fn remove(draft: &mut Draft<'_>, token_id: Str) {
 }
 
 /// Returns the token if it has not expired and the requester may change it.
-fn living(draft: &Draft<'_>, now: Now, command: &ChangeDelegationToken) -> Result<DelegationTokenRecord, Refusal> {
+fn changeable_token(
+    draft: &Draft<'_>,
+    now: Now,
+    command: &ChangeDelegationToken,
+) -> Result<DelegationTokenRecord, Refusal> {
     let refuse = |code, message: &'static str| Err(Refusal::new(code, Str::from_static(message)));
     let Some(token) = draft.image().delegation_tokens().get(&command.token_id) else {
         return refuse(ErrorCode::DelegationTokenNotFound, "The delegation token does not exist.");
@@ -169,7 +173,7 @@ pub(super) fn remove_expired(draft: &mut Draft<'_>, soft: &mut Soft, now: Now) {
     let expired = tokens.filter(|token| token.0.expiration_timestamp < now.wall_ms);
     let expired: Vec<Str> = expired.take(REMOVED_AT_ONCE).map(|token| token.0.token_id.clone()).collect();
     if expired.len() == REMOVED_AT_ONCE {
-        soft.tokens_again(now);
+        soft.reschedule_token_check(now);
     }
     expired.into_iter().for_each(|token_id| remove(draft, token_id));
 }

@@ -72,12 +72,12 @@ impl Candidates<'_> {
         broker.is_active() && online
     }
 
-    fn may(&self, replica: NodeId) -> bool {
+    fn is_clean_candidate(&self, replica: NodeId) -> bool {
         self.isr.contains(&replica) || (self.isr.is_empty() && self.eligible.contains(&replica))
     }
 
-    fn can_and_may(&self, replica: &NodeId) -> bool {
-        self.may(*replica) && self.can(*replica)
+    fn is_electable(&self, replica: &NodeId) -> bool {
+        self.is_clean_candidate(*replica) && self.can(*replica)
     }
 
     fn last_known_leader(&self) -> Option<NodeId> {
@@ -97,7 +97,7 @@ pub(super) fn elect(election: Election, candidates: &Candidates<'_>) -> Elected 
         Election::Online | Election::Unclean | Election::Forced => None,
     };
     let clean = preferred.into_iter().chain(std::iter::once(&candidates.partition.leader)).chain(candidates.replicas);
-    let clean = clean.copied().filter(|replica| candidates.can_and_may(replica));
+    let clean = clean.copied().filter(|replica| candidates.is_electable(replica));
     if let Some(leader) = clean.min_by_key(|replica| candidates.unreachable.contains(replica)) {
         return Elected { leader, unclean: false };
     }
@@ -124,7 +124,7 @@ pub(super) enum Departure {
 
 /// Removes a broker from every ISR, and from the eligible replicas if it may have lost data. Elects new leaders for the
 /// partitions that it led.
-pub(super) fn remove_from_in_sync_sets(draft: &mut Draft<'_>, broker: NodeId, departure: Departure) {
+pub(super) fn remove_from_isrs(draft: &mut Draft<'_>, broker: NodeId, departure: Departure) {
     let unclean = departure != Departure::Clean;
     let concerned = draft.partitions_where(|partition| {
         partition.isr.contains(&broker) || (unclean && partition.eligible_leader_replicas.contains(&broker))
@@ -191,7 +191,7 @@ pub(super) fn run_periodic_elections(draft: &mut Draft<'_>, soft: &mut Soft, now
     let mut elected = 0;
     for (topic_id, number) in draft.partitions_where(unbalanced) {
         if elected == MAX_ELECTIONS_PER_PASS {
-            soft.elections_again(now);
+            soft.reschedule_elections(now);
             return;
         }
         let Some(topic) = draft.image().topic_by_id(topic_id).cloned() else { continue };

@@ -9,7 +9,7 @@ use types::NodeId;
 
 use super::broker_heartbeat::change_of;
 use super::draft::Draft;
-use super::elections::{Departure, remove_from_in_sync_sets};
+use super::elections::{Departure, remove_from_isrs};
 use super::soft::Soft;
 
 /// A hint that a broker is down before its session expires. It may be false, and never causes an unclean election.
@@ -33,7 +33,7 @@ pub(super) fn fence_one_stale_broker(draft: &mut Draft<'_>, soft: &mut Soft, now
 /// Removes a registered broker from its leaderships and ISRs, and marks it as fenced.
 pub(super) fn fence(draft: &mut Draft<'_>, broker: NodeId) {
     let Some(registered) = draft.image().broker(broker).cloned() else { return };
-    remove_from_in_sync_sets(draft, broker, Departure::Clean);
+    remove_from_isrs(draft, broker, Departure::Clean);
     if registered.fenced {
         return;
     }

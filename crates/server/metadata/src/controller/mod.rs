@@ -160,7 +160,7 @@ impl Ledger for Controller {
         draft.reports = soft.reports.clone();
         draft.broken_links = soft.hints.broken_links.clone();
         draft.fitness = soft.hints.fitness.clone();
-        let answer = command::carry_out(&mut draft, soft, now, command);
+        let answer = command::execute(&mut draft, soft, now, command);
         // The bootstrap records are exempt from the memory limit.
         if !matches!(answer, Answer::Activate(_))
             && let Err(refusal) = draft.check_growth(&self.image)

@@ -88,7 +88,7 @@ impl<'d> PartitionChange<'d> {
         };
         let mut record = unchanged.clone();
         self.complete_reassignment();
-        self.follow_in_sync_set();
+        self.follow_isr();
         let unclean = self.elect(&mut record);
         self.bump_leader_epoch_if_replicas_left(&mut record);
         self.write_sets(&mut record, unclean);
@@ -109,7 +109,7 @@ impl<'d> PartitionChange<'d> {
         }
     }
 
-    fn follow_in_sync_set(&mut self) {
+    fn follow_isr(&mut self) {
         if !self.keeps_eligible_replicas {
             // Eligible replicas from before the feature was disabled still count for a partition that has had no leader
             // since. The last of them always stays eligible, just as the last member stays in an ISR.

@@ -15,7 +15,7 @@ use records::MetadataRecord;
 use types::{ErrorCode, NodeId, Offset, Str, Uuid};
 
 use super::draft::Draft;
-use super::elections::{Departure, remove_from_in_sync_sets};
+use super::elections::{Departure, remove_from_isrs};
 use super::soft::Soft;
 use crate::Refusal;
 use crate::features::METADATA_VERSION;
@@ -111,7 +111,7 @@ pub(super) fn register(
             let departure = if clean { Departure::Clean } else { departure };
             draft.silent = soft.silent_brokers(draft.options(), now);
             soft.reports.remove(&command.broker_id);
-            remove_from_in_sync_sets(draft, command.broker_id, departure);
+            remove_from_isrs(draft, command.broker_id, departure);
         }
     }
     let record = broker.to_record(draft.image().metadata_version());

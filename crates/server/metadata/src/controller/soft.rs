@@ -153,12 +153,12 @@ impl Soft {
     }
 
     /// Makes the token check due again, because one decision could not remove all expired tokens.
-    pub(super) fn tokens_again(&mut self, now: Now) {
+    pub(super) fn reschedule_token_check(&mut self, now: Now) {
         self.next_token_check = Some(now.monotonic);
     }
 
     /// Makes the periodic elections due again, because they were not finished.
-    pub(super) fn elections_again(&mut self, now: Now) {
+    pub(super) fn reschedule_elections(&mut self, now: Now) {
         self.next_elections = Some(now.monotonic);
     }
 

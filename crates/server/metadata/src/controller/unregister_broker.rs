@@ -6,7 +6,7 @@ use records::{MetadataRecord, UnregisterBrokerRecord};
 use types::{ErrorCode, NodeId};
 
 use super::draft::Draft;
-use super::elections::{Departure, remove_from_in_sync_sets};
+use super::elections::{Departure, remove_from_isrs};
 use super::soft::Soft;
 use crate::Refusal;
 
@@ -15,7 +15,7 @@ pub(super) fn unregister(draft: &mut Draft<'_>, soft: &mut Soft, broker_id: Node
         return Err(Refusal::new(ErrorCode::BrokerIdNotRegistered, format!("Broker {broker_id} is not registered.")));
     };
     soft.hints.release(draft, broker_id);
-    remove_from_in_sync_sets(draft, broker_id, Departure::Unclean);
+    remove_from_isrs(draft, broker_id, Departure::Unclean);
     let record = UnregisterBrokerRecord { broker_id, broker_epoch: broker.epoch, ..Default::default() };
     draft.push(MetadataRecord::UnregisterBroker(record));
     super::balance::forget_drain(draft, broker_id);

@@ -21,7 +21,7 @@ mod put_window;
 mod rebuild;
 mod receipts;
 mod restore;
-mod retry_turns;
+mod retry_limiter;
 mod segments;
 mod share_groups;
 mod state_topics;

@@ -2,7 +2,7 @@
 //!
 //! As many PUTs are in flight as the records need, within the [`PutWindow`] and a quarter of
 //! `vltava.store.buffer.bytes`. Each is repeated until it succeeds. Their sections are released to the followers in the
-//! order of the objects. [`RetryTurns`] limits the repetitions. A slow PUT is sent a second time only if that cannot
+//! order of the objects. [`RetryLimiter`] limits the repetitions. A slow PUT is sent a second time only if that cannot
 //! make a backlog worse.
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::collector::{Collector, Part};
 use super::put_window::{MIN_PUTS, PutWindow};
-use super::retry_turns::{RetryTurns, Turn};
+use super::retry_limiter::{RetryLimiter, RetryPermit};
 use super::{OWNER_LEASE, UPLOAD_BACKOFF, Wal};
 
 /// An object counts as at least this large, because its PUT also needs a connection.
@@ -52,7 +52,7 @@ struct Uploader {
     puts_in_flight: AtomicUsize,
     /// The bytes that may be sent a second time, up to the size of an object.
     hedge_budget: AtomicUsize,
-    retry_turns: RetryTurns,
+    retry_limiter: RetryLimiter,
 }
 
 pub(super) fn start(wal: &Arc<Wal>) {
@@ -73,7 +73,7 @@ pub(super) fn start(wal: &Arc<Wal>) {
         late_uploads: 0.into(),
         puts_in_flight: 0.into(),
         hedge_budget: object_bytes.into(),
-        retry_turns: RetryTurns::new(),
+        retry_limiter: RetryLimiter::new(),
     });
     wal.background.spawn(uploader.clone().choose_routes());
     wal.background.spawn(uploader.run());
@@ -176,21 +176,21 @@ impl Uploader {
         let failures = AtomicUsize::new(0);
         let put = async {
             let mut retry = wal.logs.conditions.retry(UPLOAD_BACKOFF);
-            let mut turn = None::<Turn<'_>>;
+            let mut retry_permit = None::<RetryPermit<'_>>;
             while let Err(error) = wal.store.put_parts(&name, content.clone()).await {
                 *wal.watched.upload_error.lock() = Some(error.to_string());
                 if failures.fetch_add(1, Ordering::Relaxed) + 1 == FAILING_AFTER {
                     wal.counts.failing.fetch_add(1, Ordering::Relaxed);
                 }
-                turn = turn.and_then(Turn::failed);
+                retry_permit = retry_permit.and_then(RetryPermit::failed);
                 // `watch` reports the records that wait.
                 tasks::sleep(retry.expected()).await;
-                if turn.is_none() {
-                    turn = Some(self.retry_turns.next().await);
+                if retry_permit.is_none() {
+                    retry_permit = Some(self.retry_limiter.next().await);
                 }
             }
-            if let Some(turn) = turn {
-                turn.succeeded();
+            if let Some(retry_permit) = retry_permit {
+                retry_permit.succeeded();
             }
         };
         let second_put = async {

@@ -36,7 +36,7 @@ use wire::{
 use super::clients::reader::{self, What};
 use super::clients::{admin, code, produce};
 use super::connection::Connection;
-use super::history::Place;
+use super::history::NamedPartition;
 use super::script::Cut;
 use super::shape::{LOG_DIR, Shape};
 use super::world::World;
@@ -51,7 +51,7 @@ pub(super) const FOREVER_MS: u64 = 3_600_000;
 /// Longer than any timeout of the cluster.
 pub(super) const WAIT_MS: u64 = 60_000;
 
-fn place() -> Place {
+fn place() -> NamedPartition {
     (TOPIC.to_owned(), 0)
 }
 

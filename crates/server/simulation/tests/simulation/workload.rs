@@ -12,7 +12,7 @@ use super::clients::admin::{self, Admin};
 use super::clients::reader::{self, Found};
 use super::clients::sharer::{self, Sharer};
 use super::clients::{Classic, Consumer, Transactor, Watcher, Worker, Writer, committer};
-use super::history::{Place, violated};
+use super::history::{NamedPartition, violated};
 use super::script::{CLASSICS, COMPACTED, CONSUMERS, Deed, KEYS, Step, TRANSACTORS, WRITERS};
 use super::world::World;
 
@@ -24,22 +24,22 @@ const GROUPS: [(&str, i32); 2] = [("consumers", INPUTS), ("classics", INPUTS)];
 const FINISH_MS: u64 = 900_000;
 
 /// A topic and its partitions.
-fn place(topic: &str, partition: i32) -> Place {
+fn place(topic: &str, partition: i32) -> NamedPartition {
     (topic.to_owned(), partition)
 }
 
 /// The partitions in which transactions write.
-fn orders() -> Vec<Place> {
+fn orders() -> Vec<NamedPartition> {
     vec![place("orders", 0), place("orders", 1), place("orders", 2)]
 }
 
 /// The partition whose records are deleted.
-fn scrap() -> Place {
+fn scrap() -> NamedPartition {
     place("scrap", 0)
 }
 
 /// All partitions that clients write to.
-fn places() -> Vec<Place> {
+fn places() -> Vec<NamedPartition> {
     orders().into_iter().chain([scrap(), place(COMPACTED, 0)]).collect()
 }
 
@@ -108,8 +108,8 @@ impl Staff {
 /// The final state that the checks read.
 #[derive(Default)]
 struct Rest {
-    all: BTreeMap<Place, Vec<Found>>,
-    committed: BTreeMap<Place, Vec<Found>>,
+    all: BTreeMap<NamedPartition, Vec<Found>>,
+    committed: BTreeMap<NamedPartition, Vec<Found>>,
     /// By transactional id.
     offsets: BTreeMap<String, Offset>,
 }
@@ -165,7 +165,7 @@ impl World {
 
     fn sharer(&self, name: &str) -> Sharer {
         let image = self.nodes().next().expect("the cluster has settled").cluster.image();
-        let with_id = |place: Place| Some((place.clone(), image.topic_id(&place.0)?));
+        let with_id = |place: NamedPartition| Some((place.clone(), image.topic_id(&place.0)?));
         Sharer::new(self.client(name), places().into_iter().map(|it| with_id(it).expect("a topic")).collect())
     }
 

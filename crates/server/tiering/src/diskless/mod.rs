@@ -88,7 +88,7 @@ enum Role {
     Leader(Progress),
 }
 
-/// How far a leader's uploads have come.
+/// A leader's upload progress.
 #[derive(Debug)]
 struct Progress {
     run: Run,

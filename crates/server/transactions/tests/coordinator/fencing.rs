@@ -126,7 +126,7 @@ fn simultaneous_timeouts_are_split_into_batches_that_fit() {
     }
     play.until(60_000);
     assert_eq!(play.orders.len(), 20);
-    assert!((1..=5).contains(&play.largest_turn()), "{}", play.largest_turn());
+    assert!((1..=5).contains(&play.largest_decision()), "{}", play.largest_decision());
 }
 
 #[test]

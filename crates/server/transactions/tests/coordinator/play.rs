@@ -23,7 +23,7 @@ pub struct Play {
     next_ticket: Ticket,
     answers: Vec<(Ticket, Answer)>,
     /// The largest number of records that one call of `expire` wrote.
-    largest_turn: usize,
+    largest_decision: usize,
     lines: Vec<String>,
 }
 
@@ -41,7 +41,7 @@ impl Play {
             waiting: BTreeMap::new(),
             next_ticket: DRIVER + 1,
             answers: Vec::new(),
-            largest_turn: 0,
+            largest_decision: 0,
             lines: Vec::new(),
         }
     }
@@ -83,7 +83,7 @@ impl Play {
             }
             self.now_ms = self.now_ms.max(due_ms);
             let decision = self.coordinator.expire(&mut self.soft, Now::at_ms(self.now_ms));
-            self.largest_turn = self.largest_turn.max(decision.records.len());
+            self.largest_decision = self.largest_decision.max(decision.records.len());
             self.carry_out(decision);
         }
         self.now_ms = at_ms;
@@ -115,8 +115,8 @@ impl Play {
     }
 
     /// The largest number of records that one call of `expire` wrote.
-    pub fn largest_turn(&self) -> usize {
-        self.largest_turn
+    pub fn largest_decision(&self) -> usize {
+        self.largest_decision
     }
 
     /// The state of "x".

@@ -49,5 +49,5 @@ fn many_expired_ids_are_removed_in_batches_that_fit() {
     assert_eq!(play.coordinator.id_count(), 0);
     assert_eq!(play.log.len(), before + 5);
     // Half of this batch limit holds only two tombstones.
-    assert!(play.largest_turn() <= 2, "{}", play.largest_turn());
+    assert!(play.largest_decision() <= 2, "{}", play.largest_decision());
 }

@@ -1,4 +1,4 @@
-//! What the balancer knows of the cluster, and how that becomes the planner's input.
+//! The balancer's view of the cluster, and its conversion to the planner's input.
 
 use std::time::Duration;
 

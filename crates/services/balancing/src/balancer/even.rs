@@ -15,7 +15,7 @@ const UNFINISHED_PERCENT: u64 = 10;
 /// A round's swaps must take this fraction of its traffic off some broker.
 const MIN_RELIEF_DIVISOR: u64 = 50;
 
-/// How far the phase for traffic has come.
+/// The progress of the phase that balances traffic.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum TrafficPhase {
     #[default]

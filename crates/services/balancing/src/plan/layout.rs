@@ -34,7 +34,7 @@ pub(crate) struct Load {
 
 impl Load {
     /// A new replica must be smaller than this.
-    pub(super) fn room(&self) -> u64 {
+    pub(super) fn free_capacity(&self) -> u64 {
         self.free_bytes.min(self.disk_bytes)
     }
 }
@@ -220,10 +220,10 @@ impl<'a> Layout<'a> {
     pub(super) fn fits(&self, partition: usize, broker: usize) -> bool {
         let load = &self.brokers[broker];
         let reserved = if self.keeps_reserve { load.reserved_bytes } else { 0 };
-        let room = load.free_bytes.saturating_sub(reserved).min(load.disk_bytes);
+        let free_capacity = load.free_bytes.saturating_sub(reserved).min(load.disk_bytes);
         // A broker that is too full must not get back what it has just given away.
         let may_keep = !self.keeps_reserve || load.excess_bytes == 0;
-        self.size(partition) < room || (may_keep && self.held(broker, partition))
+        self.size(partition) < free_capacity || (may_keep && self.held(broker, partition))
     }
 
     /// Whether the broker has any space above its reserve.

@@ -106,7 +106,8 @@ pub(crate) fn even_out(layout: &mut Layout<'_>) {
 
 struct Counts<'a, 'b> {
     layout: &'a mut Layout<'b>,
-    /// Where each broker's next search begins. The searches go round, so a replica that cannot move is rarely revisited.
+    /// Where each broker's next search begins. The searches go round, so a replica that cannot move is rarely
+    /// revisited.
     cursors: Vec<usize>,
 }
 
@@ -142,12 +143,13 @@ pub(super) fn lacking_space(layout: &Layout<'_>) -> Obstacles {
     let obstacle = |to: usize| {
         let mut fuller = layout.available.iter().filter(|&&from| layout.count(from) > layout.count(to) + 1);
         let partition = fuller.find_map(|&from| {
-            let is_too_large = |it: usize| layout.size(it) >= layout.brokers[to].room() && !layout.held(to, it);
+            let is_too_large =
+                |it: usize| layout.size(it) >= layout.brokers[to].free_capacity() && !layout.held(to, it);
             layout.brokers[from].partitions.iter().find(|&&it| layout.may_move(it, from, to) && is_too_large(it))
         })?;
         Some((Obstacle::NoSpace(layout.brokers[to].id), Some(layout.partitions[*partition].key.clone())))
     };
     // A broker that gives replicas away for its disk is meant to have fewer.
-    let is_tight = |&to: &usize| layout.brokers[to].room() <= largest && layout.brokers[to].excess_bytes == 0;
+    let is_tight = |&to: &usize| layout.brokers[to].free_capacity() <= largest && layout.brokers[to].excess_bytes == 0;
     layout.available.iter().copied().filter(is_tight).filter_map(obstacle).collect()
 }

@@ -24,7 +24,7 @@ use crate::{Claim, Document, Kind, Mode, ObjectId, Origin, Presence, Problem, Sn
 pub struct Request {
     /// The desired objects.
     pub documents: Vec<Document>,
-    /// Who gets the objects. Without an owner, none is recorded and nothing is removed.
+    /// The owner of the objects. Without one, no ownership is recorded and nothing is removed.
     pub owner: Option<String>,
     /// Which of the owner's objects are removed.
     pub removal: Removal,
@@ -417,7 +417,8 @@ fn take_ownership(
     }
 }
 
-/// Keeps a transferred object whose document has not arrived yet, or was rejected. The owner could not restore its secrets.
+/// Keeps a transferred object whose document has not arrived yet, or was rejected. The owner could not restore its
+/// secrets.
 fn keep_unapplied(step: &mut Step, claim: &Claim) {
     let remedy = "to remove it, apply a document for it and then delete that";
     step.notes.push(format!("it stays, because this owner has not applied it since its transfer; {remedy}"));

@@ -13,7 +13,7 @@ use super::PARTITIONS;
 use crate::rights::question::{Question, in_version};
 use crate::rights::things::Things;
 
-const STRANGER: Str = Str::from_static("stranger");
+const UNKNOWN_MEMBER: Str = Str::from_static("stranger");
 
 pub fn find_coordinator(it: &Things) -> Question {
     in_version(4, FindCoordinatorRequest { coordinator_keys: vec![it.group.clone()], ..Default::default() })
@@ -27,22 +27,22 @@ pub fn join(it: &Things) -> Question {
 }
 
 pub fn sync(it: &Things) -> Question {
-    in_version(3, SyncGroupRequest { group_id: it.group.clone(), member_id: STRANGER, ..Default::default() })
+    in_version(3, SyncGroupRequest { group_id: it.group.clone(), member_id: UNKNOWN_MEMBER, ..Default::default() })
 }
 
 pub fn heartbeat(it: &Things) -> Question {
-    in_version(3, HeartbeatRequest { group_id: it.group.clone(), member_id: STRANGER, ..Default::default() })
+    in_version(3, HeartbeatRequest { group_id: it.group.clone(), member_id: UNKNOWN_MEMBER, ..Default::default() })
 }
 
 pub fn leave(it: &Things) -> Question {
-    let member = leave_group_request::Member { member_id: STRANGER, ..Default::default() };
+    let member = leave_group_request::Member { member_id: UNKNOWN_MEMBER, ..Default::default() };
     in_version(3, LeaveGroupRequest { group_id: it.group.clone(), members: vec![member], ..Default::default() })
 }
 
 pub fn consumer_heartbeat(it: &Things) -> Question {
     let request = ConsumerGroupHeartbeatRequest {
         group_id: it.group.clone(),
-        member_id: STRANGER,
+        member_id: UNKNOWN_MEMBER,
         member_epoch: 5,
         subscribed_topic_names: Some(vec![it.topic.clone()]),
         ..Default::default()
@@ -120,7 +120,7 @@ pub fn streams_heartbeat(it: &Things) -> Question {
     let subtopologies = vec![Subtopology { source_topics: vec![it.topic.clone()], ..Default::default() }];
     let request = StreamsGroupHeartbeatRequest {
         group_id: it.group.clone(),
-        member_id: STRANGER,
+        member_id: UNKNOWN_MEMBER,
         member_epoch: 5,
         topology: Some(Topology { subtopologies, ..Default::default() }),
         ..Default::default()
@@ -133,7 +133,7 @@ pub fn streams_describe(it: &Things) -> Question {
 }
 
 pub fn streams_topology_update(it: &Things) -> Question {
-    let (group_id, member_id) = (it.group.clone(), STRANGER);
+    let (group_id, member_id) = (it.group.clone(), UNKNOWN_MEMBER);
     in_version(0, wire::StreamsGroupTopologyDescriptionUpdateRequest { group_id, member_id, ..Default::default() })
 }
 

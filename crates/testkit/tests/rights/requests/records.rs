@@ -35,7 +35,7 @@ pub fn produce_with_wrong_acks(it: &Things) -> Question {
 pub fn produce_in_transaction(it: &Things) -> Question {
     let mut request = ProduceRequest { transactional_id: Some(it.transactional_id.clone()), ..records_for(it) };
     for data in &mut request.topic_data[0].partition_data {
-        let mut builder = BatchBuilder::new(0).producer(super::transactions::STRANGER, 0, 0).transactional();
+        let mut builder = BatchBuilder::new(0).producer(super::transactions::UNKNOWN_PRODUCER, 0, 0).transactional();
         builder.append(1, None, Some(b"x"), &[]);
         data.records = Some(builder.build().expect("a batch").into());
     }

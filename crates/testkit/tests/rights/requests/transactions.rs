@@ -12,7 +12,7 @@ use crate::rights::question::{Question, in_version};
 use crate::rights::things::Things;
 
 /// No producer has this id.
-pub const STRANGER: i64 = 987_654;
+pub const UNKNOWN_PRODUCER: i64 = 987_654;
 /// The type of a transaction's coordinator.
 const TRANSACTION: i8 = 1;
 /// Partitions that the topic does not have, because a marker would stay in an existing one.
@@ -40,7 +40,7 @@ pub fn add_partitions(it: &Things) -> Question {
     };
     let request = AddPartitionsToTxnRequest {
         v3_and_below_transactional_id: it.transactional_id.clone(),
-        v3_and_below_producer_id: STRANGER,
+        v3_and_below_producer_id: UNKNOWN_PRODUCER,
         v3_and_below_topics: vec![topic],
         ..Default::default()
     };
@@ -56,7 +56,7 @@ pub fn verify_partitions(it: &Things) -> Question {
     };
     let transaction = add_partitions_to_txn_request::Transaction {
         transactional_id: it.transactional_id.clone(),
-        producer_id: STRANGER,
+        producer_id: UNKNOWN_PRODUCER,
         verify_only: true,
         topics: vec![topic],
         ..Default::default()
@@ -67,7 +67,7 @@ pub fn verify_partitions(it: &Things) -> Question {
 pub fn add_offsets(it: &Things) -> Question {
     let request = AddOffsetsToTxnRequest {
         transactional_id: it.transactional_id.clone(),
-        producer_id: STRANGER,
+        producer_id: UNKNOWN_PRODUCER,
         group_id: it.group.clone(),
         ..Default::default()
     };
@@ -88,7 +88,7 @@ pub fn commit_offsets(it: &Things) -> Question {
     let request = TxnOffsetCommitRequest {
         transactional_id: it.transactional_id.clone(),
         group_id: it.group.clone(),
-        producer_id: STRANGER,
+        producer_id: UNKNOWN_PRODUCER,
         topics: vec![topic],
         ..Default::default()
     };
@@ -96,8 +96,11 @@ pub fn commit_offsets(it: &Things) -> Question {
 }
 
 pub fn end(it: &Things) -> Question {
-    let request =
-        EndTxnRequest { transactional_id: it.transactional_id.clone(), producer_id: STRANGER, ..Default::default() };
+    let request = EndTxnRequest {
+        transactional_id: it.transactional_id.clone(),
+        producer_id: UNKNOWN_PRODUCER,
+        ..Default::default()
+    };
     in_version(3, request)
 }
 
@@ -107,7 +110,8 @@ pub fn write_markers(it: &Things) -> Question {
         partition_indexes: NO_PARTITIONS.into(),
         ..Default::default()
     };
-    let marker = write_txn_markers_request::Marker { producer_id: STRANGER, topics: vec![topic], ..Default::default() };
+    let marker =
+        write_txn_markers_request::Marker { producer_id: UNKNOWN_PRODUCER, topics: vec![topic], ..Default::default() };
     in_version(1, WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() })
 }
 

@@ -12,7 +12,7 @@ use crate::stdio::positions::Positions;
 use crate::stdio::registry::Encoding;
 
 /// The index of a file, and a line in it.
-pub(super) type Place = (usize, u64);
+pub(super) type FileLine = (usize, u64);
 
 /// Where the JSON of a key or a value comes from, which decides what is doubted in it.
 #[derive(Clone, Copy, PartialEq)]
@@ -73,7 +73,7 @@ impl<'a> Records<'a> {
     }
 
     /// `None` for a line that is no record, or whose record is skipped.
-    pub(super) fn next(&mut self, line: Line) -> Result<Option<(Outgoing, Place)>, String> {
+    pub(super) fn next(&mut self, line: Line) -> Result<Option<(Outgoing, FileLine)>, String> {
         let place = (line.file, line.number);
         if line.number == 1 {
             self.warn_of_other_form(&line);
@@ -106,7 +106,7 @@ impl<'a> Records<'a> {
         encoded.map(|record| Some((record, place))).map_err(|why| self.error(place, &why))
     }
 
-    pub(super) fn error(&self, (file, line): Place, reason: &str) -> String {
+    pub(super) fn error(&self, (file, line): FileLine, reason: &str) -> String {
         self.in_file(file, format!("line {line}: {reason}"))
     }
 

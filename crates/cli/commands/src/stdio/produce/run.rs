@@ -1,4 +1,4 @@
-//! The pass of `vltava produce` that sends the records, and saves how far it has come.
+//! The pass of `vltava produce` that sends the records and saves its progress.
 
 use std::time::Duration;
 

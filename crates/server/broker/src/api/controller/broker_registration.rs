@@ -10,7 +10,7 @@ use request_path::request::Context;
 use types::ErrorCode;
 use wire::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 
-/// Listeners, features or log directories of one node. The metadata log keeps them for good.
+/// The limit on one node's listeners, features or log directories, which the metadata log stores permanently.
 pub(super) const MAX_ENTRIES: usize = 1_000;
 
 pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest) -> BrokerRegistrationResponse {

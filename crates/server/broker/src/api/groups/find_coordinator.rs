@@ -79,9 +79,9 @@ async fn find(context: &Context, key_type: i8, key: Str) -> Coordinator {
     }
 }
 
-type Place = (i32, Str, i32);
+type CoordinatorAddress = (i32, Str, i32);
 
-async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<Place, (ErrorCode, &'static str)> {
+async fn look_up(context: &Context, key_type: i8, key: &str) -> Result<CoordinatorAddress, (ErrorCode, &'static str)> {
     let topic = match key_type {
         GROUP if context.allows(Operation::Describe, Resource::group(key)) => CONSUMER_OFFSETS,
         GROUP => return Err((ErrorCode::GroupAuthorizationFailed, "not authorized to describe the group")),

@@ -120,13 +120,13 @@ async fn fetch(context: &Context, mut group: FetchGroup, require_stable: bool) -
         }
         let (visible, hidden) = visible(context, topics);
         group.topics = Some(visible);
-        let mut fetched = ask_one(context, group, require_stable).await;
+        let mut fetched = fetch_group(context, group, require_stable).await;
         if fetched.error.is_none() {
             fetched.topics.extend(hidden);
         }
         return fetched;
     }
-    let mut fetched = ask_one(context, group, require_stable).await;
+    let mut fetched = fetch_group(context, group, require_stable).await;
     if all {
         fetched.topics.retain(|topic| context.allows(Operation::Describe, Resource::topic(&topic.name)));
         name_by_id(context, &mut fetched);
@@ -158,7 +158,7 @@ fn visible(context: &Context, topics: Vec<FetchTopic>) -> (Vec<FetchTopic>, Vec<
     (asked, hidden)
 }
 
-async fn ask_one(context: &Context, group: FetchGroup, require_stable: bool) -> FetchedGroup {
+async fn fetch_group(context: &Context, group: FetchGroup, require_stable: bool) -> FetchedGroup {
     let group_id = group.group_id.clone();
     let command = Command::FetchOffsets(FetchOffsets { groups: vec![group], require_stable });
     match ask::ask(context, &group_id, command).await {

@@ -12,7 +12,7 @@ use security::{Operation, Principal, Resource, ResourceType};
 use types::{ErrorCode, Str, Uuid};
 use wire::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 
-use super::tokens::{REQUESTER_SINCE, may_ask};
+use super::tokens::{REQUESTER_SINCE, allows_token_requests};
 
 /// The only kind of principal that may renew a token.
 const USER: &str = "User";
@@ -20,7 +20,7 @@ const USER: &str = "User";
 /// A delegation token has no groups, so a member of a group could use one to escape the group's denials.
 pub(crate) fn is_admitted(context: &Context, request: &CreateDelegationTokenRequest) -> bool {
     let is_owner = |requester: &Principal| named_owner(request).is_none_or(|owner| owner == *requester);
-    may_ask(context) && !context.principal().is_some_and(|it| !it.groups().is_empty() && is_owner(it))
+    allows_token_requests(context) && !context.principal().is_some_and(|it| !it.groups().is_empty() && is_owner(it))
 }
 
 fn named_owner(request: &CreateDelegationTokenRequest) -> Option<Principal> {

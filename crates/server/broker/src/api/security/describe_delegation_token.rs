@@ -14,7 +14,7 @@ use types::{ErrorCode, Str};
 use wire::describe_delegation_token_response::{Renewer, Token};
 use wire::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
 
-use super::tokens::{REQUESTER_SINCE, may_ask};
+use super::tokens::{REQUESTER_SINCE, allows_token_requests};
 
 pub(crate) async fn handle(
     context: Context,
@@ -25,7 +25,7 @@ pub(crate) async fn handle(
         tokens,
         ..DescribeDelegationTokenResponse::default()
     };
-    if !may_ask(&context) {
+    if !allows_token_requests(&context) {
         return respond(ErrorCode::DelegationTokenRequestNotAllowed, Vec::new());
     }
     if !context.node.tokens.are_enabled() {

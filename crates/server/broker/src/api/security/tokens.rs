@@ -11,7 +11,7 @@ pub(super) const REQUESTER_SINCE: i16 = 3;
 
 /// Returns true if the client has authenticated, and not with a delegation token. If tokens could create tokens, access
 /// would never expire.
-pub(crate) fn may_ask(context: &Context) -> bool {
+pub(crate) fn allows_token_requests(context: &Context) -> bool {
     let is_anonymous = context.principal().is_none_or(|principal| *principal == Principal::anonymous());
     if context.is_forwarded() {
         // The broker has checked the protocol of the client's listener.
@@ -24,14 +24,14 @@ pub(crate) fn may_ask(context: &Context) -> bool {
     }
 }
 
-/// [`may_ask`] for the table of APIs, which also passes the request.
+/// [`allows_token_requests`] for the table of APIs, which also passes the request.
 pub(crate) fn is_admitted<R>(context: &Context, _: &R) -> bool {
-    may_ask(context)
+    allows_token_requests(context)
 }
 
 /// Builds the controller's command for the token with this HMAC.
 pub(super) fn change(context: &Context, hmac: &[u8], period_ms: i64) -> Result<ChangeDelegationToken, ErrorCode> {
-    if !may_ask(context) {
+    if !allows_token_requests(context) {
         return Err(ErrorCode::DelegationTokenRequestNotAllowed);
     }
     if !context.node.tokens.are_enabled() {

@@ -11,7 +11,7 @@ use super::{AssignmentSpec, MemberSpec};
 use crate::consumer::partitions::Partitions;
 
 /// How the ranges of one topic are handed out.
-struct Cut {
+struct RangeCursor {
     next: i32,
     end: i32,
     quota: i32,
@@ -19,7 +19,7 @@ struct Cut {
     extra: i32,
 }
 
-impl Cut {
+impl RangeCursor {
     fn take(&mut self) -> std::ops::Range<i32> {
         let length = self.quota + i32::from(self.extra > 0);
         self.extra -= i32::from(self.extra > 0);
@@ -36,15 +36,15 @@ pub(super) fn assign(spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
     }
     let cuts = readers.into_iter().filter_map(|(topic, readers)| {
         let end = *spec.topics.get(&topic)?;
-        Some((topic, Cut { next: 0, end, quota: end / readers, extra: end % readers }))
+        Some((topic, RangeCursor { next: 0, end, quota: end / readers, extra: end % readers }))
     });
-    let mut cuts: BTreeMap<Uuid, Cut> = cuts.collect();
+    let mut cuts: BTreeMap<Uuid, RangeCursor> = cuts.collect();
     let mut members: Vec<(&Str, &MemberSpec)> = spec.members.iter().collect();
     members.sort_by_key(|(id, member)| (member.instance_id.is_none(), &member.instance_id, *id));
     let targets = members.into_iter().map(|(id, member)| {
         let mut target = Partitions::new();
         for topic in &member.topics {
-            let range = cuts.get_mut(topic).map_or(0..0, Cut::take);
+            let range = cuts.get_mut(topic).map_or(0..0, RangeCursor::take);
             if !range.is_empty() {
                 target.insert(*topic, range.collect());
             }

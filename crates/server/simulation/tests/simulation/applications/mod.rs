@@ -188,7 +188,7 @@ impl Run {
         self.instances.insert(index, successor);
     }
 
-    /// Delays all traffic of an instance. It goes on as a zombie if its group has replaced it meanwhile.
+    /// Delays all traffic of an instance. It becomes a zombie if its group replaces it meanwhile.
     fn isolate(&self, name: &str, time: Duration) {
         let Some(&host) = self.clients.hosts().get(name) else { return };
         self.world.note(format!("{name} is cut off for {time:?}"));

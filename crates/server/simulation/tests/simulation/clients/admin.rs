@@ -9,7 +9,7 @@ use wire::{
 };
 
 use super::{Client, Worker, code, operator, reader};
-use crate::history::{Place, violated};
+use crate::history::{NamedPartition, violated};
 use crate::script::Deed;
 
 /// The topic that is repeatedly created and deleted.
@@ -19,7 +19,7 @@ const PASSING: &str = "passing";
 pub(crate) struct Admin {
     pub(crate) client: Client,
     /// The partition whose records may be deleted.
-    pub(crate) scrap: Place,
+    pub(crate) scrap: NamedPartition,
     pub(crate) changes_voters: bool,
 }
 
@@ -119,7 +119,7 @@ async fn reassign_any(client: &mut Client) {
 }
 
 /// Starts a reassignment. Returns false if that failed or is not known.
-pub(crate) async fn reassign(client: &mut Client, place: &Place, replicas: Vec<NodeId>) -> bool {
+pub(crate) async fn reassign(client: &mut Client, place: &NamedPartition, replicas: Vec<NodeId>) -> bool {
     client.note(|| format!("reassigns {place:?} to {replicas:?}"));
     let is_started = alter_reassignment(client, place, Some(replicas)).await;
     if is_started {
@@ -128,7 +128,7 @@ pub(crate) async fn reassign(client: &mut Client, place: &Place, replicas: Vec<N
     is_started
 }
 
-async fn alter_reassignment(client: &mut Client, place: &Place, replicas: Option<Vec<NodeId>>) -> bool {
+async fn alter_reassignment(client: &mut Client, place: &NamedPartition, replicas: Option<Vec<NodeId>>) -> bool {
     let partition = reassignment::Partition { partition_index: place.1, replicas, ..Default::default() };
     let topic =
         reassignment::Topic { name: place.0.as_str().into(), partitions: vec![partition], ..Default::default() };
@@ -146,7 +146,7 @@ pub(crate) async fn elect_preferred_leaders(client: &mut Client) {
 }
 
 /// Deletes the first half of a partition's records.
-async fn delete_records(client: &mut Client, place: &Place) {
+async fn delete_records(client: &mut Client, place: &NamedPartition) {
     let Some(page) = reader::fetch(client, place, 0, false).await else { return };
     let before: Offset = page.high_watermark / 2;
     client.history.lock().deletes(place, before);

@@ -95,10 +95,10 @@ impl Classic {
     }
 
     /// The member must rejoin, possibly with a new member id.
-    fn forget(&mut self, is_stranger: bool) {
+    fn forget(&mut self, is_unknown_member: bool) {
         self.member.epoch = -1;
         self.owned.clear();
-        if is_stranger {
+        if is_unknown_member {
             self.member_id.clear();
         }
     }

@@ -7,7 +7,7 @@ use types::{ErrorCode, LeaderEpoch, Offset};
 use wire::{FetchRequest, ListOffsetsRequest, fetch_request, list_offsets_request};
 
 use super::{Client, code};
-use crate::history::Place;
+use crate::history::NamedPartition;
 
 /// Fetch with topics by name.
 const FETCH: i16 = 11;
@@ -42,7 +42,12 @@ pub(crate) struct Page {
 }
 
 /// Fetches once from an offset; `None` if the node cannot serve the fetch now.
-pub(crate) async fn fetch(client: &mut Client, place: &Place, offset: Offset, committed: bool) -> Option<Page> {
+pub(crate) async fn fetch(
+    client: &mut Client,
+    place: &NamedPartition,
+    offset: Offset,
+    committed: bool,
+) -> Option<Page> {
     let leader_epoch = client.leader_epoch(place).await?;
     let wanted = fetch_request::Partition {
         current_leader_epoch: leader_epoch,
@@ -119,7 +124,7 @@ pub(crate) async fn fetch(client: &mut Client, place: &Place, offset: Offset, co
     Some(Page { found, next, high_watermark, last_stable, leader_epoch, committed })
 }
 
-async fn first_offset(client: &mut Client, place: &Place) -> Option<Offset> {
+async fn first_offset(client: &mut Client, place: &NamedPartition) -> Option<Offset> {
     let partition =
         list_offsets_request::Partition { partition_index: place.1, timestamp: EARLIEST, ..Default::default() };
     let topic = list_offsets_request::Topic {
@@ -134,7 +139,7 @@ async fn first_offset(client: &mut Client, place: &Place) -> Option<Offset> {
 }
 
 /// Reads the whole partition.
-pub(crate) async fn read_all(client: &mut Client, place: &Place, committed: bool) -> Vec<Found> {
+pub(crate) async fn read_all(client: &mut Client, place: &NamedPartition, committed: bool) -> Vec<Found> {
     let (mut all, mut offset) = (Vec::new(), 0);
     loop {
         match fetch(client, place, offset, committed).await {

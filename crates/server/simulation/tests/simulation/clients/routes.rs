@@ -7,13 +7,13 @@ use wire::{FindCoordinatorRequest, MetadataRequest, Request};
 
 use super::{Client, code, is_passing};
 use crate::connection::Broken;
-use crate::history::Place;
+use crate::history::NamedPartition;
 
 /// Which broker a request is for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Target {
     Any,
-    Leader(Place),
+    Leader(NamedPartition),
     Group(String),
     Transaction(String),
 }
@@ -64,13 +64,13 @@ impl Client {
     }
 
     /// The epoch of the leader to which the next request for a partition goes.
-    pub(super) async fn leader_epoch(&mut self, place: &Place) -> Option<LeaderEpoch> {
+    pub(super) async fn leader_epoch(&mut self, place: &NamedPartition) -> Option<LeaderEpoch> {
         let target = Target::Leader(place.clone());
         self.route(&target).await.ok()?;
         Some(self.routes.0[&target].1)
     }
 
-    async fn find_leader(&mut self, broker: NodeId, place: &Place) -> Option<(NodeId, LeaderEpoch)> {
+    async fn find_leader(&mut self, broker: NodeId, place: &NamedPartition) -> Option<(NodeId, LeaderEpoch)> {
         let topic = wire::metadata_request::Topic { name: Some(place.0.as_str().into()), ..Default::default() };
         let request =
             MetadataRequest { topics: Some(vec![topic]), allow_auto_topic_creation: false, ..Default::default() };

@@ -15,7 +15,7 @@ use wire::{
 
 use super::reader::Found;
 use super::{Client, Target, Worker, admin, code};
-use crate::history::{Delivery, Place, violated};
+use crate::history::{Delivery, NamedPartition, violated};
 use crate::script::Deed;
 
 pub(crate) const GROUP: &str = "queue";
@@ -132,7 +132,7 @@ pub(crate) async fn dead_letters(client: &mut Client) -> Vec<BTreeMap<String, St
 /// The member.
 pub(crate) struct Sharer {
     client: Client,
-    partitions: Vec<(Place, Uuid)>,
+    partitions: Vec<(NamedPartition, Uuid)>,
     /// The next epoch of each broker's session.
     epochs: BTreeMap<NodeId, i32>,
     /// Each session has a member id of its own, so that a delayed request cannot act in a later session.
@@ -153,7 +153,7 @@ impl Worker for Sharer {
 }
 
 impl Sharer {
-    pub(crate) fn new(client: Client, partitions: Vec<(Place, Uuid)>) -> Sharer {
+    pub(crate) fn new(client: Client, partitions: Vec<(NamedPartition, Uuid)>) -> Sharer {
         Sharer { client, partitions, epochs: BTreeMap::new(), sessions: BTreeMap::new() }
     }
 
@@ -201,7 +201,7 @@ impl Sharer {
 
     fn deliveries(
         &self,
-        place: &Place,
+        place: &NamedPartition,
         response: &share_fetch_response::Partition,
         sent: Duration,
         leader: Option<(NodeId, i32)>,
@@ -250,7 +250,7 @@ impl Sharer {
     }
 
     /// Accepts what is left, until each of these records is accepted or has a dead letter.
-    pub(crate) async fn drain(&mut self, committed: &BTreeMap<Place, Vec<Found>>) {
+    pub(crate) async fn drain(&mut self, committed: &BTreeMap<NamedPartition, Vec<Found>>) {
         let deadline = self.now() + DRAIN_TIMEOUT;
         for (index, (place, _)) in self.partitions.clone().into_iter().enumerate() {
             loop {

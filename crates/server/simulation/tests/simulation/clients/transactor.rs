@@ -14,7 +14,7 @@ use wire::{
 
 use super::writer::produce;
 use super::{Client, DELIVERY, Worker, code, is_passing};
-use crate::history::Place;
+use crate::history::NamedPartition;
 use crate::script::Deed;
 
 /// The transaction timeout.
@@ -28,9 +28,9 @@ pub(crate) struct Transactor {
     id: String,
     /// It uses transaction version 2: a write adds its partition, and each transaction has its own epoch.
     bumps: bool,
-    places: Vec<Place>,
+    places: Vec<NamedPartition>,
     producer: Option<(i64, i16)>,
-    sequences: BTreeMap<Place, i32>,
+    sequences: BTreeMap<NamedPartition, i32>,
     written: u64,
 }
 
@@ -74,7 +74,7 @@ impl Worker for Transactor {
 }
 
 impl Transactor {
-    pub(crate) fn new(client: Client, id: &str, bumps: bool, places: Vec<Place>) -> Transactor {
+    pub(crate) fn new(client: Client, id: &str, bumps: bool, places: Vec<NamedPartition>) -> Transactor {
         let (id, sequences) = (id.to_owned(), BTreeMap::new());
         Transactor { client, id, bumps, places, producer: None, sequences, written: 0 }
     }
@@ -171,7 +171,7 @@ impl Transactor {
         Ok(())
     }
 
-    async fn add(&mut self, producer: (i64, i16), place: &Place) -> Result<(), Stop> {
+    async fn add(&mut self, producer: (i64, i16), place: &NamedPartition) -> Result<(), Stop> {
         let topic =
             V3AndBelowTopic { name: place.0.as_str().into(), partitions: vec![place.1], ..V3AndBelowTopic::default() };
         let request = AddPartitionsToTxnRequest {
@@ -196,7 +196,7 @@ impl Transactor {
     }
 
     /// Writes batches to a partition with all of them in flight, also while the broker verifies the first.
-    async fn write(&mut self, number: u64, producer: (i64, i16), place: &Place) -> Result<(), Stop> {
+    async fn write(&mut self, number: u64, producer: (i64, i16), place: &NamedPartition) -> Result<(), Stop> {
         let (mut values, mut requests) = (Vec::new(), Vec::new());
         for _ in 0..=self.client.below(IN_FLIGHT) {
             self.written += 1;

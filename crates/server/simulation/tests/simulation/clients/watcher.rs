@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use types::Offset;
 
 use super::{Client, Worker, committer, reader};
-use crate::history::Place;
+use crate::history::NamedPartition;
 use crate::script::Deed;
 
 /// The reader.
 pub(crate) struct Watcher {
     client: Client,
-    places: Vec<Place>,
+    places: Vec<NamedPartition>,
     /// Each group with the number of partitions that it reads.
     groups: &'static [(&'static str, i32)],
-    positions: BTreeMap<(Place, bool), Offset>,
+    positions: BTreeMap<(NamedPartition, bool), Offset>,
 }
 
 impl Worker for Watcher {
@@ -26,7 +26,7 @@ impl Worker for Watcher {
 }
 
 impl Watcher {
-    pub(crate) fn new(client: Client, places: Vec<Place>, groups: &'static [(&'static str, i32)]) -> Watcher {
+    pub(crate) fn new(client: Client, places: Vec<NamedPartition>, groups: &'static [(&'static str, i32)]) -> Watcher {
         Watcher { client, places, groups, positions: BTreeMap::new() }
     }
 
@@ -43,7 +43,7 @@ impl Watcher {
         committer::recall(&mut self.client, group, partition).await;
     }
 
-    async fn look(&mut self, place: &Place, committed: bool) {
+    async fn look(&mut self, place: &NamedPartition, committed: bool) {
         let position = self.positions.entry((place.clone(), committed)).or_insert(0);
         match reader::fetch(&mut self.client, place, *position, committed).await {
             Some(page) => {

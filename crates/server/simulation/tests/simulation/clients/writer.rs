@@ -9,7 +9,7 @@ use wire::produce_request::{PartitionData, TopicData};
 use wire::{InitProducerIdRequest, ProduceRequest};
 
 use super::{Client, DELIVERY, Worker, code, is_passing};
-use crate::history::Place;
+use crate::history::NamedPartition;
 use crate::script::Deed;
 
 /// The most batches that a producer can have in flight without reordering.
@@ -20,7 +20,7 @@ const PRODUCE: i16 = 11;
 /// The producer.
 pub(crate) struct Writer {
     client: Client,
-    place: Place,
+    place: NamedPartition,
     producer: Option<(i64, i16)>,
     /// The sequence number of the first pending batch.
     sequence: i32,
@@ -47,7 +47,7 @@ fn is_deletion(value: &str, keys: u64) -> bool {
 }
 
 /// A request with one batch.
-pub(crate) fn produce(place: &Place, records: Bytes, transactional_id: Option<&str>) -> ProduceRequest {
+pub(crate) fn produce(place: &NamedPartition, records: Bytes, transactional_id: Option<&str>) -> ProduceRequest {
     let data = PartitionData { index: place.1, records: Some(records.into()), ..PartitionData::default() };
     let topic = TopicData { name: place.0.as_str().into(), partition_data: vec![data], ..TopicData::default() };
     ProduceRequest {
@@ -71,7 +71,7 @@ impl Worker for Writer {
 }
 
 impl Writer {
-    pub(crate) fn new(client: Client, place: Place, keys: u64) -> Writer {
+    pub(crate) fn new(client: Client, place: NamedPartition, keys: u64) -> Writer {
         Writer { client, place, producer: None, sequence: 0, waiting: VecDeque::new(), written: 0, keys }
     }
 

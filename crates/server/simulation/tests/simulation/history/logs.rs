@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use types::{LeaderEpoch, Offset};
 
-use super::{History, Place, violated};
+use super::{History, NamedPartition, violated};
 use crate::clients::key_of;
 use crate::clients::reader::{Found, Page, What};
 use crate::script::{COMPACTED, KEYS};
@@ -12,7 +12,7 @@ use crate::script::{COMPACTED, KEYS};
 #[derive(Default)]
 pub(super) struct Logs {
     /// High watermark and last stable offset as they were last seen, and in which leader epoch.
-    marks: BTreeMap<Place, (LeaderEpoch, Offset, Offset)>,
+    marks: BTreeMap<NamedPartition, (LeaderEpoch, Offset, Offset)>,
 }
 
 /// Is there a record with the same key that was written later?
@@ -31,7 +31,7 @@ fn value_of(found: &Found) -> Option<&String> {
 
 impl History {
     /// Checks a page that a client has read.
-    pub(crate) fn read(&mut self, place: &Place, page: &Page) {
+    pub(crate) fn read(&mut self, place: &NamedPartition, page: &Page) {
         let Page { found, high_watermark, last_stable, committed, leader_epoch, .. } = page;
         if *high_watermark < 0 {
             return; // The response was an error.
@@ -63,7 +63,7 @@ impl History {
     }
 
     /// Checks the final content of a partition, as `read_uncommitted` and `read_committed` consumers see it.
-    pub(crate) fn check_log(&mut self, place: &Place, all: &[Found], committed: &[Found]) {
+    pub(crate) fn check_log(&mut self, place: &NamedPartition, all: &[Found], committed: &[Found]) {
         self.check_order(place, all);
         self.check_ends(place, all);
         let visible: BTreeSet<&String> = committed.iter().filter_map(value_of).collect();
@@ -91,7 +91,7 @@ impl History {
     }
 
     /// X1 and X2: a producer's record numbers increase.
-    fn check_order(&self, place: &Place, all: &[Found]) {
+    fn check_order(&self, place: &NamedPartition, all: &[Found]) {
         let mut last: BTreeMap<&str, u64> = BTreeMap::new();
         for value in all.iter().filter_map(value_of) {
             let Some((who, number)) = value.split_once(':') else { continue };
@@ -111,7 +111,7 @@ impl History {
     }
 
     /// X10: once a marker carries an epoch, nothing of an older one follows.
-    fn check_ends(&self, place: &Place, all: &[Found]) {
+    fn check_ends(&self, place: &NamedPartition, all: &[Found]) {
         let mut ended: BTreeMap<i64, i16> = BTreeMap::new();
         for found in all {
             let (id, epoch) = found.producer;
@@ -130,7 +130,7 @@ impl History {
     /// X3: each transaction is either fully visible or not at all.
     pub(crate) fn check_transactions(
         &mut self,
-        committed: &BTreeMap<Place, Vec<Found>>,
+        committed: &BTreeMap<NamedPartition, Vec<Found>>,
         offsets: &BTreeMap<String, Offset>,
     ) {
         let visible: BTreeSet<&String> = committed.values().flatten().filter_map(value_of).collect();

@@ -44,7 +44,7 @@ use super::clients::Target;
 use super::shape::INTERNAL_PARTITIONS;
 
 /// A partition: its topic's name and its number.
-pub(super) type Place = (String, i32);
+pub(super) type NamedPartition = (String, i32);
 
 /// The history that all clients write.
 pub(super) type SharedHistory = Arc<Mutex<History>>;
@@ -52,7 +52,7 @@ pub(super) type SharedHistory = Arc<Mutex<History>>;
 /// The outcome of a record, as far as its producer knows.
 #[derive(Clone, Debug)]
 pub(super) struct Written {
-    place: Place,
+    place: NamedPartition,
     /// The number of its transaction.
     transaction: Option<u64>,
     acknowledged: bool,
@@ -73,7 +73,7 @@ pub(super) struct History {
     /// Notes are printed as they are made.
     echoes: bool,
     /// The newest leader of each partition that has taken up its role, and its epoch.
-    leaders: BTreeMap<Place, (NodeId, LeaderEpoch)>,
+    leaders: BTreeMap<NamedPartition, (NodeId, LeaderEpoch)>,
     /// How often each situation has occurred.
     seen: BTreeMap<&'static str, u64>,
     /// By value: each is written once.
@@ -83,7 +83,7 @@ pub(super) struct History {
     groups: groups::Groups,
     shared: shares::SharedRecords,
     /// Records before these offsets may have been deleted.
-    deleted: BTreeMap<Place, Offset>,
+    deleted: BTreeMap<NamedPartition, Offset>,
 }
 
 /// Reports a violated check by unwinding to the code that runs the script.
@@ -150,7 +150,7 @@ impl History {
     }
 
     /// A broker has taken up the leadership of a partition.
-    pub(super) fn leads(&mut self, place: Place, broker: NodeId, epoch: LeaderEpoch) {
+    pub(super) fn leads(&mut self, place: NamedPartition, broker: NodeId, epoch: LeaderEpoch) {
         self.note("world", format!("broker {broker} leads {}-{} in epoch {epoch}", place.0, place.1));
         let newest = self.leaders.entry(place).or_insert((broker, epoch));
         if newest.1 < epoch {
@@ -181,7 +181,7 @@ impl History {
     }
 
     /// These records will be sent, perhaps more than once.
-    pub(super) fn attempted(&mut self, values: &[String], place: &Place, transaction: Option<u64>) {
+    pub(super) fn attempted(&mut self, values: &[String], place: &NamedPartition, transaction: Option<u64>) {
         let is_late = transaction.is_some_and(|number| self.is_fenced(number));
         for value in values {
             let written = Written { place: place.clone(), transaction, acknowledged: false, is_late };
@@ -205,7 +205,7 @@ impl History {
     }
 
     /// Records before this offset may be gone from now on.
-    pub(super) fn deletes(&mut self, place: &Place, before: Offset) {
+    pub(super) fn deletes(&mut self, place: &NamedPartition, before: Offset) {
         let deleted = self.deleted.entry(place.clone()).or_default();
         *deleted = (*deleted).max(before);
     }

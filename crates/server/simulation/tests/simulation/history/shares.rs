@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use types::{LeaderEpoch, NodeId, Offset};
 
-use super::{History, Place, violated};
+use super::{History, NamedPartition, violated};
 use crate::clients::reader::{Found, What};
 use crate::clients::sharer::{DELIVERY_LIMIT, LOCK};
 use crate::script::COMPACTED;
@@ -33,18 +33,18 @@ pub(super) struct SharedRecord {
     finished: Option<Duration>,
 }
 
-pub(super) type SharedRecords = BTreeMap<(Place, Offset), SharedRecord>;
+pub(super) type SharedRecords = BTreeMap<(NamedPartition, Offset), SharedRecord>;
 
 impl History {
-    pub(crate) fn leader_of(&self, place: &Place) -> Option<(NodeId, LeaderEpoch)> {
+    pub(crate) fn leader_of(&self, place: &NamedPartition) -> Option<(NodeId, LeaderEpoch)> {
         self.leaders.get(place).copied()
     }
 
-    fn shared_record(&mut self, place: &Place, offset: Offset) -> &mut SharedRecord {
+    fn shared_record(&mut self, place: &NamedPartition, offset: Offset) -> &mut SharedRecord {
         self.shared.entry((place.clone(), offset)).or_default()
     }
 
-    pub(crate) fn delivered(&mut self, place: &Place, delivery: &Delivery) {
+    pub(crate) fn delivered(&mut self, place: &NamedPartition, delivery: &Delivery) {
         delivery.value.iter().for_each(|value| self.must_be_committed(value));
         let record = self.shared_record(place, delivery.offset);
         if !(1..=DELIVERY_LIMIT).contains(&delivery.count) {
@@ -61,7 +61,7 @@ impl History {
     }
 
     /// The member had its session, and had not acknowledged the record, until this time.
-    pub(crate) fn held(&mut self, place: &Place, held: &Delivery, until: Duration) {
+    pub(crate) fn held(&mut self, place: &NamedPartition, held: &Delivery, until: Duration) {
         let locked = held.sent..until.min(held.sent + LOCK);
         let mut others = self.shared_record(place, held.offset).deliveries.iter().filter(|it| it.who != held.who);
         let other =
@@ -72,7 +72,7 @@ impl History {
     }
 
     /// A member has accepted or rejected a record, and the broker has confirmed that or may have applied it.
-    pub(crate) fn finished(&mut self, place: &Place, offset: Offset, accepts: bool, is_confirmed: bool) {
+    pub(crate) fn finished(&mut self, place: &NamedPartition, offset: Offset, accepts: bool, is_confirmed: bool) {
         let now = self.now();
         let record = self.shared_record(place, offset);
         record.may_be_accepted |= accepts;
@@ -81,7 +81,7 @@ impl History {
 
     /// The offsets of the records that no member has accepted. Replicas compact independently, so the group may have
     /// passed a superseded record under a leader that had removed it.
-    pub(crate) fn unaccepted(&mut self, place: &Place, committed: &[Found]) -> Vec<Offset> {
+    pub(crate) fn unaccepted(&mut self, place: &NamedPartition, committed: &[Found]) -> Vec<Offset> {
         let deleted = self.deleted.get(place).copied().unwrap_or(0);
         let mut later_keys = BTreeSet::new();
         let offsets = committed.iter().rev().filter_map(|it| match &it.what {

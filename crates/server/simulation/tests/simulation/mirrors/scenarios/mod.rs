@@ -62,7 +62,7 @@ impl Pair {
         response
     }
 
-    /// The topic fails for good, keeps its records, and can be made writable.
+    /// After a permanent failure, the topic keeps its records and can be made writable.
     fn assert_fails(&self, cause: &str) {
         let mut target = self.target();
         target.until_topic(FORTH, TOPIC, |it| {

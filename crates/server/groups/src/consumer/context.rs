@@ -14,11 +14,11 @@ use super::partitions::Partitions;
 use super::reconcile::Step;
 use super::record::ConsumerEntry;
 use super::target::Target;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 use crate::{Answer, EventKind};
 
-impl<'a> Turn<'a> {
+impl<'a> DecisionContext<'a> {
     /// A group of the consumer protocol, with the changes of this decision.
     pub(crate) fn consumer_group(&self, group_id: &str) -> Option<&ConsumerGroup> {
         match self.drafts.get(group_id) {
@@ -239,7 +239,7 @@ impl<'a> Turn<'a> {
         });
         let interval_ms = self.next_interval_ms(group_id, member_id);
         let answer = match member {
-            Some((id, epoch)) => ConsumerHeartbeatAnswer::told(&id, epoch, interval_ms, None),
+            Some((id, epoch)) => ConsumerHeartbeatAnswer::for_member(&id, epoch, interval_ms, None),
             None => ConsumerHeartbeatAnswer::refused(ErrorCode::UnknownMemberId.into()),
         };
         self.answer(ticket, Answer::ConsumerHeartbeat(answer));

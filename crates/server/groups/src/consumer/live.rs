@@ -1,4 +1,4 @@
-//! `LivingMember`: the state of a member that the coordinator keeps only in memory.
+//! `LiveMember`: the state of a member that the coordinator keeps only in memory.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use super::regex::Viewer;
 use crate::holding::RecentChange;
 
 /// The members of a group that have contacted the coordinator since it started.
-pub(crate) type LivingMembers = BTreeMap<Str, LivingMember>;
+pub(crate) type LiveMembers = BTreeMap<Str, LiveMember>;
 
 /// The in-memory state of one member.
 #[derive(Debug, Default)]
-pub(crate) struct LivingMember {
+pub(crate) struct LiveMember {
     /// Its held heartbeat.
     pub(crate) held: Option<Ticket>,
     /// Its client is `vltava-client`.

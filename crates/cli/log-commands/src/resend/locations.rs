@@ -70,9 +70,9 @@ fn open(copy: &Listed) -> Result<SavedCopy, Failure> {
 }
 
 /// Reaches each copy where it is.
-pub(super) struct Places<'a>(pub(super) &'a Admin);
+pub(super) struct Locations<'a>(pub(super) &'a Admin);
 
-impl Places<'_> {
+impl Locations<'_> {
     /// The copies of all registered brokers. A former replica keeps its copy, so the assignment does not limit them.
     pub(super) async fn on_brokers(&self) -> Result<Listing, Failure> {
         let cluster = self.0.describe_cluster(true).await.map_err(|error| Failure::new(explain(&error)))?;
@@ -115,7 +115,7 @@ impl Places<'_> {
     }
 }
 
-impl Source for Places<'_> {
+impl Source for Locations<'_> {
     async fn read(&self, copy: &Listed, from: CopyPosition) -> Result<(Bytes, CopyPosition), Failure> {
         let Some(broker) = copy.broker else { return open(copy)?.read(from).map_err(corrupt) };
         let request = CopyRequest { segment: from.segment as i32, position: from.byte as i64, ..about(copy, "read") };

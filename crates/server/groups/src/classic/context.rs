@@ -1,4 +1,4 @@
-//! `GroupTurn`: a living group with the context of the current decision: its timers, the time and the output so far.
+//! `GroupContext`: a live group with the context of the current decision: its timers, the time and the output so far.
 //!
 //! This file has the basic steps. Joins, syncs and the other requests combine them in their own files.
 
@@ -12,8 +12,8 @@ use crate::tally::Tally;
 use crate::timers::{Timer, Timers};
 use crate::{Answer, Decision, EventKind, GroupOptions, RebalanceReason, Timeout};
 
-/// A living group together with the context of the current decision.
-pub(crate) struct GroupTurn<'a> {
+/// A live group together with the context of the current decision.
+pub(crate) struct GroupContext<'a> {
     pub(crate) group: &'a mut ClassicGroup,
     pub(crate) timers: &'a mut Timers,
     pub(crate) options: &'a GroupOptions,
@@ -24,7 +24,7 @@ pub(crate) struct GroupTurn<'a> {
     pub(crate) rejections: &'a machine::limits::Rejections,
 }
 
-impl GroupTurn<'_> {
+impl GroupContext<'_> {
     /// Fails if the group's record does not fit into a batch.
     pub(crate) fn check_size(&self, record: &crate::GroupRecord) -> Result<(), ErrorCode> {
         crate::batch_size::check(self.options, self.rejections, &self.group.id, std::slice::from_ref(record))
@@ -71,7 +71,7 @@ impl GroupTurn<'_> {
     }
 
     /// Responds to the member's waiting join, if it has one.
-    pub(crate) fn answer_waiting_join(&mut self, member_id: &str, answer: JoinAnswer) {
+    pub(crate) fn complete_waiting_join(&mut self, member_id: &str, answer: JoinAnswer) {
         if let Some(ticket) = self.group.members.set_awaiting_join(member_id, None) {
             self.answer(ticket, Answer::Join(answer));
         }
@@ -87,7 +87,7 @@ impl GroupTurn<'_> {
 
     /// Removes a member or a pending member. Its waiting requests fail with UNKNOWN_MEMBER_ID.
     pub(crate) fn drop_member(&mut self, member_id: &str) {
-        self.answer_waiting_join(member_id, JoinAnswer::refused(ErrorCode::UnknownMemberId, Str::EMPTY));
+        self.complete_waiting_join(member_id, JoinAnswer::refused(ErrorCode::UnknownMemberId, Str::EMPTY));
         let pending = self.group.pending_joins.get(member_id).cloned();
         let removed = self.group.remove(member_id);
         if let Some(member) = removed {

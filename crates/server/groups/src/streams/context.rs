@@ -11,14 +11,14 @@ use super::member::Progress;
 use super::record::{Entry, StreamsRecord};
 use super::topology::Planned;
 use crate::consumer::Refusal;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::holding::RecentChange;
 use crate::timers::Timer;
 use crate::{EventKind, GroupRecord, RebalanceReason};
 
 /// The in-memory state of a group with members.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LivingStreams {
+pub(crate) struct LiveStreamsGroup {
     /// The plan for the current topics. It is dropped when one of them changes.
     pub(super) planned: Option<Arc<Planned>>,
     /// The member that requested the shutdown of the application.
@@ -57,7 +57,7 @@ impl Draft {
     }
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     /// A streams group, with the changes of this decision.
     pub(crate) fn streams_group(&self, group_id: &str) -> Option<&StreamsGroup> {
         match self.streams_drafts.get(group_id) {
@@ -122,10 +122,10 @@ impl Turn<'_> {
 
     /// Drops the plans that depend on these topics. The next heartbeat makes a new one.
     pub(crate) fn streams_topics_changed(&mut self, names: &[Str]) {
-        for (group_id, living) in &mut self.soft.streams {
+        for (group_id, live) in &mut self.soft.streams {
             let topics = self.durable.streams.get(group_id).map(|group| &group.topology.topics);
             if topics.is_some_and(|topics| names.iter().any(|name| topics.contains(name))) {
-                living.planned = None;
+                live.planned = None;
             }
         }
     }

@@ -1,22 +1,22 @@
-//! `Room`: the byte budget of one decision. Long work is split into decisions that each fit into a batch.
+//! `WriteBudget`: the byte budget of one decision. Long work is split into decisions that each fit into a batch.
 
 use machine::{for_newcomers, limits};
 use types::ErrorCode;
 
 use crate::consumer::Refusal;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::{GroupOptions, GroupRecord};
 
 /// The remaining bytes that one decision may write.
-pub(crate) struct Room {
+pub(crate) struct WriteBudget {
     left: usize,
     is_untouched: bool,
 }
 
-impl Room {
+impl WriteBudget {
     /// Half of the batch limit, because the sizes are estimates.
-    pub(crate) fn new(options: &GroupOptions) -> Room {
-        Room { left: options.max_record_bytes.min(options.max_uncompressed_bytes()) / 2, is_untouched: true }
+    pub(crate) fn new(options: &GroupOptions) -> WriteBudget {
+        WriteBudget { left: options.max_record_bytes.min(options.max_uncompressed_bytes()) / 2, is_untouched: true }
     }
 
     /// Deducts a record's size, or returns false if it does not fit. The first record is always admitted. If even that
@@ -32,7 +32,7 @@ impl Room {
     }
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     /// Fails if a group's records do not fit into one batch.
     pub(crate) fn check_size(&self, group_id: &str, records: &[GroupRecord]) -> Result<(), Refusal> {
         let message = "The records of the group exceed max.message.bytes or segment.bytes of __consumer_offsets.";
@@ -78,8 +78,8 @@ mod tests {
         let record = GroupRecord::group_tombstone(&Str::from("g"));
         let size = record.estimated_bytes();
         for (max_record_bytes, admitted) in [(0, 1), (2 * size, 1), (4 * size, 2), (5 * size, 2)] {
-            let mut room = Room::new(&GroupOptions { max_record_bytes, ..GroupOptions::default() });
-            assert_eq!((0..9).take_while(|_| room.admits(&record)).count(), admitted);
+            let mut budget = WriteBudget::new(&GroupOptions { max_record_bytes, ..GroupOptions::default() });
+            assert_eq!((0..9).take_while(|_| budget.admits(&record)).count(), admitted);
         }
     }
 }

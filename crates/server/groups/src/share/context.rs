@@ -8,7 +8,7 @@ use super::group::{ShareGroup, StateTopics};
 use super::record::{Entry, ShareRecord};
 use super::state::PendingOrder;
 use crate::consumer::Refusal;
-use crate::coordinator::Turn;
+use crate::coordinator::DecisionContext;
 use crate::holding::RecentChange;
 use crate::timers::Timer;
 use crate::{EventKind, GroupRecord, RebalanceReason, Topics};
@@ -18,7 +18,7 @@ pub(super) const INITIAL_EPOCH: i32 = 1;
 
 /// The in-memory state of a group that has members or an unfinished change of share state.
 #[derive(Debug, Default)]
-pub(crate) struct LivingShare {
+pub(crate) struct LiveShareGroup {
     pub(super) recent_change: RecentChange,
     /// False if the topics or the initialized partitions may have changed since the last heartbeat.
     pub(super) is_current: bool,
@@ -61,7 +61,7 @@ impl Draft {
     }
 }
 
-impl Turn<'_> {
+impl DecisionContext<'_> {
     /// A share group, with the changes of this decision.
     pub(crate) fn share_group(&self, group_id: &str) -> Option<&ShareGroup> {
         match self.share_drafts.get(group_id) {
