@@ -8,6 +8,9 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::FileSlice;
 
+/// The bytes that one system call loads. A long call would make a slow disk look hung.
+const LOAD_BYTES: usize = 256 * 1024;
+
 /// Listens on an address, with an accept queue of `backlog` connections.
 pub fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
     let domain = if address.is_ipv4() { socket2::Domain::IPV4 } else { socket2::Domain::IPV6 };
@@ -98,7 +101,12 @@ pub fn is_cached(slice: &FileSlice) -> bool {
 
 /// Loads the slice into the page cache. This may block on the disk, so call it on a blocking thread.
 pub fn read_ahead(slice: &FileSlice) -> io::Result<()> {
-    let mut scratch = vec![0u8; 256 * 1024];
+    #[cfg(target_os = "linux")]
+    if send_to_null(slice).is_some() {
+        return Ok(());
+    }
+
+    let mut scratch = vec![0u8; LOAD_BYTES];
     let end = slice.position + u64::from(slice.length);
     let mut position = slice.position;
     while position < end {
@@ -110,6 +118,31 @@ pub fn read_ahead(slice: &FileSlice) -> io::Result<()> {
         position += read as u64;
     }
     Ok(())
+}
+
+/// Reads the slice without copying it, through `sendfile` to `/dev/null`. Unlike `posix_fadvise`, this waits for the
+/// disk. After `None`, a plain read does the work or reports the error.
+#[cfg(target_os = "linux")]
+fn send_to_null(slice: &FileSlice) -> Option<()> {
+    use rustix::fs::{FileType, Mode, OFlags};
+
+    let file = slice.file.os_file()?;
+    let null = rustix::fs::open("/dev/null", OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty()).ok()?;
+    // In a chroot without devices, a shell's redirection may have left a regular file there.
+    if FileType::from_raw_mode(rustix::fs::fstat(&null).ok()?.st_mode) != FileType::CharacterDevice {
+        return None;
+    }
+
+    let end = slice.position + u64::from(slice.length);
+    let mut position = slice.position;
+    while position < end {
+        let _call = slice.file.enter(crate::Call::Brief);
+        let length = LOAD_BYTES.min((end - position) as usize);
+        if rustix::fs::sendfile(&null, file, Some(&mut position), length).ok()? == 0 {
+            break;
+        }
+    }
+    Some(())
 }
 
 /// Sets `TCP_CORK`. A corked socket sends only full packets. This replaces `MSG_MORE` for `sendfile`, which has no
@@ -167,6 +200,15 @@ mod tests {
     use tokio::io::AsyncReadExt;
 
     use super::*;
+
+    #[test]
+    fn slice_is_loaded_without_a_copy_even_if_it_ends_beyond_the_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let slice = crate::slice::tests::slice_in(directory.path());
+        for length in [0, slice.length, u32::MAX] {
+            assert_eq!(send_to_null(&FileSlice { length, ..slice.clone() }), Some(()));
+        }
+    }
 
     #[tokio::test]
     async fn slice_is_copied_when_sendfile_fails_with_einval() {
