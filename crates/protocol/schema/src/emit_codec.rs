@@ -4,12 +4,14 @@ use std::fmt::{self, Write};
 
 use crate::emit_message::{Member, Shape};
 use crate::emit_struct::{default_of, is_default};
+use crate::model::Type;
 
 pub(crate) fn emit_codec(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
     writeln!(out, "impl g::Writable for {} {{", shape.name)?;
     emit_write(out, shape)?;
     writeln!(out, "}}\nimpl g::Value for {} {{", shape.name)?;
     emit_minimum_size(out, shape)?;
+    emit_copied_record_bytes(out, shape)?;
     emit_read(out, shape)?;
     writeln!(out, "}}")
 }
@@ -28,6 +30,14 @@ fn emit_minimum_size(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
         }
     }
     writeln!(out, "}}")
+}
+
+fn emit_copied_record_bytes(out: &mut String, shape: &Shape<'_>) -> fmt::Result {
+    let Some(member) = shape.fields.iter().find(|member| member.field.kind == Type::Records) else { return Ok(()) };
+    let name = &member.name;
+    let records =
+        if member.field.is_option() { format!("self.{name}.as_ref()") } else { format!("Some(&self.{name})") };
+    writeln!(out, "fn copied_record_bytes(&self) -> usize {{\ng::copied_bytes({records})\n}}")
 }
 
 fn emit_read(out: &mut String, shape: &Shape<'_>) -> fmt::Result {

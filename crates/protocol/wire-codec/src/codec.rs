@@ -30,6 +30,15 @@ pub fn absent(is_default: bool, field: &'static str, version: i16) -> Result<(),
     if is_default { Ok(()) } else { Err(EncodeError::FieldAbsent { field, version }) }
 }
 
+/// The bytes of these records that a writer copies into its buffer.
+#[inline]
+pub fn copied_bytes(records: Option<&Records>) -> usize {
+    match records {
+        Some(Records::Bytes(bytes)) if bytes.len() <= crate::writer::COPY_LIMIT => bytes.len(),
+        _ => 0,
+    }
+}
+
 /// Truncates an error message to the maximum length of a string on the wire.
 pub fn words(text: &Option<Str>) -> Option<Str> {
     let cut = |text: &Str| Str::from(&text[..text.floor_char_boundary(MAX_TEXT_LENGTH)]);

@@ -13,7 +13,7 @@ use crate::value::Value;
 pub const MAX_TEXT_LENGTH: usize = i16::MAX as usize;
 
 /// The maximum initial allocation for an array. It grows beyond that only as its elements are decoded.
-const INITIAL_ARRAY_BYTES: usize = 16 * 1024;
+const INITIAL_ARRAY_BYTES: usize = 64 * 1024;
 
 /// A position in received bytes.
 #[derive(Clone, Debug)]

@@ -1,14 +1,32 @@
 //! Tagged fields that the schema does not define. They are kept unchanged, in tag order, and are written back.
 
+use std::mem::ManuallyDrop;
+
 use bytes::Bytes;
 
 /// Unknown tagged fields; one pointer wide, because nearly every struct has none.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Default, PartialEq)]
 #[expect(
     clippy::box_collection,
     reason = "every decoded struct carries one of these: it must be as small as a pointer"
 )]
-pub struct UnknownTags(Option<Box<Vec<(u32, Bytes)>>>);
+pub struct UnknownTags(ManuallyDrop<Option<Box<Vec<(u32, Bytes)>>>>);
+
+// The compiler's own drop code is too large to inline, so each struct of a message would call it to find no tags.
+impl Drop for UnknownTags {
+    #[inline]
+    fn drop(&mut self) {
+        if self.0.is_some() {
+            self.clear();
+        }
+    }
+}
+
+impl std::fmt::Debug for UnknownTags {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("UnknownTags").field(&*self.0).finish()
+    }
+}
 
 impl UnknownTags {
     /// Whether there are no unknown tags.
@@ -17,6 +35,7 @@ impl UnknownTags {
     }
 
     /// The tag numbers and their values.
+    #[inline]
     pub fn as_slice(&self) -> &[(u32, Bytes)] {
         self.0.as_deref().map_or(&[], Vec::as_slice)
     }
@@ -26,6 +45,11 @@ impl UnknownTags {
         let fields = self.0.get_or_insert_default();
         let index = fields.partition_point(|(number, _)| *number <= tag);
         fields.insert(index, (tag, value));
+    }
+
+    #[cold]
+    fn clear(&mut self) {
+        *self.0 = None;
     }
 
     pub(crate) fn remove(&mut self, tag: u32) {

@@ -19,6 +19,12 @@ pub trait Value: Writable + Sized {
     /// The minimum encoded size of a value.
     fn minimum_size(version: i16, flexible: bool) -> usize;
 
+    /// The bytes of this struct's own records that a writer copies.
+    #[inline]
+    fn copied_record_bytes(&self) -> usize {
+        0
+    }
+
     /// Reads the value; null is an error.
     fn read(reader: &mut Reader, version: i16) -> Result<Self, DecodeError>;
 
@@ -155,7 +161,7 @@ measured! {
 measured! {
     [T] Vec<T>, minimum 4, length length length_prefix,
     read |reader, version, count| reader.elements(count, version)?,
-    write |elements, writer, version| elements.iter().try_for_each(|element| element.write(writer, version))
+    write |elements, writer, version| writer.elements(elements, version)
 }
 
 impl<T: Value> Writable for Option<T> {

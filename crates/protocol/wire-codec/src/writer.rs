@@ -165,6 +165,25 @@ impl Writer {
         self.unsigned_varint(length.map_or(0, |length| length as u32 + 1));
     }
 
+    /// The elements of an array. The buffer grows once for all of them, because each doubling would copy it.
+    pub(crate) fn elements<T: Value>(&mut self, elements: &[T], version: i16) -> Result<(), EncodeError> {
+        let mut bytes = elements.len() * T::minimum_size(version, self.flexible);
+        for element in elements {
+            bytes += element.copied_record_bytes();
+        }
+        self.reserve(bytes);
+
+        for element in elements {
+            element.write(self, version)?;
+        }
+        Ok(())
+    }
+
+    /// The margin is for longer length prefixes, and for the fields after an array.
+    fn reserve(&mut self, bytes: usize) {
+        self.buffer.reserve((bytes + bytes / 32).min(self.limit.unwrap_or(usize::MAX)));
+    }
+
     /// Record batches without their length: copied if small, a piece of their own otherwise.
     pub fn records(&mut self, records: &Records) -> Result<(), EncodeError> {
         match records {
@@ -323,6 +342,18 @@ mod tests {
         assert_eq!(writer.put(&records, 0), Ok(()));
         assert_eq!(writer.put(&vec![types::Str::from("again"); 10_000], 0), Err(EncodeError::OverLimit(1_000)));
         assert!(writer.buffer.len() < 1_100);
+    }
+
+    #[test]
+    fn buffer_for_many_partitions_has_about_their_size() {
+        let records = Some(Records::Bytes(Bytes::from(vec![7; 850])));
+        let partition = crate::fetch_response::Partition { records, ..Default::default() };
+        for count in [40, 70, 100] {
+            let mut writer = Writer::new();
+            writer.set_flexible(true);
+            writer.put(&vec![partition.clone(); count], 13).expect("written");
+            assert!(writer.buffer.capacity() < writer.buffer.len() * 11 / 10, "{count} partitions");
+        }
     }
 
     #[test]
