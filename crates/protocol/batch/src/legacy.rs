@@ -28,6 +28,7 @@ pub(crate) fn is_legacy(bytes: &[u8]) -> bool {
 }
 
 /// The CRC of one whole message.
+#[cold]
 pub(crate) fn compute_crc(message: &[u8]) -> u32 {
     crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, &message[MAGIC_AT..]) as u32
 }

@@ -138,7 +138,8 @@ pub fn validate_produce_streaming(
     check_size(batch.bytes().len(), rules)?;
     batch.check_crc()?;
     check_header(batch.header())?;
-    let at_most = |bytes| DecompressionLimit::for_packed(batch.body().len()).min(DecompressionLimit::bytes(bytes));
+    let by_ratio = DecompressionLimit::for_packed(batch.body().len());
+    let at_most = |bytes| by_ratio.min(DecompressionLimit::bytes(bytes));
     let limit = at_most(rules.max_unpacked_bytes);
     let found = match accept_records(&batch, rules, at_most(max_streamed_bytes), now_ms) {
         Some(found) => found,
@@ -263,6 +264,7 @@ impl Found {
 }
 
 /// The fast path, for a batch without errors. `None` leaves the decision to [`check_records`].
+#[inline]
 fn accept_records(
     batch: &BatchView<'_>,
     rules: &ProduceRules,
@@ -277,6 +279,7 @@ fn accept_records(
     Some(found)
 }
 
+#[cold]
 fn check_records(
     batch: &BatchView<'_>,
     rules: &ProduceRules,

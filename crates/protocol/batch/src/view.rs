@@ -32,10 +32,13 @@ impl<'a> BatchView<'a> {
 
     /// Like [`BatchView::parse`], but also accepts record formats 0 and 1. See [`Header::parse_stored`] for their header.
     /// To read their records, convert them with [`BatchView::upgraded`].
+    #[inline(always)]
     pub fn parse_stored(bytes: &'a [u8]) -> Result<BatchView<'a>, BatchError> {
-        if !legacy::is_legacy(bytes) {
-            return BatchView::parse(bytes);
-        }
+        if legacy::is_legacy(bytes) { BatchView::parse_legacy(bytes) } else { BatchView::parse(bytes) }
+    }
+
+    #[cold]
+    fn parse_legacy(bytes: &'a [u8]) -> Result<BatchView<'a>, BatchError> {
         let header = legacy::header(bytes)?;
         match bytes.get(..header.size()) {
             Some(bytes) => Ok(BatchView { header, bytes }),
@@ -76,12 +79,14 @@ impl<'a> BatchView<'a> {
     }
 
     /// Fails if the stored CRC does not match the content.
+    #[inline]
     pub fn check_crc(&self) -> Result<(), BatchError> {
         let computed = self.computed_crc();
         let stored = self.crc();
         if computed == stored { Ok(()) } else { Err(BatchError::Crc { stored, computed }) }
     }
 
+    #[inline]
     fn computed_crc(&self) -> u32 {
         if self.is_legacy() {
             return legacy::compute_crc(self.bytes);

@@ -117,14 +117,18 @@ impl<B, E> Drop for WriteQueue<B, E> {
 }
 
 impl<E: Clone> Ticket<E> {
+    /// Is the outcome [`Outcome::Written`]? That is final.
+    #[inline]
+    pub fn is_written(&self) -> bool {
+        self.write < self.writes.succeeded.load(Ordering::Acquire)
+    }
+
     /// The current outcome of the write.
     #[inline]
     pub fn outcome(&self) -> Outcome<E> {
         // The failure is read first. Once there is one, the counter is final, and shows which write has failed.
         let failure = self.writes.failure.get();
-        let succeeded = self.writes.succeeded.load(Ordering::Acquire);
-
-        if self.write < succeeded && !(planted("failure-hides-earlier-writes") && failure.is_some()) {
+        if self.is_written() && !(planted("failure-hides-earlier-writes") && failure.is_some()) {
             return Outcome::Written;
         }
         failure.cloned().unwrap_or(Outcome::Pending)

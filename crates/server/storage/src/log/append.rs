@@ -6,6 +6,7 @@ use batch::{Header, TimestampType};
 use handover::{Outcome, Ticket};
 use types::{LeaderEpoch, NO_TIMESTAMP, Offset};
 
+use super::group::Source;
 use super::writer::OpenLog;
 use super::{Append, AppendInfo, Log, LogOptions, Origin};
 use crate::error::StorageError;
@@ -23,6 +24,11 @@ impl Queued {
     /// Returns the result of the append. Call it after [`Log::write_queued`] has returned.
     #[inline]
     pub fn written(self) -> Result<AppendInfo, StorageError> {
+        if self.ticket.as_ref().is_none_or(Ticket::is_written) { Ok(self.info) } else { self.unwritten() }
+    }
+
+    #[cold]
+    fn unwritten(&self) -> Result<AppendInfo, StorageError> {
         let reason = match self.ticket.as_ref().map(Ticket::outcome) {
             None | Some(Outcome::Written) => return Ok(self.info),
             Some(Outcome::Failed(error)) => return Err(error),
@@ -116,12 +122,13 @@ impl Log {
         if header.has_producer_id() {
             self.check_producer(open, &header, append, options)?;
         }
-        open.enqueue(&header, append.batch.body().clone(), append.origin, options)?;
+        let body = append.batch.body();
+        open.enqueue(&header, body, Some(body.clone()), append.origin, options)?;
 
         let queued = Queued { info: self.append_info(&header), ticket: Some(open.queue.ticket()) };
         if open.is_queue_full() {
             // The ticket gets the error.
-            let _ = self.write_group(open, options);
+            let _ = self.write_group(open, Source::Queue, options);
         }
         Ok(queued)
     }

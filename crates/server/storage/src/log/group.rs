@@ -1,5 +1,6 @@
 //! Group commit: all queued batches go to the segment in one write, and become visible only when all are written.
 
+use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering;
 
@@ -34,7 +35,8 @@ pub(super) type WriteQueue = handover::WriteQueue<PendingBatch, StorageError>;
 #[derive(Debug)]
 pub(super) struct PendingBatch {
     pub header: Header,
-    body: Bytes,
+    /// `None` for a batch of [`Source::Fetched`].
+    body: Option<Bytes>,
     position: u64,
     applied: Applied,
     /// For a transaction marker: the last stable offset after it, without the batches that are queued later.
@@ -43,15 +45,39 @@ pub(super) struct PendingBatch {
 }
 
 impl PendingBatch {
-    /// The bytes to write. The body of a message of format 0 or 1 is the whole message.
+    /// The bytes to write.
     #[inline]
     fn pieces(&self) -> [&[u8]; 2] {
-        [if self.header.is_legacy() { &[] } else { self.header.as_bytes() }, &self.body]
+        let Some(body) = &self.body else { unreachable!("fetched batches are written from their response") };
+        [self.header.as_bytes(), body]
     }
 
     #[inline]
     fn end_position(&self) -> u64 {
         self.position + self.header.size() as u64
+    }
+}
+
+/// Where a write takes the bytes of the queued batches from.
+#[derive(Clone, Copy)]
+pub(super) enum Source<'r> {
+    /// Each batch has a new header, and the body that its producer sent.
+    Queue,
+    /// The batches arrived with their offsets, so they are written in one piece.
+    Fetched(&'r [u8]),
+}
+
+impl Source<'_> {
+    fn copy(self, batches: &[PendingBatch], ring: &mut VecDeque<u8>) {
+        match self {
+            Source::Queue => {
+                for [header, body] in batches.iter().map(PendingBatch::pieces) {
+                    ring.extend(header);
+                    ring.extend(body);
+                }
+            }
+            Source::Fetched(bytes) => ring.extend(bytes),
+        }
     }
 }
 
@@ -69,16 +95,18 @@ impl OpenLog {
     }
 
     /// Applies a batch with its final offsets to the producer state, which checks its sequence, and queues it.
+    /// A write from [`Source::Queue`] needs `shared_body`.
     #[inline]
     pub(super) fn enqueue(
         &mut self,
         header: &Header,
-        body: Bytes,
+        body: &[u8],
+        shared_body: Option<Bytes>,
         origin: Origin,
         options: &LogOptions,
     ) -> Result<(), StorageError> {
         let (applied, undo) = if self.tracks_producer(options, header, origin) {
-            let marker = end_marker(header, &body)?;
+            let marker = end_marker(header, body)?;
             let (applied, undo) = self.producers.apply(header, marker, origin)?;
             (applied, Some(undo))
         } else {
@@ -91,7 +119,7 @@ impl OpenLog {
         };
 
         let position = self.next_position();
-        self.queue.push(PendingBatch { header: *header, body, position, applied, last_stable, undo });
+        self.queue.push(PendingBatch { header: *header, body: shared_body, position, applied, last_stable, undo });
         Ok(())
     }
 
@@ -114,24 +142,34 @@ impl Log {
             return;
         }
         match self.dir.check() {
-            Ok(()) => drop(self.write_group(open, options)),
+            Ok(()) => drop(self.write_group(open, Source::Queue, options)),
             Err(error) => open.reject_queue(error),
         }
     }
 
     /// Writes the queued batches and publishes them. After a failed write, the log is as if they had not been queued.
-    pub(super) fn write_group(&self, open: &mut OpenLog, options: &LogOptions) -> Result<(), StorageError> {
+    pub(super) fn write_group(
+        &self,
+        open: &mut OpenLog,
+        source: Source<'_>,
+        options: &LogOptions,
+    ) -> Result<(), StorageError> {
         if open.queue.is_empty() {
             return Ok(());
         }
         if self.is_slow() {
-            return Disk::block_in_place(|| self.write_and_publish(open, options));
+            return Disk::block_in_place(|| self.write_and_publish(open, source, options));
         }
-        runtime::watch_write(|| self.write_and_publish(open, options))
+        runtime::watch_write(|| self.write_and_publish(open, source, options))
     }
 
-    fn write_and_publish(&self, open: &mut OpenLog, options: &LogOptions) -> Result<(), StorageError> {
-        if let Err(error) = self.write_to_segment(open, options) {
+    fn write_and_publish(
+        &self,
+        open: &mut OpenLog,
+        source: Source<'_>,
+        options: &LogOptions,
+    ) -> Result<(), StorageError> {
+        if let Err(error) = self.write_to_segment(open, source, options) {
             for batch in open.queue.batches() {
                 self.record_failed_batch(&batch.header, &error);
             }
@@ -141,7 +179,7 @@ impl Log {
 
         // From here on the batches are part of the log, even if an index or epoch update fails.
         let result = self.update_epochs_and_aborts(open);
-        self.publish_written(open, options);
+        self.publish_written(open, source, options);
         match &result {
             Ok(()) => open.queue.succeed(),
             Err(error) => drop(open.queue.fail(error.clone())),
@@ -158,13 +196,25 @@ impl Log {
         length <= MAX_CACHED_WRITE
     }
 
-    fn write_to_segment(&self, open: &mut OpenLog, options: &LogOptions) -> Result<(), StorageError> {
+    fn write_to_segment(
+        &self,
+        open: &mut OpenLog,
+        source: Source<'_>,
+        options: &LogOptions,
+    ) -> Result<(), StorageError> {
         let start = open.active.size;
         let end = open.next_position();
         let began = self.begin_write();
         let zeros = self.preallocate_and_pad(&mut open.active, end, began.time, options)?;
 
-        if let Err(error) = write_batches(&open.active.file, open.queue.batches(), zeros, start) {
+        let written = match source {
+            Source::Queue => write_batches(&open.active.file, open.queue.batches(), zeros, start),
+            Source::Fetched(bytes) => {
+                debug_assert_eq!(bytes.len() as u64, end - start, "the bytes are not those of the queued batches");
+                write_padded(&open.active.file, &[IoSlice::new(bytes)], zeros, start)
+            }
+        };
+        if let Err(error) = written {
             return Err(self.truncate_failed_write(open, error));
         }
 
@@ -221,7 +271,7 @@ impl Log {
     }
 
     /// Indexes the batches that were just written, and makes them visible to readers.
-    fn publish_written(&self, open: &mut OpenLog, options: &LogOptions) {
+    fn publish_written(&self, open: &mut OpenLog, source: Source<'_>, options: &LogOptions) {
         let batches = open.queue.batches();
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return };
         let active = &mut open.active;
@@ -241,7 +291,8 @@ impl Log {
         let (index_entries, index_memory) = active.segment.index_batches(positions, options.index_interval_bytes);
         active.index_entries = index_entries;
 
-        let cached: &[PendingBatch] = if self.should_cache(end.position - start.position) { batches } else { &[] };
+        let length = end.position - start.position;
+        let cached_bytes = if self.should_cache(length) { length as usize } else { 0 };
         let segment_count = self.publish(|state, transactions| {
             debug_assert!(first.header.base_offset() >= state.end.offset, "an append overlaps the log");
             debug_assert!(
@@ -259,8 +310,14 @@ impl Log {
             active.segment.set_size(end.position);
             state.end = Mark { offset: end_offset, location: Some(end) };
             state.last_append = Some(BatchEnd { location: end, batch: BatchId::of(&last.header) });
-            let pieces = cached.iter().flat_map(PendingBatch::pieces);
-            state.tail.push((end_offset, end.position), pieces, state.high_watermark.offset, &options.memory);
+            let fill = |ring: &mut VecDeque<u8>| source.copy(batches, ring);
+            state.tail.push(
+                (end_offset, end.position),
+                cached_bytes,
+                fill,
+                state.high_watermark.offset,
+                &options.memory,
+            );
             state.segments.len()
         });
         Counted::update(&mut open.counted, &options.memory, &open.producers, index_memory, segment_count);
@@ -269,21 +326,25 @@ impl Log {
 
 /// Writes the batches, followed by `zeros` bytes of padding, with one system call.
 fn write_batches(file: &File, batches: &[PendingBatch], zeros: u64, position: u64) -> io::Result<()> {
-    if let ([only], 0) = (batches, zeros) {
-        return file.write_all_at(&only.pieces().map(IoSlice::new), position);
+    let pieces = batches.iter().map(|batch| batch.pieces().map(IoSlice::new));
+    if batches.len() > FEW_BATCHES {
+        return write_padded(file, Vec::from_iter(pieces).as_flattened(), zeros, position);
     }
 
-    let pieces = batches.iter().flat_map(PendingBatch::pieces).map(IoSlice::new);
-    if batches.len() <= FEW_BATCHES && zeros == 0 {
-        let mut list = [IoSlice::new(&[]); 2 * FEW_BATCHES];
-        for (slot, piece) in list.iter_mut().zip(pieces) {
-            *slot = piece;
-        }
-        return file.write_all_at(&list[..2 * batches.len()], position);
+    let mut list = [[IoSlice::new(&[]); 2]; FEW_BATCHES];
+    for (slot, pair) in list.iter_mut().zip(pieces) {
+        *slot = pair;
+    }
+    write_padded(file, list[..batches.len()].as_flattened(), zeros, position)
+}
+
+#[inline]
+fn write_padded(file: &File, pieces: &[IoSlice<'_>], zeros: u64, position: u64) -> io::Result<()> {
+    if zeros == 0 {
+        return file.write_all_at(pieces, position);
     }
 
-    let mut list = Vec::with_capacity(2 * batches.len());
-    list.extend(pieces);
+    let mut list = pieces.to_vec();
     list.extend(padding::zeros(zeros));
     file.write_all_at(&list, position)
 }

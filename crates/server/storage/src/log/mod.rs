@@ -353,7 +353,7 @@ impl Log {
     }
 
     /// Fails if the log directory is offline, or has too little free space for records of this origin.
-    #[inline]
+    #[inline(always)]
     fn check_space_for(&self, origin: Origin) -> Result<(), StorageError> {
         match origin.rejected_at() {
             Some(level) if *self.dir.partition.topic != *CATALOG_TOPIC => self.dir.check_space(level),

@@ -198,6 +198,7 @@ impl Log {
     }
 
     /// Finds the batches through the offset index and their headers, and adds them to `result`.
+    #[inline(never)]
     fn read_by_search(
         &self,
         state: &LogState,

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use types::{LeaderEpoch, Offset};
 
 use super::append::{check_epoch, unexpected_offset};
+use super::group::Source;
 use super::{AppendInfo, GapLimits, Log, Origin};
 use crate::error::StorageError;
 
@@ -70,18 +71,23 @@ impl Log {
             self.raise_gap_limits(limits)?;
         }
 
-        for batch in batches.iter() {
+        let mut queued = 0..0;
+        for _ in 0..batches.count {
+            // Parsing the headers again costs less than a list of them.
+            let Ok(batch) = &BatchView::parse_stored(&records[queued.end..]) else { unreachable!("checked above") };
             let header = batch.header();
             if self.must_roll(open, options, header, open.next_position()) {
-                self.write_group(open, options)?;
+                self.write_group(open, Source::Fetched(&records[queued.clone()]), options)?;
+                queued.start = queued.end;
                 self.roll_at(open, segment_base_for(header, self.log_end_offset()))?;
             }
-            if let Err(error) = open.enqueue(header, records.slice_ref(batch.body()), origin, options) {
+            if let Err(error) = open.enqueue(header, batch.body(), None, origin, options) {
                 open.reject_queue(error.clone());
                 return Err(error);
             }
+            queued.end += batch.bytes().len();
         }
-        self.write_group(open, options)?;
+        self.write_group(open, Source::Fetched(&records[queued]), options)?;
         Ok(Some(info))
     }
 }
@@ -91,13 +97,16 @@ impl<'r> CheckedBatches<'r> {
     fn check(records: &'r [u8], origin: Origin, epoch: LeaderEpoch) -> Result<Option<Self>, StorageError> {
         let mut checked: Option<Self> = None;
         let mut next_offset = 0;
-        let batches = if origin == Origin::Replication { Batches::stored(records) } else { Batches::new(records) };
-        for batch in batches {
-            let batch = match batch {
+        let mut rest = records;
+        while !rest.is_empty() {
+            let parsed =
+                if origin == Origin::Replication { BatchView::parse_stored(rest) } else { BatchView::parse(rest) };
+            let batch = match &parsed {
                 Ok(batch) => batch,
                 Err(BatchError::Incomplete { .. }) if origin == Origin::Replication => break,
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(error.clone().into()),
             };
+            rest = &rest[batch.bytes().len()..];
             batch.check_crc()?;
 
             let header = batch.header();
@@ -127,11 +136,6 @@ impl<'r> CheckedBatches<'r> {
         Ok(checked)
     }
 
-    /// Parses the headers again, so that an append needs no list of them.
-    fn iter(&self) -> impl Iterator<Item = BatchView<'r>> {
-        Batches::stored(self.records).take(self.count).map_while(Result::ok)
-    }
-
     /// The gap limits needed to append the batches at `log_end`, or `None` if there is no gap.
     #[cold]
     fn limits_for_gaps(
@@ -140,7 +144,7 @@ impl<'r> CheckedBatches<'r> {
         explain: &mut dyn FnMut(Range<Offset>) -> Option<GapLimits>,
     ) -> Result<Option<GapLimits>, StorageError> {
         let mut limits: Option<GapLimits> = None;
-        for batch in self.iter() {
+        for batch in Batches::stored(self.records).take(self.count).map_while(Result::ok) {
             let header = batch.header();
             let base_offset = header.base_offset();
 

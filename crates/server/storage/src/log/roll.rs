@@ -29,7 +29,7 @@ impl Log {
     }
 
     /// Returns true if the log must roll instead of writing this batch at `position`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn must_roll(&self, open: &OpenLog, options: &LogOptions, batch: &Header, position: u64) -> bool {
         if open.active.overflows_relative_offset(batch) {
             return true;
@@ -45,7 +45,7 @@ impl Log {
     }
 
     /// Applies `segment.bytes`, `segment.ms` and `segment.index.bytes`.
-    #[inline]
+    #[inline(always)]
     fn is_full_or_old(&self, active: &Active, options: &LogOptions, batch: &Header, position: u64) -> bool {
         if position + batch.size() as u64 > u64::from(options.segment_bytes) {
             return true;

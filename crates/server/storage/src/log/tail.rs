@@ -53,11 +53,13 @@ impl Tail {
         self.writes.is_empty()
     }
 
-    /// Adds a write that ends at this offset and position. `pieces` are all of its bytes, or none.
-    pub(super) fn push<'p>(
+    /// Adds a write that ends at this offset and position. `length` is its size if it should be cached, and
+    /// otherwise 0. `fill` appends its bytes to the ring buffer.
+    pub(super) fn push(
         &mut self,
         end: (Offset, u64),
-        pieces: impl Iterator<Item = &'p [u8]> + Clone,
+        length: usize,
+        fill: impl FnOnce(&mut VecDeque<u8>),
         high_watermark: Offset,
         memory: &LogAccounts,
     ) {
@@ -68,9 +70,8 @@ impl Tail {
             self.ring.drain(..evicted);
         }
 
-        let length = pieces.clone().map(<[u8]>::len).sum();
-        let cached_bytes = if self.reserve(length, memory) {
-            pieces.for_each(|piece| self.ring.extend(piece));
+        let cached_bytes = if self.reserve(length, memory) && length > 0 {
+            fill(&mut self.ring);
             length
         } else {
             0
@@ -123,13 +124,20 @@ impl Tail {
     /// The range of the ring buffer with the bytes between two file positions, if they are whole writes and all cached.
     pub(super) fn find(&self, start: u64, end: u64) -> Option<Range<usize>> {
         let length = Some(end - start).filter(|&length| length <= MAX_CACHED_WRITE)? as usize;
-        let ring_index = |position| {
-            let last = self.writes.iter().rposition(|it| it.end_position == position)?;
-            Some(self.writes.range(..=last).map(|it| it.cached_bytes).sum::<usize>())
-        };
 
-        let range = ring_index(start)?..ring_index(end)?;
-        (range.len() == length).then_some(range)
+        // Readers follow the log end, so the search starts at the newest write.
+        let mut index = self.ring.len();
+        let mut end_index = None;
+        for write in self.writes.iter().rev() {
+            if write.end_position == end {
+                end_index = Some(index);
+            }
+            if write.end_position == start {
+                return Some(index..end_index?).filter(|range| range.len() == length);
+            }
+            index -= write.cached_bytes;
+        }
+        None
     }
 
     /// Copies a range that [`Tail::find`] has returned, if it fits within the buffer's limit.

@@ -149,7 +149,7 @@ impl Log {
 
     /// Opens the log for an append, if necessary. The origin decides how much disk space and how many file descriptors
     /// must be left.
-    #[inline]
+    #[inline(always)]
     pub(super) fn opened_for<'w>(
         &self,
         writer: &'w mut Writer,

@@ -90,11 +90,14 @@ impl Health {
     }
 
     /// Fails if the directory is offline.
+    #[inline]
     pub(crate) fn check(&self) -> Result<(), StorageError> {
-        if !self.failed.load(Ordering::Acquire) {
-            return Ok(());
-        }
-        Err(StorageError::Offline { reason: self.failure().unwrap_or_else(|| "unknown".into()) })
+        if self.failed.load(Ordering::Acquire) { Err(self.offline()) } else { Ok(()) }
+    }
+
+    #[cold]
+    fn offline(&self) -> StorageError {
+        StorageError::Offline { reason: self.failure().unwrap_or_else(|| "unknown".into()) }
     }
 
     /// Registers a callback that receives fsync durations. Only the first registration takes effect.

@@ -92,11 +92,13 @@ impl PartitionDirectory {
     }
 
     /// Fails if the log directory is offline.
+    #[inline]
     pub(crate) fn check(&self) -> Result<(), StorageError> {
         self.with_health(Health::check)
     }
 
     /// Fails if the log directory is offline, or if its free-space level has reached `rejected_at`.
+    #[inline]
     pub(crate) fn check_space(&self, rejected_at: SpaceLevel) -> Result<(), StorageError> {
         let level = self.with_health(|health| health.check().map(|()| health.space_level()))?;
         if level < rejected_at { Ok(()) } else { Err(StorageError::NearlyFull { path: self.path() }) }

@@ -26,7 +26,7 @@ const TOLERANCE: Duration = Duration::from_secs(2);
 /// A write that takes longer is a stall.
 const STALL: Duration = Duration::from_millis(40);
 
-/// Why a write duration long.
+/// Why a write took long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Delay {
     /// The write was not watched.
