@@ -2,8 +2,10 @@
 //! truncates (KIP-101, KIP-279).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hash;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use types::{Backoff, LeaderEpoch, Offset};
 
 /// The backoff after a partition's first error. It doubles with each further error.
@@ -46,7 +48,7 @@ struct Entry {
 pub struct FetchSession<K> {
     id: i32,
     epoch: i32,
-    partitions: BTreeMap<K, Entry>,
+    partitions: HashMap<K, Entry>,
     /// May repeat a key, or have one that was removed or delayed since. A set would allocate for each request.
     changed: Vec<K>,
     forgotten: BTreeSet<K>,
@@ -57,11 +59,11 @@ pub struct FetchSession<K> {
 impl<K> Default for FetchSession<K> {
     fn default() -> Self {
         let (changed, forgotten) = (Vec::new(), BTreeSet::new());
-        FetchSession { id: 0, epoch: 0, partitions: BTreeMap::new(), changed, forgotten, delayed: BTreeMap::new() }
+        FetchSession { id: 0, epoch: 0, partitions: HashMap::default(), changed, forgotten, delayed: BTreeMap::new() }
     }
 }
 
-impl<K: Clone + Ord> FetchSession<K> {
+impl<K: Clone + Ord + Hash> FetchSession<K> {
     /// Adds a partition, or records that it was fetched successfully and now stands at `position`.
     pub fn set(&mut self, key: K, position: Position) {
         let previous = self.partitions.insert(key.clone(), Entry { position, errors: 0 });

@@ -116,7 +116,7 @@ impl Leader {
 
     /// Can [`Leader::check_lag`] find anything before the next append, fetch or registration?
     pub fn needs_lag_check(&self) -> bool {
-        let is_joining = |it: &Follower| it.standing == Standing::KeepingUp && !self.view.in_sync.contains(&it.node);
+        let is_joining = |it: &Follower| it.standing == Standing::KeepingUp && !it.is_in_isr;
         self.followers.iter().any(|it| it.log_end < self.local_end || is_joining(it))
     }
 
@@ -140,19 +140,25 @@ impl Leader {
 
     /// Must the high watermark wait for this follower? It also waits for a follower that keeps up outside the ISR,
     /// which under load could otherwise never reach it.
+    #[inline]
     pub(crate) fn holds_high_watermark(&self, follower: &Follower) -> bool {
         let is_proposed = || self.pending.iter().flat_map(|it| &it.isr).any(|&(node, _)| node == follower.node);
         if types::canary::planted("proposed-follower-not-awaited") {
-            return self.view.in_sync.contains(&follower.node);
+            return follower.is_in_isr;
         }
-        self.view.in_sync.contains(&follower.node) || follower.standing == Standing::KeepingUp || is_proposed()
+        follower.is_in_isr || follower.standing == Standing::KeepingUp || is_proposed()
     }
 
     pub(crate) fn propose(&mut self) {
-        if self.pending.is_some() {
-            return;
+        if self.pending.is_none()
+            && let Some(reason) = self.due_change()
+        {
+            self.propose_for(reason);
         }
-        let Some(reason) = self.due_change() else { return };
+    }
+
+    #[cold]
+    fn propose_for(&mut self, reason: IsrReason) {
         let mut members = self.view.in_sync.clone();
         match reason {
             IsrReason::CaughtUp(node) => members.push(node),
@@ -175,7 +181,7 @@ impl Leader {
         // A closed connection is only a hint, so it never takes the ISR below `min.insync.replicas`.
         let can_spare_one = self.view.in_sync.len() > self.required_in_sync();
         let committed = self.high_watermark().max(self.start());
-        self.followers.iter().find_map(|it| match (self.view.in_sync.contains(&it.node), it.standing) {
+        self.followers.iter().find_map(|it| match (it.is_in_isr, it.standing) {
             (true, Standing::Lagging) => Some(IsrReason::Lagging(it.node)),
             (true, Standing::Disconnected) if can_spare_one => Some(IsrReason::Disconnected(it.node)),
             (true, Standing::Withdrawn) if can_spare_one => Some(IsrReason::Withdrawn(it.node)),

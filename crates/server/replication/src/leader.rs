@@ -25,6 +25,8 @@ pub struct Follower {
     /// The leader's log end offset and the time at its last fetch.
     pub(crate) last_fetch: Option<(Offset, Duration)>,
     pub(crate) standing: Standing,
+    /// It is in the ISR of the current registration. Each fetch needs that several times.
+    pub(crate) is_in_isr: bool,
 }
 
 /// A follower's fetch of one partition. The caller has checked its leader epoch and that its log does not diverge.
@@ -87,6 +89,7 @@ impl Follower {
             connection: None,
             last_fetch: None,
             standing: Standing::Unknown,
+            is_in_isr: false,
         }
     }
 }
@@ -117,8 +120,20 @@ impl Leader {
             is_unsent: false,
             view,
         };
+        leader.note_isr();
         leader.reconsider();
         leader
+    }
+
+    /// Follows each change of `view`.
+    fn note_isr(&mut self) {
+        for follower in &mut self.followers {
+            let is_in_isr = self.view.in_sync.contains(&follower.node);
+            if follower.is_in_isr && !is_in_isr {
+                follower.standing = Standing::Unknown;
+            }
+            follower.is_in_isr = is_in_isr;
+        }
     }
 
     /// The leader epoch.
@@ -160,11 +175,13 @@ impl Leader {
     }
 
     /// Is the ISR large enough for `acks=all`?
+    #[inline]
     pub fn has_enough_in_sync(&self) -> bool {
         self.view.in_sync.len() >= self.required_in_sync()
     }
 
     /// `min.insync.replicas`, capped at the replication factor.
+    #[inline]
     pub fn required_in_sync(&self) -> usize {
         self.min_in_sync.min(self.view.replicas.len())
     }
@@ -175,7 +192,7 @@ impl Leader {
             let heard = it.last_fetch.map_or(it.caught_up, |(_, at)| at.max(it.caught_up));
             it.log_end >= self.local_end || now.saturating_sub(heard) < timeout
         };
-        self.followers.iter().filter(|it| self.view.in_sync.contains(&it.node)).filter(is_responsive).count()
+        self.followers.iter().filter(|it| it.is_in_isr).filter(is_responsive).count()
     }
 
     /// The first offset of this leader epoch.
@@ -201,13 +218,10 @@ impl Leader {
                 self.followers.push(Follower::new(node, now));
             }
         }
-        let removed = |node: &NodeId| self.view.in_sync.contains(node) && !view.in_sync.contains(node);
-        for follower in self.followers.iter_mut().filter(|follower| removed(&follower.node)) {
-            follower.standing = Standing::Unknown;
-        }
         // The controller has applied the pending change by now, or will reject it for its partition epoch.
         self.pending = None;
         self.view = view;
+        self.note_isr();
         self.reconsider()
     }
 

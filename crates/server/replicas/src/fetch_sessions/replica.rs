@@ -172,6 +172,11 @@ impl ReplicaSession {
         }
     }
 
+    /// True if no partition has changed since [`ReplicaSession::take_changes`], and all active slots pass `test`.
+    pub fn is_unchanged_and_all(&self, test: impl Fn(&Slot) -> bool) -> bool {
+        self.changed.is_empty() && self.active.iter().filter_map(|number| self.slots.get(number)).all(test)
+    }
+
     /// Visits the active slots in their order. A slot subscribes to its partition with the second argument.
     pub fn each_active(&mut self, mut visit: impl FnMut(&mut Slot, &Arc<ChangedSlots>)) {
         for number in &self.active {

@@ -50,6 +50,14 @@ impl Partition {
         }
     }
 
+    /// True if replication alone has made the records safe, so that [`Partition::wait_for_isr_and_disk`] would succeed
+    /// at once.
+    #[inline]
+    pub fn is_safely_replicated(&self, records: Unacknowledged) -> bool {
+        let Some(Ok(in_sync)) = self.commit_state(records.term, records.end) else { return false };
+        !records.needs_disk && !self.context.durability.needs_sync(in_sync)
+    }
+
     /// Waits until the records of this term before `end` are committed. Returns the size of the ISR.
     pub async fn wait_for_commit(&self, term: Term, end: Offset, deadline: Instant) -> Result<usize, ErrorCode> {
         let check = || self.commit_state(term, end);
@@ -68,6 +76,7 @@ impl Partition {
     }
 
     /// `None` while the records are not committed and still can be.
+    #[inline]
     fn commit_state(&self, term: Term, end: Offset) -> Option<Result<usize, ErrorCode>> {
         match &*self.role.lock() {
             Role::Leader(current, leader) if *current == term => {

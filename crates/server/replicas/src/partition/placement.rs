@@ -144,6 +144,7 @@ impl Partition {
     }
 
     /// Can the controller elect a replica outside the ISR, uncleanly or as an eligible leader replica (KIP-966)?
+    #[inline]
     pub(super) fn can_elect_outside_isr(&self) -> bool {
         self.placement.allows_unclean_election.load(Ordering::Relaxed)
             || self.placement.has_eligible_replicas.load(Ordering::Relaxed)

@@ -92,6 +92,7 @@ impl QueuedBatch {
 
 impl Partition {
     /// Queues a producer's batch. [`Partition::write_queued`] must follow. A transaction's first batch needs a guard.
+    #[inline]
     pub fn queue(
         &self,
         records: &Bytes,
@@ -174,6 +175,7 @@ impl Partition {
     }
 
     /// Queues a batch in the current leader epoch, if this broker leads in the given term, or in any.
+    #[inline(always)]
     fn queue_batch(
         &self,
         term: Option<Term>,
@@ -264,6 +266,7 @@ impl Partition {
     }
 
     /// The term and the leader epoch in which a batch would be appended now.
+    #[inline(always)]
     pub fn term_to_append(&self, term: Option<Term>, needs_isr: bool) -> Result<(Term, LeaderEpoch), AppendError> {
         match &*self.role.lock() {
             Role::Follower { .. } => Err(AppendError::NotLeader),
@@ -290,6 +293,7 @@ fn validate(
     validate_produce_streaming(records, &rules, from.now_ms, work.large_limit().decompressed_bytes())
 }
 
+#[cold]
 fn not_enough(leader: &Leader) -> AppendError {
     AppendError::NotEnoughReplicas { in_sync: leader.in_sync().len(), required: leader.required_in_sync() }
 }

@@ -66,6 +66,7 @@ impl Partition {
 
     /// Reads up to the log end for a follower whose position [`Partition::follower_fetched`] has checked.
     /// The partitions of a fetch share `buffer`.
+    #[inline]
     pub fn read_for_follower(
         &self,
         epoch: LeaderEpoch,

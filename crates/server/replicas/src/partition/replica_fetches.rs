@@ -69,7 +69,7 @@ impl ChangedSlots {
         }
     }
 
-    fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.marks.lock().slots.is_empty()
     }
 }

@@ -56,6 +56,7 @@ impl PartitionResult {
         }
     }
 
+    #[inline(always)]
     pub(super) fn into_response(self, partition_index: i32, slices: &mut Slices) -> PartitionResponse {
         match self {
             PartitionResult::Read(read) => match slices.records(read.data) {
@@ -121,14 +122,15 @@ impl Slices {
     }
 
     pub(crate) fn records(&mut self, data: Option<ReadData>) -> Result<Records, ErrorCode> {
-        let slice = match data {
+        let mut slice = match data {
             None => return Ok(Records::default()),
             Some(ReadData::Remote(bytes)) => return Ok(Records::Bytes(bytes)),
             Some(ReadData::Local(slice)) => slice,
         };
 
         if slice.length <= MAX_COPIED_BYTES && slice.length as usize <= self.copy_budget {
-            let copied = slice.read_if_cached().map_err(|error| {
+            let copied = if slice.bytes.is_some() { Ok(slice.bytes.take()) } else { slice.read_if_cached() };
+            let copied = copied.map_err(|error| {
                 tracing::error!(%error, "cannot read a segment");
                 ErrorCode::KafkaStorageError
             })?;
@@ -151,15 +153,23 @@ pub(super) struct ResponseTopics {
     /// Most responses have one topic, and need no map.
     first: Option<TopicRef>,
     later: HashMap<TopicRef, usize>,
+    first_capacity: usize,
 }
 
 impl ResponseTopics {
+    /// For at most this many partitions. The first topic gets space for all, because it usually has them.
+    pub(super) fn for_partitions(count: usize) -> ResponseTopics {
+        ResponseTopics { first_capacity: count, ..ResponseTopics::default() }
+    }
+
+    #[inline]
     pub(super) fn partitions_of(&mut self, topic: &TopicRef) -> &mut Vec<PartitionResponse> {
         let is_first = *self.first.get_or_insert_with(|| topic.clone()) == *topic;
         let index = if is_first { 0 } else { *self.later.entry(topic.clone()).or_insert(self.topics.len()) };
 
         if index == self.topics.len() {
             self.topics.push(topic.response());
+            self.topics[index].partitions.reserve_exact(std::mem::take(&mut self.first_capacity));
         }
         &mut self.topics[index].partitions
     }

@@ -86,6 +86,10 @@ impl AppendedRequest {
         Partition::begin_syncs(unsynced.map(|pending| (&pending.partition, pending.records.end)));
 
         for pending in self.pending.iter().filter(|pending| pending.needs_isr_or_disk()) {
+            // The fetch that commits a request's first batch usually commits the others too.
+            if pending.partition.is_safely_replicated(pending.records) {
+                continue;
+            }
             let code = pending.replicated_and_synced(context, deadline).await;
             if code == ErrorCode::RequestTimedOut {
                 purgatory.expire();

@@ -53,6 +53,19 @@ pub(super) fn read_active(fetch: &mut ReplicaFetch<'_>, results: &mut Vec<Partit
     reader.pass
 }
 
+/// True if a pass would find no reason to respond: the follower is at the log end of each active slot. Any later change
+/// marks its slot, which wakes the fetch.
+pub(super) fn has_nothing_new(fetch: &ReplicaFetch<'_>) -> bool {
+    let is_current = |slot: &Slot| {
+        let Some(partition) = slot.partition() else { return false };
+        slot.checked == Some(Ok(true))
+            && partition.log_end() == slot.wanted.fetch_offset
+            && partition.log_start() <= slot.wanted.log_start_offset
+    };
+    // If consumers may read from followers, a new high watermark is a reason too.
+    !fetch.context.node.broker().selects_by_rack && fetch.session.is_unchanged_and_all(is_current)
+}
+
 /// Does the leader throttle or the balancer's apply to this follower of a partition?
 pub(super) fn is_throttled(partition: &Partition, follower: NodeId) -> bool {
     (partition.is_throttled_as_leader() || partition.is_balanced_to(follower))

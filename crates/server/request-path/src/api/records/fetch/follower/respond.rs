@@ -20,8 +20,13 @@ pub(super) fn respond(read: FinalRead<'_>) -> Outcome<FetchResponse> {
     debug_assert_eq!(results.len(), session.active_len(), "the active slots have changed since the read");
 
     let node = &*context.node;
-    let mut builder =
-        Builder { node, follower: follower.id, is_full, topics: ResponseTopics::default(), slices: Slices::of(node) };
+    let mut builder = Builder {
+        node,
+        follower: follower.id,
+        is_full,
+        topics: ResponseTopics::for_partitions(results.len()),
+        slices: Slices::of(node),
+    };
     let mut results = results.into_iter();
     session.finish_request(|slot| match results.next() {
         Some(result) => builder.add(slot, result),

@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use super::fetch_offsets::{AcknowledgedFetch, acknowledge_unchecked};
-use super::read::read_active;
+use super::read::{Pass, has_nothing_new, read_active};
 use super::session::ReplicaFetch;
 use crate::api::records::fetch::response::PartitionResult;
 
@@ -35,14 +35,17 @@ pub(super) async fn read_until_ready(acknowledged: AcknowledgedFetch<'_>) -> Fin
 
     let began = tasks::now();
     let mut respond_by = began + fetch.max_wait;
-    let mut is_expired = false;
+    let mut is_due = fetch.min_bytes == 0;
     let mut parked = None;
     let mut results = Vec::new();
 
     loop {
-        let pass = read_active(&mut fetch, &mut results);
         let is_interrupted = context.session.arrivals() > fetch.arrivals;
-        if pass.bytes >= fetch.min_bytes || pass.is_urgent || is_expired || is_interrupted {
+        let must_respond = is_due || is_interrupted;
+        // A fetch that has only acknowledged records parks without a read, whose results it would discard.
+        let skips_read = !must_respond && has_nothing_new(&fetch);
+        let pass = if skips_read { Pass::default() } else { read_active(&mut fetch, &mut results) };
+        if must_respond || pass.bytes >= fetch.min_bytes || pass.is_urgent {
             break;
         }
 
@@ -56,7 +59,7 @@ pub(super) async fn read_until_ready(acknowledged: AcknowledgedFetch<'_>) -> Fin
             biased;
             () = context.session.alarm().at(deadline) => {
                 node.metrics.replication.parked_fetches.expire();
-                is_expired = true;
+                is_due = true;
             }
             () = fetch.session.changed.marked() => {}
             () = tasks::sleep(pass.throttled_for.unwrap_or_default()), if pass.throttled_for.is_some() => {}
@@ -67,7 +70,7 @@ pub(super) async fn read_until_ready(acknowledged: AcknowledgedFetch<'_>) -> Fin
                 }
             }
             // The follower has been unfenced, and its next fetch can bring it into the ISRs.
-            () = node.cluster.wait_for(|image| follower.is_eligible(image)), if !fetch.is_eligible => break,
+            () = node.cluster.wait_for(|image| follower.is_eligible(image)), if !fetch.is_eligible => is_due = true,
         }
 
         metadata_offset = node.cluster.published_offset();
