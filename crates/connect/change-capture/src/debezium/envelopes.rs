@@ -103,7 +103,7 @@ pub(crate) fn key_headers(old: &Data, new: &Data) -> [Option<Header>; 2] {
     headers.map(|(name, key)| Some(Header { key: Text::from_static(name), data: key.clone() }))
 }
 
-fn text_header(key: &'static str, text: String) -> Header {
+pub(crate) fn text_header(key: &'static str, text: String) -> Header {
     Header { key: Text::from_static(key), data: Data::new(Schema::of(Type::String), text) }
 }
 
@@ -237,7 +237,7 @@ impl Envelopes {
         envelope: &Schema,
         key: Data,
         [before, after, source, transaction]: [Value; 4],
-        own_headers: [Option<Header>; 4],
+        own_headers: impl IntoIterator<Item = Option<Header>>,
     ) {
         let now = now_us();
         let values = vec![

@@ -161,7 +161,7 @@ impl Events {
         let parts =
             [before, after, self.source(source, &table.schema_name, &table.name), self.count(&table.id, source)];
         let [ids, former_names] = table.column_headers.clone();
-        let headers = [header, ids, former_names, source.part.map(envelopes::read_header)];
+        let headers = [header, ids, former_names, table.varbit_header.clone(), source.part.map(envelopes::read_header)];
         self.envelopes.change(op, &table.topic, &table.envelope, key, parts, headers);
     }
 

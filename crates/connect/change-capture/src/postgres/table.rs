@@ -12,7 +12,7 @@ use super::pgoutput::Cell;
 use super::publication::PARTIAL_KEY;
 use super::types::{self, Codec, SqlType};
 use crate::debezium::column_ids::ColumnIds;
-use crate::debezium::envelopes::{Envelopes, field_name, has_optional_defaults, row_schema, schema_name};
+use crate::debezium::envelopes::{Envelopes, field_name, has_optional_defaults, row_schema, schema_name, text_header};
 use crate::debezium::selection::Mask;
 use crate::debezium::topics::topic;
 
@@ -23,8 +23,10 @@ const UNAVAILABLE: &str = "is an unchanged TOAST value, and its type has no plac
 const MISSING: &str = "is null although its column is required; correct the row or the snapshot's query";
 const NO_OLD_KEY: &str = "the replica identity lacks a column of the key, so deletes have no key and key updates delete \
     nothing; set REPLICA IDENTITY FULL, or name the identity's columns in `message.key.columns`";
-const VARBIT_KEY: &str = "the rows lack a `varbit(n)` column of the key, so sinks take it for `bit(n)` and pad it with \
-    zeros; include the column, or create it as `varbit` in the copy";
+const VARBIT_KEY: &str = "the rows lack a `varbit(n)` column of the key, so sinks other than the SQL sink take it for \
+    `bit(n)` and pad it with zeros; include the column, or create it as `varbit` in the copy";
+/// A JSON array of the key's `varbit(n)` fields.
+const VARBIT_HEADER: &str = "__vltava.varbit.keys";
 
 /// How a column becomes a field.
 struct Conversion {
@@ -62,6 +64,8 @@ pub(super) struct Table {
     pub envelope: Schema,
     /// The headers of its events, if a column was renamed or has taken the name of another.
     pub column_headers: [Option<Header>; 2],
+    /// The header of its events, if the key has a `varbit(n)` column.
+    pub varbit_header: Option<Header>,
     /// Whether old rows contain all columns of the key.
     has_old_key: bool,
     key: Option<Fields>,
@@ -99,7 +103,7 @@ impl Table {
             }
         }
         // Keys do not get this parameter, because their bytes decide the partition and what compaction removes.
-        // Sinks find it in the row's field of the same name.
+        // Sinks find it in the row's field of the same name, or read `VARBIT_HEADER`.
         for Conversion { field, .. } in row.iter_mut().filter(|it| it.looks_like_fixed_bits()) {
             field.schema = field.schema.clone().with_parameter("__debezium.source.column.type", "VARBIT");
         }
@@ -126,12 +130,16 @@ impl Table {
         if key.iter().any(|it| it.looks_like_fixed_bits() && !is_in_row(it.index)) {
             settings.warn(&id, "varbit", VARBIT_KEY);
         }
+        let varbits = Vec::from_iter(key.iter().filter(|it| it.looks_like_fixed_bits()).map(|it| &*it.field.name));
+        let varbit_header =
+            (!varbits.is_empty()).then(|| text_header(VARBIT_HEADER, serde_json::json!(varbits).to_string()));
         let has_old_key = key_columns.iter().all(|index| definition.columns[*index].is_identity);
         if !has_old_key {
             settings.warn(&id, "identity", NO_OLD_KEY);
         }
         Ok(Table {
             column_headers: [None, None],
+            varbit_header,
             envelope: schemas.envelope(&row.schema).named(schema_name("Envelope")),
             has_old_key,
             settings: settings.clone(),

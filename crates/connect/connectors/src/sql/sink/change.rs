@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use connect_api::read::{END_HEADER, End, PART_HEADER, Part};
-use connect_api::{ConfigError, Error, Record, Result, Schema, SinkRecord, Value};
+use connect_api::{Bytes, ConfigError, Error, Record, Result, Schema, SinkRecord, Value, json};
 use md5::{Digest, Md5};
 
 use super::bits::{is_bits, is_varbit};
@@ -25,14 +25,14 @@ pub(super) struct Field<'a> {
     pub name: &'a str,
     pub schema: Option<&'a Schema>,
     pub value: Cow<'a, Value>,
-    /// Whether the row's schema shows this key field to be a `varbit(n)`. The key's own schema is that of `bit(n)`.
+    /// Whether a header or the row's schema shows this key field to be a `varbit(n)`. Its schema is that of `bit(n)`.
     pub is_varbit_key: bool,
 }
 
 impl Field<'_> {
     /// The type of a new column for this field.
     pub(super) fn new_column_kind(&self, dialect: Dialect) -> Option<Kind> {
-        if self.is_varbit_key && dialect == Dialect::Postgres {
+        if self.is_varbit_key && self.schema.is_some() && dialect == Dialect::Postgres {
             return Some(Kind::Bits(None));
         }
         column_kind_in(dialect, self.schema, &self.value)
@@ -95,8 +95,9 @@ impl<'a> Change<'a> {
         {
             check_old_key(&record.record, &fields)?;
         }
-        for field in fields.iter_mut().filter(|it| is_bits(it.schema) && !is_varbit(it.schema)) {
-            field.is_varbit_key = is_varbit(field_schema(row, field.name));
+        for field in fields.iter_mut().filter(|it| it.schema.is_none() || is_bits(it.schema) && !is_varbit(it.schema)) {
+            field.is_varbit_key =
+                is_varbit(field_schema(row, field.name)) || names_varbit_key(&record.record, field.name);
         }
         let (key_count, mut is_complete) = (fields.len(), true);
         if !matches!(action, Action::Delete | Action::Truncate) {
@@ -147,6 +148,18 @@ pub(super) fn is_truncate(record: &Record) -> bool {
 
 fn raw_header<'a>(record: &'a SinkRecord, name: &str) -> Option<&'a [u8]> {
     record.origin.headers.iter().rfind(|header| header.key == name)?.value.as_deref()
+}
+
+pub(super) fn json_header(record: &Record, name: &str) -> Option<Value> {
+    let header = &record.headers.iter().find(|it| *it.key == *name)?.data.value;
+    // Header converters return either the JSON text or its content.
+    let parsed = header.as_str().and_then(|text| json::parse(&Bytes::copy_from_slice(text.as_bytes())).ok());
+    Some(parsed.unwrap_or_else(|| header.clone()))
+}
+
+fn names_varbit_key(record: &Record, field: &str) -> bool {
+    let Some(Value::Array(names)) = json_header(record, "__vltava.varbit.keys") else { return false };
+    names.iter().any(|name| name.as_str() == Some(field))
 }
 
 /// How a record relates to a new read of its source table.

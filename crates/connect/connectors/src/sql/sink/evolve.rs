@@ -6,18 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use connect_api::read::Part;
-use connect_api::{Bytes, Error, ErrorKind, Result, Value, json};
+use connect_api::{Error, ErrorKind, Result, Value};
 use connector_support::hex::hex;
 use md5::{Digest, Md5};
 
-use super::change::{Change, Field};
+use super::change::{Change, Field, json_header};
 use super::config::{Action, KeyMode, Settings};
 use super::convert::is_duration;
 use super::key_types::KeyTypes;
 use super::reads::Stage;
 use super::retype;
 use crate::sql::database::{
-    Column, Database, Kind, TableName, all_rows, available_rows, find_column, postgres_literal,
+    Column, Database, Kind, Row, TableName, all_rows, available_rows, find_column, postgres_literal,
 };
 use crate::sql::dialect::Dialect;
 
@@ -25,6 +25,7 @@ use crate::sql::dialect::Dialect;
 const INDEX_PREFIX: &str = "vltava_key_";
 /// After this time the batch is retried, so that the status shows the wait.
 const KEY_LOCK_TIMEOUT_SECONDS: u32 = 60;
+const CONCURRENT_DDL: &str = "(error 1684)";
 const FORMER_NAMES: &str = "__vltava.former.names";
 
 /// What a column needs.
@@ -42,10 +43,7 @@ pub(super) fn digest(text: &str) -> String {
 
 /// The array of the other names that a captured column has had, if any.
 pub(super) fn former_names(change: &Change<'_>, name: &str) -> Option<Value> {
-    let header = &change.record.headers.iter().find(|it| *it.key == *FORMER_NAMES)?.data.value;
-    // Header converters return either the JSON text or its content.
-    let parsed = header.as_str().and_then(|text| json::parse(&Bytes::copy_from_slice(text.as_bytes())).ok());
-    parsed.as_ref().unwrap_or(header).get(name).cloned()
+    json_header(change.record, FORMER_NAMES)?.get(name).cloned()
 }
 
 /// The first column that cannot take the change.
@@ -173,31 +171,49 @@ async fn unique_indexes(
     table: &TableName,
     dialect: Dialect,
 ) -> Result<BTreeMap<String, UniqueIndex>> {
-    let text = |name: &str| format!("_utf8mb4 x'{}'", hex(name.as_bytes()));
-    let sql = match dialect {
-        Dialect::Postgres => format!(
-            "SELECT relname, indisprimary::int, attname FROM pg_catalog.pg_index JOIN pg_catalog.pg_class c ON c.oid = indexrelid
-             JOIN pg_catalog.pg_attribute ON attrelid = indrelid AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1])
-             WHERE indrelid = to_regclass({}) AND indisunique ORDER BY array_position(indkey::int2[], attnum)",
-            postgres_literal(&dialect.table(table))
-        ),
-        Dialect::MySql => format!(
-            "SELECT index_name, index_name = 'PRIMARY', column_name FROM information_schema.statistics
-             WHERE table_schema = {} AND table_name = {} AND non_unique = 0 ORDER BY seq_in_index",
-            table.schema.as_deref().map_or("DATABASE()".to_owned(), text),
-            text(&table.name)
-        ),
+    let rows = match dialect {
+        Dialect::Postgres => {
+            let sql = format!(
+                "SELECT relname, indisprimary::int, attname FROM pg_catalog.pg_index JOIN pg_catalog.pg_class c ON c.oid = indexrelid
+                 JOIN pg_catalog.pg_attribute ON attrelid = indrelid AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1])
+                 WHERE indrelid = to_regclass({}) AND indisunique ORDER BY array_position(indkey::int2[], attnum)",
+                postgres_literal(&dialect.table(table))
+            );
+            all_rows(database, &sql).await?
+        }
+        Dialect::MySql => mysql_index_columns(database, table).await?,
         Dialect::Sqlite => return Ok(BTreeMap::new()),
     };
 
     let mut indexes: BTreeMap<String, UniqueIndex> = BTreeMap::new();
-    for row in all_rows(database, &sql).await? {
+    for row in rows {
         let [name, is_primary, column] = &row[..] else { continue };
         let index = indexes.entry(name.to_string()).or_default();
         index.is_primary = is_primary.to_string() == "1";
         index.columns.push(column.to_string());
     }
     Ok(indexes)
+}
+
+/// For each column of a unique index: the index's name, 1 if that is the primary key, and the column's name.
+///
+/// MariaDB's catalog does not wait for concurrent DDL if the session holds a lock, as in [`follow_key`] or in a
+/// transaction. `information_schema` then omits the table with only a warning, whereas SHOW INDEX fails.
+async fn mysql_index_columns(database: &mut dyn Database, table: &TableName) -> Result<Vec<Row>> {
+    let name = Dialect::MySql.table(table);
+    let rows = loop {
+        match all_rows(database, &format!("SHOW INDEX FROM {name}")).await {
+            // Opening the table waits for the DDL.
+            Err(error) if error.message.ends_with(CONCURRENT_DDL) => _ = database.table(table).await?,
+            outcome => break outcome?,
+        }
+    };
+    let unique = rows.iter().filter_map(|row| {
+        let [_, non_unique, index, _, column, ..] = &row[..] else { return None };
+        let is_primary = Value::Int64((index.as_str() == Some("PRIMARY")).into());
+        (non_unique.as_str() == Some("0")).then(|| vec![index.clone(), is_primary, column.clone()])
+    });
+    Ok(unique.collect())
 }
 
 fn drop_index(table: &TableName, name: &str, index: &UniqueIndex, dialect: Dialect) -> String {

@@ -462,7 +462,6 @@ fn next_alteration(
 }
 
 fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Settings) -> Result<Operation> {
-    let converter = Converter { settings, is_event: change.is_event, has_rounded: false.into() };
     let (mut columns, mut parameters) = (Vec::new(), Vec::new());
     let mut is_bound = vec![false; table.columns.len()];
     for (expected, field) in change.fields.iter().enumerate() {
@@ -471,9 +470,12 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
         if std::mem::replace(&mut is_bound[position], true) {
             return Err(Error::data(format!("two fields would share the column `{name}`")));
         }
+        // Without a schema the key is base64, also in a tombstone, and only a bit column gets its digits.
+        let is_varbit_key = field.is_varbit_key && (field.schema.is_some() || matches!(kind, Kind::Bits(_)));
+        let converter = Converter { settings, is_event: change.is_event || is_varbit_key, has_rounded: false.into() };
         let parameter = converter.parameter(field.schema, &field.value, kind);
         let parameter = parameter.map_err(|error| error.context(format_args!("column `{name}`")))?;
-        if field.is_varbit_key && parameter.as_str().is_some_and(bits::is_padded) {
+        if is_varbit_key && parameter.as_str().is_some_and(bits::is_padded) {
             return Err(Error::fatal(format!("the column `{name}` {PADDED_KEY}")));
         }
         let limited =

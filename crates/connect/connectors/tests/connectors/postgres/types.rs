@@ -136,3 +136,16 @@ async fn required_columns_of_a_deleted_row_have_their_default_or_zero() {
     let defaults: Vec<String> = defaults.map(|value| value.to_string()).collect();
     assert_eq!(defaults, ["0", "it's", "null", "-1", "1970-01-01T00:00:00.000000Z", "2.0", "null"]);
 }
+
+#[tokio::test]
+async fn header_names_the_varbit_fields_of_a_key() {
+    let sql =
+        "CREATE TABLE t (v varbit(9), b bit(2), w varbit(9), PRIMARY KEY (v, b)); CREATE TABLE u (n int PRIMARY KEY)";
+    let Some(mut fixture) = Fixture::new(sql, &[]).await else { return };
+    fixture.stream().await;
+    fixture.db.execute("INSERT INTO t VALUES ('101', '01'); DELETE FROM t; INSERT INTO u VALUES (1)").await;
+    let records = fixture.take(4).await;
+    let headers = records.iter().map(|record| record.headers.iter().find(|it| *it.key == *"__vltava.varbit.keys"));
+    let named = Some(r#"["v"]"#);
+    assert_eq!(Vec::from_iter(headers.map(|it| it?.data.value.as_str())), [named, named, named, None]);
+}

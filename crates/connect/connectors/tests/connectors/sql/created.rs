@@ -151,6 +151,39 @@ async fn column_that_would_pad_a_varbit_key_fails_the_task() {
     }
 }
 
+fn name_varbit_key(batch: &mut [SinkRecord]) {
+    let header = Header { key: "__vltava.varbit.keys".into(), data: Data::schemaless(r#"["v"]"#) };
+    batch.iter_mut().for_each(|it| it.record.headers.push(header.clone()));
+}
+
+#[tokio::test]
+async fn varbit_key_that_the_rows_lack_is_not_padded() {
+    let Some(mut database) = Database::postgres().await else { return };
+    let mut batch = [with_varbit_key(0, r#""BQ==""#)];
+    batch[0].record.value = typed(r#"{"type":"struct","fields":[{"field":"n","type":"int32"}]}"#, r#"{"n":1}"#);
+    name_varbit_key(&mut batch);
+    start(&database, &EVOLVING).await.1.put(&batch).await.unwrap();
+    assert_eq!(database.rows("SELECT v::text, n FROM t").await, ["101|1"]);
+}
+
+#[tokio::test]
+async fn varbit_key_without_a_schema_is_not_padded() {
+    let Some(mut database) = Database::postgres().await else { return };
+    let (kept, deleted) = (r#"{"v":"0A=="}"#, r#"{"v":"BQ=="}"#);
+    let mut batch = keyed(&[(kept, &event("c", kept)), (deleted, &event("c", deleted)), (deleted, "null")]);
+    name_varbit_key(&mut batch);
+    start(&database, &EVOLVING).await.1.put(&batch).await.unwrap();
+    assert_eq!(database.rows("SELECT v FROM t").await, ["0A=="]);
+
+    database.execute("DROP TABLE t; CREATE TABLE t (v BIT(9) PRIMARY KEY)").await;
+    let error = start(&database, &EVOLVING).await.1.put(&batch).await.unwrap_err();
+    assert!(error.message.contains("would pad a `varbit` key"), "{error}");
+
+    database.execute("ALTER TABLE t ALTER v TYPE varbit").await;
+    start(&database, &EVOLVING).await.1.put(&batch).await.unwrap();
+    assert_eq!(database.rows("SELECT v::text FROM t").await, ["11010000"]);
+}
+
 #[tokio::test]
 async fn two_tasks_follow_a_new_key_at_the_same_time() {
     let batch = |row: &str| {
@@ -203,8 +236,8 @@ async fn bit_string_is_a_number_in_a_numeric_column_and_is_reported_in_a_binary_
     }
 }
 
-/// The URL of a relay to MariaDB. Before it passes on the first `DROP INDEX`, it waits twice at the barrier.
-async fn relay(url: &str, barrier: Arc<Barrier>) -> String {
+/// The URL of a relay to MariaDB. Before it passes on the first request with `text`, it waits twice at the barrier.
+async fn relay(url: &str, text: &'static str, barrier: Arc<Barrier>) -> String {
     let server = url.split('/').nth(2).unwrap().to_owned();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = url.replace(&server, &listener.local_addr().unwrap().to_string()) + "&sslMode=DISABLED";
@@ -217,8 +250,8 @@ async fn relay(url: &str, barrier: Arc<Barrier>) -> String {
             tokio::spawn(async move {
                 let mut buffer = vec![0; 1 << 16];
                 while let Ok(length @ 1..) = requests.read(&mut buffer).await {
-                    let is_drop = String::from_utf8_lossy(&buffer[..length]).contains("DROP INDEX");
-                    if let Some(barrier) = barrier.take_if(|_| is_drop) {
+                    let is_match = String::from_utf8_lossy(&buffer[..length]).contains(text);
+                    if let Some(barrier) = barrier.take_if(|_| is_match) {
                         barrier.wait().await;
                         barrier.wait().await;
                     }
@@ -241,7 +274,7 @@ async fn slow_task_keeps_the_primary_key_that_another_adds_after_an_empty_read()
     database.execute("DELETE FROM t; UPDATE vltava_reads SET read_id = 1, end_offset = 1").await;
 
     let barrier = Arc::new(Barrier::new(2));
-    let url = relay(&database.url(), barrier.clone()).await;
+    let url = relay(&database.url(), "DROP INDEX", barrier.clone()).await;
     let keys = [&EVOLVING[..], &[("connection.url", &*url)]].concat();
     let mut slow = sinks::sink(sinks::start(&Arc::default(), "sql-sink", &keys).await.unwrap());
     let (_, mut quick) = start(&database, &EVOLVING).await;
@@ -275,4 +308,39 @@ async fn slow_task_keeps_the_primary_key_that_another_adds_after_an_empty_read()
         WHERE table_schema = database() AND table_name = 't'";
     assert_eq!(database.rows(indexes).await, ["PRIMARY|n"]);
     assert_eq!(database.rows("SELECT n FROM t ORDER BY n").await, ["1", "2"]);
+}
+
+#[tokio::test]
+async fn key_is_replaced_although_other_ddl_locks_the_table() {
+    const WAITING: &str = "SELECT 1 FROM information_schema.processlist \
+        WHERE db = database() AND state = 'Waiting for table metadata lock'";
+    let (Some(mut database), Some(mut other)) = (Database::mariadb().await, Database::mariadb().await) else { return };
+    database.execute("CREATE TABLE t (v INT PRIMARY KEY, n INT); CREATE TABLE u (v INT)").await;
+    other.execute(&format!("USE {}", database.rows("SELECT database()").await[0])).await;
+
+    let barrier = Arc::new(Barrier::new(2));
+    let url = relay(&database.url(), "GET_LOCK", barrier.clone()).await;
+    let keys = [&EVOLVING[..], &[("connection.url", &*url)]].concat();
+    let mut task = sinks::sink(sinks::start(&Arc::default(), "sql-sink", &keys).await.unwrap());
+    let mut batch = keyed(&[(r#"{"n":1}"#, &event("c", r#"{"v":1,"n":1}"#))]);
+    batch[0].origin.headers.push(read_header("reported"));
+
+    let interfere = async {
+        barrier.wait().await;
+        database.execute("LOCK TABLES u WRITE").await;
+        // This has the exclusive lock on `t` while it waits for `u`.
+        let rename = other.execute("RENAME TABLE t TO x, x TO t, u TO y");
+        let release = async {
+            testkit::eventually_eq("the rename waits", async || database.rows(WAITING).await.len(), 1).await;
+            barrier.wait().await;
+            testkit::eventually_eq("the task waits too", async || database.rows(WAITING).await.len(), 2).await;
+            database.execute("UNLOCK TABLES").await;
+        };
+        tokio::join!(rename, release);
+        Ok(())
+    };
+    tokio::try_join!(task.put(&batch), interfere).unwrap();
+
+    let indexed = "SELECT column_name FROM information_schema.statistics WHERE table_schema = database()";
+    assert_eq!(database.rows(indexed).await, ["n"]);
 }
