@@ -190,12 +190,19 @@ impl<'a> Run<'a> {
         if self.flags.dry_run {
             return Ok(Status::Planned);
         }
-        run::cancel(admin, &mut self.moves).await.map_err(failure)?;
+        let mut accepted = self.moves.clone();
+        run::cancel(admin, &mut accepted).await.map_err(failure)?;
         if others.is_empty() && spared.is_none() {
             self.throttle.remove(admin, &Screen).await.map_err(failure)?;
         } else if self.throttle.is_set() {
             terminal::end_progress();
             terminal::warn("the throttle stays, because other reassignments are in progress");
+        }
+        if accepted.len() < self.moves.len() {
+            // The other moves have completed, or the balancer was first to cancel them when its drain ended.
+            let now = read_snapshot(admin, Parts::default()).await?;
+            let replicas = BTreeMap::from_iter(now.partitions.iter().map(|it| (&it.key, &it.replicas)));
+            self.moves.retain(|it| replicas.get(&it.key).is_some_and(|ids| **ids != it.from) || accepted.contains(it));
         }
         Ok(Status::Cancelled)
     }
