@@ -383,6 +383,32 @@ async fn the_last_voter_is_not_reported_as_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reassignment_from_a_replaced_only_disk_waits_for_an_unclean_election() {
+    let mut cluster = TestCluster::separate(1, 2).set("min.insync.replicas", "2").start().await;
+    let operator = Operator::with_topic(&cluster, &[&[1]]).await;
+    let (servers, cluster_id) = (&operator.servers, cluster.cluster_id().to_owned());
+    let unclean = NewTopic::assigned("u", [(0, vec![1])].into()).config("unclean.leader.election.enable", "true");
+    assert!(operator.admin.create_topics([unclean], Execution::Apply).await["u"].is_ok());
+    cluster.await_metadata().await;
+    cluster.stop(1).await;
+    cluster.replace_disk(1, &cluster_id);
+    cluster.start(&[1]).await;
+    cluster.await_metadata().await;
+
+    let warning = stderr(servers, "partitions reassign orders:0=2 u:0=2", 0).await;
+    assert!(warning.contains("orders-0") && warning.contains("vltava cluster health"), "{warning}");
+    cluster.await_metadata().await;
+    // `u` gets its leader once both brokers have reported their logs.
+    let leader = async || operator.admin.describe_topics(["u"]).await.remove("u")?.ok()?.partitions[0].leader;
+    eventually_eq("the unclean election", leader, Some(2)).await;
+    cluster.await_metadata().await;
+    assert_eq!(operator.loads().await, BTreeMap::from([(1, (1, 0)), (2, (1, 0))]));
+
+    stderr(servers, "partitions elect --unclean orders:0", 0).await;
+    eventually_eq("broker 2 leads alone", async || operator.loads().await, BTreeMap::from([(2, (1, 1))])).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_with_a_replaced_disk_is_removed_and_added() {
     let mut cluster = TestCluster::separate(3, 1).dynamic().start().await;
     let operator = Operator::with_topic(&cluster, &[&[1]]).await;
@@ -537,6 +563,19 @@ async fn move_of_the_balancer_is_not_under_replicated_and_cancelling_says_how_to
 
     let warning = stderr(&operator.servers, "cluster rebalance --cancel", 0).await;
     assert!(warning.contains("vltava.balancer.enable=false"), "{warning}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cancelled_drain_counts_the_moves_that_the_balancer_cancels() {
+    let builder = TestCluster::separate(1, 2).proxied().set("vltava.balancer.enable", "true");
+    let cluster = builder.set("vltava.balancer.broker.timeout.ms", "90000").start().await;
+    let operator = Operator::with_topic(&cluster, &[&[1]]).await;
+    cluster.replication_proxy(1).pause();
+    operator.alter(&cluster, ConfigResource::brokers(), ConfigChange::set("vltava.balancer.drain", "1")).await;
+    eventually_eq("a move has started", async || operator.moving().await, 1).await;
+    cluster.await_metadata().await;
+
+    assert_eq!(operator.text("drain 1 --cancel", 0).await, "cancelled 1 move\nbroker 1 is no longer drained\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -436,7 +436,14 @@ impl<'c> Comparison<'c> {
     /// Could electing `best` lose committed records although all replicas have reported?
     fn needs_operator(&self, best: &Known<'_>) -> bool {
         let replaced = || self.known.iter().filter(|it| it.lacks_directory);
-        let lacks_all_copies = replaced().count() >= self.min_in_sync && replaced().any(|it| it.is_last_leader);
+        // A reassignment can raise `min_in_sync` above the number of replicas that have committed the records.
+        let is_new = |it: &Known<'_>| {
+            self.candidates.partition.adding_replicas.contains(&it.id) && !it.is_eligible && !it.is_last_leader
+        };
+        let has_only_new =
+            replaced().any(|it| !is_new(it)) && self.known.iter().all(|it| it.lacks_directory || is_new(it));
+        let lacks_all_copies =
+            has_only_new || replaced().count() >= self.min_in_sync && replaced().any(|it| it.is_last_leader);
         let confirms = |it: &Known<'_>| {
             it.log.last_epoch == best.log.last_epoch
                 && (it.is_last_leader || it.log.high_watermark > best.log.last_epoch_start)
