@@ -7,7 +7,7 @@ use health::finding::{Finding, Severity};
 use health::snapshot::{Partition, Snapshot};
 use planner::placement::{Placement, drained, explain, planner_input, skip_offline, stuck};
 use planner::plan::{self, Move};
-use planner::run::in_progress;
+use planner::run::{in_progress, spare_leaderless};
 
 use crate::frame::{Error, Form, fmt};
 
@@ -55,7 +55,14 @@ impl Goal {
         let planned = match self {
             Goal::Cancel => {
                 let back = in_progress(snapshot).into_iter().map(|it| Move { from: it.to, to: it.from, ..it });
-                return Ok((back.collect(), Vec::from_iter(snapshot.incompleteness(Severity::Warning))));
+                let mut moves = Vec::from_iter(back);
+                let spared = spare_leaderless(snapshot, &mut moves).and_then(|_| {
+                    Finding::warning("offline", "the moves of partitions without a leader are not cancelled")
+                        .cause("their new replicas may have the only records")
+                        .remedy("to delete those anyway, run `vltava partitions reassign --cancel TOPIC:PARTITION`")
+                        .affecting(snapshot.select(|it| it.leader.is_none() && it.reassignment.is_some()))
+                });
+                return Ok((moves, spared.into_iter().chain(snapshot.incompleteness(Severity::Warning)).collect()));
             }
             Goal::Rebalance => {
                 findings.extend(snapshot.incompleteness(Severity::Warning));

@@ -117,7 +117,7 @@ impl Job {
             if let Some(warning) = planner::balancer::warning_for_cancel(admin).await {
                 runs.warn(&warning);
             }
-            let spared = run::spare_leaderless(&self.snapshot, &mut self.moves);
+            let spared = run::spare_leaderless(&self.snapshot, &mut run::in_progress(&self.snapshot));
             run::cancel(admin, &mut self.moves).await?;
             match spared {
                 // The moves that remain still need their throttle.

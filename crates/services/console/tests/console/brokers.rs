@@ -73,6 +73,23 @@ async fn plans_run_as_previewed_and_unsafe_or_outdated_ones_are_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn preview_of_a_cancellation_omits_a_partition_without_a_leader() {
+    let mut cluster = TestCluster::separate(1, 2).start().await;
+    support::create_in_cluster(&cluster, NewTopic::assigned("t", BTreeMap::from([(0, vec![1]), (1, vec![2])]))).await;
+    cluster.stop(2).await;
+    cluster.await_metadata().await;
+    let admin = Admin::new(AdminConfig::new(cluster.address(1).to_string())).unwrap();
+    let stuck = admin.move_partitions([0, 1].map(|it| (types::TopicPartition::new("t", it), vec![2 - it]))).await;
+    assert!(stuck.values().all(Result::is_ok), "{stuck:?}");
+    cluster.await_metadata().await;
+
+    let browser = support::start(&cluster.address(1).to_string(), &[]).await;
+    assert_eq!(preview(&browser, "goal=cancel").await["findings"][0]["check"], "offline");
+    assert_eq!(run(&cluster, &browser, "goal=cancel").await, 1);
+    assert_eq!(admin.list_partition_reassignments(None).await.unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_dynamic_key_is_set_for_one_broker_or_all_and_removed() {
     const KEY: &str = "message.max.bytes";
     let (_broker, browser) = support::open().await;
