@@ -72,3 +72,37 @@ fn cached_bytes_equal_the_file_and_stay_within_the_limit() {
         assert!(hits > 10, "seed {seed}: {hits}");
     }
 }
+
+#[test]
+fn follower_stores_and_caches_the_fetched_bytes_across_rolls() {
+    for seed in 0..20 {
+        let random = Random::seeded(seed);
+        let leader = LogFixture::new(unverified());
+        let follower = LogFixture::new(LogOptions { segment_bytes: 5_000, ..with_tail_limit(1 << 20) });
+        let read = |log: &Log, from| log.read(from, u32::MAX, true, Isolation::LogEnd).unwrap();
+        let mut hits = 0;
+        for time in 0..60 {
+            let mut from = follower.log().log_end_offset();
+            for _ in 0..=random.next_u64() % 12 {
+                let batch = plain(1, 1 << (random.next_u64() % 11), time);
+                leader.log().append(Append::from_client(batch, 0)).unwrap();
+            }
+            let fetched = read(leader.log(), from).slice.unwrap().read().unwrap();
+            // A response may end with a part of a batch.
+            let response = [&fetched[..], &fetched[..random.next_u64() as usize % 60]].concat();
+            follower.log().append_as_follower(&response.into(), 0).unwrap();
+
+            let mut stored = Vec::new();
+            while let ReadResult { slice: Some(mut slice), next_offset, .. } = read(follower.log(), from) {
+                let cached = slice.bytes.take();
+                let bytes = slice.read().unwrap();
+                hits += usize::from(cached.is_some());
+                assert!(cached.is_none_or(|it| it == bytes), "seed {seed}");
+                stored.extend(bytes);
+                from = next_offset;
+            }
+            assert_eq!(stored, fetched, "seed {seed}");
+        }
+        assert!(hits > 10 && follower.log().segment_count() > 5, "seed {seed}: {hits}");
+    }
+}
