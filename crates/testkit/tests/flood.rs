@@ -91,7 +91,7 @@ async fn authenticated_client_is_served_during_a_flood_within_the_memory_limit()
         endless.spawn(never_ends(sasl_listener));
     }
     let held = || broker.metric("vltava_memory_used_bytes{for=\"unauthenticated\"}").expect("it is printed");
-    wait_until("strangers have taken what they may", async || held(), |it| *it > UNAUTHENTICATED_MEMORY as f64 / 4.0)
+    wait_until("unauthenticated clients use memory", async || held(), |it| *it > UNAUTHENTICATED_MEMORY as f64 / 4.0)
         .await;
 
     let mut client = Client::login(sasl_listener, "admin").await;
@@ -102,12 +102,12 @@ async fn authenticated_client_is_served_during_a_flood_within_the_memory_limit()
         }
         let mut liar = Client::connect(sasl_listener).await;
         liar.send_raw(&i32::MAX.to_be_bytes()).await;
-        assert!(liar.receive_raw().await.is_none(), "nobody may announce 2 GiB");
+        assert!(liar.receive_raw().await.is_none(), "a frame size of 2 GiB closes the connection");
         written.push(round.to_string());
         let answer = client.ask(9, &produce_request("t", 0, &[&written[round]])).await;
         assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
         // One frame at a time may go beyond the limit, or none could be finished.
-        assert!(held() <= (UNAUTHENTICATED_MEMORY + LONGEST_FRAME) as f64, "strangers hold {} bytes", held());
+        assert!(held() <= (UNAUTHENTICATED_MEMORY + LONGEST_FRAME) as f64, "unauthenticated: {} bytes", held());
         let grown = runtime::resident_bytes().unwrap_or(0).saturating_sub(before);
         assert!(grown <= GROWTH, "round {round}: the process has grown by {} MiB", grown >> 20);
     }

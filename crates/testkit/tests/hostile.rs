@@ -168,7 +168,7 @@ async fn occupy_most_memory(broker: &TestBroker, client: &mut Client) {
         .send_raw(&[&(LARGE_REQUEST_BYTES as i32).to_be_bytes()[..], &vec![0; LARGE_REQUEST_BYTES - 1]].concat())
         .await;
     let held = || broker.metric("vltava_memory_used_bytes{for=\"requests\"}").expect("it is printed");
-    wait_until("somebody has the memory", async || held(), |it| *it >= LARGE_REQUEST_BYTES as f64).await;
+    wait_until("a client holds the memory", async || held(), |it| *it >= LARGE_REQUEST_BYTES as f64).await;
 }
 
 /// A connection that waits for memory must leave the queue when its unread responses block it.

@@ -5,8 +5,9 @@
 //!  └─ tokio's tasks, with paused time ─┘   └──────────── the tasks of `tasks::executor` ────────────┘
 //! ```
 //!
-//! The two sides take turns of at least a millisecond. [`Simulation`] does that in the background of an ordinary async
-//! test; `testkit::simulate` starts one. The seeded runs in `tests` take the turns themselves, and add faults and checks.
+//! The two sides alternate in time slices of at least a millisecond. [`Simulation`] runs these in the background of an
+//! ordinary async test; `testkit::simulate` starts one. The seeded runs in `tests` run the time slices themselves, and
+//! add faults and checks.
 
 mod clients;
 mod host;

@@ -64,7 +64,7 @@ pub(super) async fn warn_without_quorum(node: Arc<Node>) {
     }
 }
 
-/// Whether all bootstrap servers reject this node, or enough peers that the others are no majority.
+/// Whether this node is rejected by all bootstrap servers, or by at least half of the voters.
 fn is_rejected_by_quorum(node: &Node, contacts: &[Contact]) -> bool {
     let misconfigured = contacts.iter().filter(|it| it.is_misconfigured());
     let (as_voters, as_servers) = misconfigured.partition::<Vec<_>, _>(|it| it.id >= 0);
