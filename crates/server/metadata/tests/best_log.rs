@@ -10,6 +10,10 @@ use crate::support::*;
 
 /// Three brokers that report their logs, and one partition.
 fn cluster(min_in_sync: &str) -> Cluster {
+    cluster_with(&[1, 2, 3], min_in_sync)
+}
+
+fn cluster_with(replicas: &[NodeId], min_in_sync: &str) -> Cluster {
     let mut cluster = Cluster::empty(MetadataVersion::LATEST);
     for broker in 1..=3 {
         let mut registration = cluster.registration(broker, 0);
@@ -17,7 +21,7 @@ fn cluster(min_in_sync: &str) -> Cluster {
         cluster.ask(Command::RegisterBroker(registration));
         cluster.heartbeat(broker);
     }
-    cluster.create_assigned("t", &[&[1, 2, 3]]);
+    cluster.create_assigned("t", &[replicas]);
     cluster.set_config(ConfigResource::topic("t"), "min.insync.replicas", Some(min_in_sync)).expect("a valid value");
     cluster
 }
@@ -143,6 +147,22 @@ fn snapshots_do_not_outvote_an_unreadable_log_that_has_committed_more() {
         (2..=3).for_each(|broker| report(&mut cluster, broker, Intact, [0, 0, 8, 8], &[]));
         assert_eq!(cluster.partition("t", 0).leader, leader);
     }
+}
+
+#[test]
+fn new_replica_is_not_elected_when_the_only_log_was_lost_and_its_disk_replaced() {
+    let mut cluster = cluster_with(&[1], "2");
+    let topic_id = cluster.image().topic_id("t").unwrap();
+    cluster.reassign("t", 0, Some(&[2])).unwrap();
+    let topics = vec![TopicAssignment { topic_id, partitions: vec![0] }];
+    let directories = vec![DirectoryAssignment { directory: types::Uuid::DIRECTORY_LOST, topics }];
+    let lost = AssignReplicasToDirs { broker_id: 1, broker_epoch: cluster.epoch(1), directories };
+    cluster.ask(Command::AssignReplicasToDirs(lost));
+
+    (1..=2).for_each(|broker| report(&mut cluster, broker, Doubtful, [-1, 0, 0, 0], &[]));
+    assert_eq!(cluster.partition("t", 0).leader, -1);
+    cluster.elect(ElectionType::Unclean, "t", 0).unwrap();
+    assert_eq!(cluster.partition("t", 0).leader, 2);
 }
 
 /// The leader and the sets, and whether the election was unclean.

@@ -440,8 +440,13 @@ impl<'c> Comparison<'c> {
         let is_new = |it: &Known<'_>| {
             self.candidates.partition.adding_replicas.contains(&it.id) && !it.is_eligible && !it.is_last_leader
         };
-        let has_only_new =
-            replaced().any(|it| !is_new(it)) && self.known.iter().all(|it| it.lacks_directory || is_new(it));
+        // A lost log no longer names its directory, so only its emptiness shows that the disk was replaced.
+        let is_gone = |it: &Known<'_>| {
+            let is_lost = self.candidates.partition.directory_of(it.id) == Some(Uuid::DIRECTORY_LOST);
+            it.lacks_directory || is_lost && it.log.end_offset == 0
+        };
+        let old = || self.known.iter().filter(|it| !is_new(it));
+        let has_only_new = old().any(is_gone) && old().all(is_gone);
         let lacks_all_copies =
             has_only_new || replaced().count() >= self.min_in_sync && replaced().any(|it| it.is_last_leader);
         let confirms = |it: &Known<'_>| {
