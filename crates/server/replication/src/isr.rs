@@ -1,4 +1,4 @@
-//! ISR management: when the leader requests the controller to remove a follower from the ISR or to add one (KIP-497).
+//! ISR management: when the leader asks the controller to remove a follower from the ISR or to add one (KIP-497).
 //!
 //! At most one change is pending. Until its result is known, the high watermark waits for the members of both the old
 //! and the proposed ISR (the maximal ISR), because the controller can elect any of them.

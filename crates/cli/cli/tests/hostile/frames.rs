@@ -166,7 +166,7 @@ pub const ROWS: &[Row] = &[
         }
         one_of(seen)
     }),
-    row!("a million requests of somebody who never reads", "others are served", async |it: &Stage| {
+    row!("a million requests of a client that never reads", "others are served", async |it: &Stage| {
         let mut deaf = TcpStream::connect(it.address()).await.expect("the node listens");
         let many = frame(METADATA, 1, &[0xff; 6]).repeat(1_000_000);
         // The node stops reading at some point, and then nothing more can be sent.

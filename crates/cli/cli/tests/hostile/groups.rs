@@ -51,7 +51,7 @@ pub const ROWS: &[Row] = &[
         }
     ),
     row!(
-        "a leader that assigns garbage to itself and to strangers",
+        "a leader that assigns garbage to itself and to unknown members",
         "NONE, as it was sent",
         writes("__consumer_offsets"),
         async |it: &Stage| {

@@ -46,7 +46,7 @@ pub const ROWS: &[Row] = &[
     row!("a wrong password", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| plain(it, b"\0alice\0guess").await),
     row!("a password without a user", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| plain(it, b"\0\0alice-secret")
         .await),
-    row!("somebody who wants to act for another", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| plain(
+    row!("PLAIN with another authorization id", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| plain(
         it,
         b"admin\0alice\0alice-secret"
     )
@@ -108,7 +108,7 @@ pub const ROWS: &[Row] = &[
         writes("__cluster_metadata"),
         async |it: &Stage| { sam(it, sams("one").with_token(), str::to_owned).await }
     ),
-    row!("SCRAM for somebody else", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| scram(
+    row!("SCRAM with another authorization id", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| scram(
         it,
         b"n,a=admin,n=sam,r=abc"
     )

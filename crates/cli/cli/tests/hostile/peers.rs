@@ -32,7 +32,7 @@ macro_rules! from_another_cluster {
 }
 
 pub const ROWS: &[Row] = &[
-    row!("a follower's fetch of somebody who may not", "TOPIC_AUTHORIZATION_FAILED", async |it: &Stage| {
+    row!("a follower's fetch without ClusterAction", "TOPIC_AUTHORIZATION_FAILED", async |it: &Stage| {
         let mut alice = it.connect_sasl().await.authenticated("alice").await;
         fetch(&mut alice, FetchRequest { replica_id: NODE, ..at(0) }).await
     }),
@@ -119,7 +119,7 @@ pub const ROWS: &[Row] = &[
         i32::MAX
     )
     .await),
-    row!("a transaction's marker of somebody who may not", "CLUSTER_AUTHORIZATION_FAILED", async |it: &Stage| {
+    row!("a transaction marker without ClusterAction", "CLUSTER_AUTHORIZATION_FAILED", async |it: &Stage| {
         mark(&mut it.connect_sasl().await.authenticated("alice").await, 0).await
     }),
     row!("a marker for a producer that nobody knows", "NONE", writes("t"), async |it: &Stage| mark(

@@ -109,7 +109,7 @@ pub const ROWS: &[Row] = &[
         it.logs(&name).await;
         let logged = match tokio::time::timeout(Duration::ZERO, called.accept()).await {
             Err(_) => "logged as it was sent",
-            Ok(_) => "somebody has called",
+            Ok(_) => "the broker connected to the address",
         };
         format!("{}, {logged}", code(answer.topics[0].error_code))
     }),

@@ -27,7 +27,7 @@ pub const ROWS: &[Row] = &[
     row!("a token whose secret is the public key", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
         show(it, &it.key().sign_publicly(&claims(&json!({})))).await
     }),
-    row!("a token that somebody else has signed", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
+    row!("a token signed with an untrusted key", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
         show(it, &SigningKey::rsa("first").sign(&claims(&json!({})))).await
     }),
     row!("a token that has expired", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
@@ -44,7 +44,7 @@ pub const ROWS: &[Row] = &[
     row!("a token for nobody in particular", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
         changed(it, json!({ "aud": null })).await
     }),
-    row!("a token for somebody else", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
+    row!("a token for another audience", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {
         changed(it, json!({ "aud": "another" })).await
     }),
     row!("a token of no issuer", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| changed(it, json!({ "iss": null }))
@@ -58,14 +58,14 @@ pub const ROWS: &[Row] = &[
     }),
     row!(
         "a token that says where its key is found",
-        "SASL_AUTHENTICATION_FAILED, nobody has looked there",
+        "SASL_AUTHENTICATION_FAILED, the URL was not fetched",
         async |it: &Stage| {
             let elsewhere = IdentityProvider::start().await;
             let keys = elsewhere.keys_url();
             let header = format!(r#"{{"alg":"RS256","kid":"first","jku":"{keys}","x5u":"{keys}"}}"#);
             let seen = show(it, &elsewhere.key().sign_with(&header, &claims(&json!({})))).await;
-            let looked = if elsewhere.asked_for_keys() == 0 { "nobody has" } else { "somebody has" };
-            format!("{seen}, {looked} looked there")
+            let looked = if elsewhere.asked_for_keys() == 0 { "not fetched" } else { "fetched" };
+            format!("{seen}, the URL was {looked}")
         }
     ),
     row!("a token that brings its key along", "SASL_AUTHENTICATION_FAILED", async |it: &Stage| {

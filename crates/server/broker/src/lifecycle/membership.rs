@@ -259,7 +259,7 @@ async fn recover(node: &Node, code: ErrorCode, raiser: &Raiser) -> Result<(), St
     }
 }
 
-/// Requests the controller to move this broker's leaderships and to fence it. The next process on these directories can
+/// Asks the controller to move this broker's leaderships and to fence it. The next process on these directories can
 /// then register at once.
 pub(super) async fn controlled_shutdown(node: &Node) {
     // Another broker that is frozen delays the end until its own session expires.

@@ -107,7 +107,7 @@ handler! {
     }
 }
 
-/// With Vltava's tagged field, a share coordinator requests this broker to load share partitions that it leads.
+/// With Vltava's tagged field, a share coordinator asks this broker to load share partitions that it leads.
 pub(crate) async fn read_summary(
     context: Context,
     request: wire::ReadShareGroupStateSummaryRequest,
