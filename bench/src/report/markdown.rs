@@ -59,8 +59,8 @@ machine. All records are read back and verified. [The method](benchmarks.md#meth
 const ONE_NODE: &str = "
 ## One node
 
-**Vltava runs with `vltava.durability=kafka`, so that neither broker waits for an fsync.** The `default` and `durable` benchmarks
-use Vltava's default instead, which [fsyncs](durability.md) before it acknowledges `acks=all` on a single replica. Both brokers
+**Vltava runs with `vltava.durability=kafka`, so that neither broker waits for an fsync.** The `default`, `durable` and `window`
+benchmarks use Vltava's default instead, which [fsyncs](durability.md) before it acknowledges `acks=all` on a single replica. Both brokers
 have `log.segment.delete.delay.ms=1000`, `group.initial.rebalance.delay.ms=3`, `group.consumer.assignment.interval.ms=0`, no
 automatic topic creation, and internal topics with one replica. All other settings are the defaults.
 
