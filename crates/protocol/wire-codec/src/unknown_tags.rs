@@ -4,13 +4,12 @@ use std::mem::ManuallyDrop;
 
 use bytes::Bytes;
 
+/// The tag numbers with their values. The box makes it one pointer wide.
+type Fields = Box<Vec<(u32, Bytes)>>;
+
 /// Unknown tagged fields; one pointer wide, because nearly every struct has none.
 #[derive(Clone, Default, PartialEq)]
-#[expect(
-    clippy::box_collection,
-    reason = "every decoded struct carries one of these: it must be as small as a pointer"
-)]
-pub struct UnknownTags(ManuallyDrop<Option<Box<Vec<(u32, Bytes)>>>>);
+pub struct UnknownTags(ManuallyDrop<Option<Fields>>);
 
 // The compiler's own drop code is too large to inline, so each struct of a message would call it to find no tags.
 impl Drop for UnknownTags {
