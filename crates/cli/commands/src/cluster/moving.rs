@@ -1,7 +1,6 @@
 //! What `rebalance` and `drain` share: their flags, the steps from snapshot to report, resuming and cancelling.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use clap::Args;
 use planner::placement::{Placement, drained, explain, planner_input, skip_offline, stuck, too_full_for_balancer};
@@ -19,8 +18,6 @@ use super::progress::{Screen, counted};
 use super::snapshot::{Parts, Snapshot, failure, read_snapshot, require_brokers};
 
 const MIN_RATE: u64 = 1024;
-const METADATA_ATTEMPTS: u32 = 20;
-const METADATA_INTERVAL: Duration = Duration::from_millis(250);
 const RESUME: &str = "repeat the command to resume, or add --cancel to cancel the moves and remove the throttle";
 
 #[derive(Debug, Args)]
@@ -193,18 +190,12 @@ impl<'a> Run<'a> {
         if self.flags.dry_run {
             return Ok(Status::Planned);
         }
-        let mut accepted = self.moves.clone();
-        run::cancel(admin, &mut accepted).await.map_err(failure)?;
+        run::cancel(admin, &mut self.moves).await.map_err(failure)?;
         if others.is_empty() && spared.is_none() {
             self.throttle.remove(admin, &Screen).await.map_err(failure)?;
         } else if self.throttle.is_set() {
             terminal::end_progress();
             terminal::warn("the throttle stays, because other reassignments are in progress");
-        }
-        if accepted.len() < self.moves.len() {
-            // The other moves have completed, or the balancer was first to cancel them when its drain ended.
-            let replicas = final_replicas(admin, &self.moves).await;
-            self.moves.retain(|it| accepted.contains(it) || replicas.get(&it.key) == Some(&it.to));
         }
         Ok(Status::Cancelled)
     }
@@ -295,21 +286,6 @@ fn parse_rate(text: &str) -> Result<u64, String> {
 
 fn load_document(load: &Load) -> Value {
     json!({ "replicas": load.replicas, "leaders": load.leaders, "bytes": load.bytes, "traffic": load.traffic })
-}
-
-/// The partitions' replicas after their moves have ended, either way. A broker's metadata may lag behind the
-/// controller, so this waits a few seconds for it. A failure affects only the report, so it is ignored.
-async fn final_replicas(admin: &Admin, moves: &[Move]) -> BTreeMap<TopicPartition, Vec<NodeId>> {
-    let mut replicas = BTreeMap::new();
-    for _ in 0..METADATA_ATTEMPTS {
-        let Ok(now) = read_snapshot(admin, Parts::default()).await else { break };
-        replicas = now.partitions.into_iter().map(|it| (it.key, it.replicas)).collect();
-        if moves.iter().all(|it| replicas.get(&it.key).is_none_or(|ids| *ids == it.from || *ids == it.to)) {
-            break;
-        }
-        tokio::time::sleep(METADATA_INTERVAL).await;
-    }
-    replicas
 }
 
 fn move_table(moves: &[Move]) -> Table {

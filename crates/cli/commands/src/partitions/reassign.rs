@@ -1,6 +1,6 @@
 //! `vltava partitions reassign`: starts, lists and cancels reassignments.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -79,8 +79,10 @@ impl Reassign {
         let targets = moves.into_iter().map(|(key, nodes)| (key, nodes.filter(|_| !self.cancel)));
         let outcomes = admin.alter_partition_reassignments(targets).await;
         let begun = self.tell(&mut report, outcomes);
-        if !self.cancel && !begun.is_empty() {
-            warn_of_leaderless(admin, &begun).await;
+        if !self.cancel
+            && let Some(warning) = planner::run::warning_for_leaderless(admin, &begun).await
+        {
+            terminal::warn(&warning);
         }
         if self.wait && !begun.is_empty() {
             wait(admin, &begun).await?;
@@ -110,22 +112,6 @@ impl Reassign {
         }
         report.set("partitions", Value::Array(rows));
         begun
-    }
-}
-
-/// It omits the topics that the user may not describe.
-async fn warn_of_leaderless(admin: &Admin, partitions: &[TopicPartition]) {
-    let topics = admin.describe_topics(BTreeSet::from_iter(partitions.iter().map(|it| &*it.topic))).await;
-    let has_no_leader = |key: &&TopicPartition| {
-        let Some(Ok(topic)) = topics.get(&*key.topic) else { return false };
-        topic.partitions.iter().any(|it| it.partition == key.partition && it.leader.is_none())
-    };
-    let leaderless = Vec::from_iter(partitions.iter().filter(has_no_leader));
-    if !leaderless.is_empty() {
-        terminal::warn(&format!(
-            "new replicas stay empty while these partitions have no leader: {}; see `vltava cluster health`",
-            health::finding::some_of(&leaderless)
-        ));
     }
 }
 

@@ -6,18 +6,22 @@ mod mover;
 mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 pub use health::ReadError as Error;
 use health::finding::some_of;
 use health::snapshot::{Snapshot, is_deleted};
 use types::{ErrorCode, NodeId, TopicPartition};
-use vltava_client::{Admin, AdminError};
+use vltava_client::{Admin, AdminError, PartitionDescription};
 
 use self::mover::Mover;
 pub use self::mover::elect_preferred;
 pub use self::throttle::Throttle;
 use crate::placement::traffic_of;
 use crate::plan::{Move, Reason};
+
+const METADATA_RETRIES: u32 = 20;
+const METADATA_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Shows a run to its operator.
 pub trait Observer {
@@ -134,19 +138,59 @@ pub fn spare_leaderless(snapshot: &Snapshot, moves: &mut Vec<Move>) -> Option<St
     ))
 }
 
-/// Cancels these reassignments. Those that have already ended are removed from the list.
+/// A warning if some of these reassigned partitions have no leader. It omits the topics that the user may not describe.
+pub async fn warning_for_leaderless(admin: &Admin, partitions: &[TopicPartition]) -> Option<String> {
+    let described = describe(admin, partitions).await;
+    let leaderless = Vec::from_iter(described.iter().filter(|(_, it)| it.leader.is_none()).map(|(key, _)| key));
+    (!leaderless.is_empty()).then(|| {
+        let names = some_of(&leaderless);
+        format!("new replicas stay empty while these partitions have no leader: {names}; see `vltava cluster health`")
+    })
+}
+
+/// Cancels reassignments. Each move leads back to the old replicas. Those that are too late are removed from the list.
 pub async fn cancel(admin: &Admin, moves: &mut Vec<Move>) -> Result<(), Error> {
     let outcomes = admin.alter_partition_reassignments(moves.iter().map(|it| (it.key.clone(), None))).await;
+    let mut ended = Vec::new();
     for (key, outcome) in outcomes {
         match outcome {
             Err(error) if error.code() == Some(ErrorCode::NoReassignmentInProgress) || is_deleted(&error) => {
-                moves.retain(|it| it.key != key);
+                ended.push(key);
             }
             Err(error) => return Err(about(error, format!("cannot cancel the move of {key}"))),
             Ok(()) => {}
         }
     }
+
+    // Such a move has completed, or the balancer was first to cancel it when its drain ended. The replicas show which,
+    // but a broker's metadata may lag behind the controller.
+    let mut now = describe(admin, &ended).await;
+    for _ in 0..METADATA_RETRIES {
+        let is_stale = |it: &Move| now.get(&it.key).is_some_and(|now| ![&it.from, &it.to].contains(&&now.replicas));
+        if !moves.iter().any(is_stale) {
+            break;
+        }
+        tokio::time::sleep(METADATA_INTERVAL).await;
+        now = describe(admin, &ended).await;
+    }
+    moves.retain(|it| !ended.contains(&it.key) || now.get(&it.key).is_some_and(|now| now.replicas == it.to));
     Ok(())
+}
+
+/// Omits the partitions that cannot be described.
+async fn describe(admin: &Admin, keys: &[TopicPartition]) -> BTreeMap<TopicPartition, PartitionDescription> {
+    let mut described = BTreeMap::new();
+    if keys.is_empty() {
+        return described;
+    }
+    let topics = admin.describe_topics(BTreeSet::from_iter(keys.iter().map(|it| &*it.topic))).await;
+    for key in keys {
+        let Some(Ok(topic)) = topics.get(&*key.topic) else { continue };
+        if let Some(partition) = topic.partitions.iter().find(|it| it.partition == key.partition) {
+            described.insert(key.clone(), partition.clone());
+        }
+    }
+    described
 }
 
 fn about(error: AdminError, subject: String) -> Error {
