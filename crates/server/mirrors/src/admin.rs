@@ -58,6 +58,7 @@ impl Mirrors {
         let mut response = MirrorResponse::default();
         match request.action.as_str() {
             "origins" => response.mirrors.push(self.origins(name)),
+            "passwords" => response.mirrors.push(self.describe_passwords(request)),
             "describe" if name.is_empty() => {
                 let names: Vec<Str> = view.image.mirrors().map(|it| it.0.into()).collect();
                 let described: Vec<_> = names.iter().map(|name| self.describe(name)).collect();

@@ -1,5 +1,5 @@
-//! Finds the topics and permissions that only this cluster has. On the way back, an operator has usually deleted or
-//! revoked them on the standby, and a switch would bring them back. They may also be this cluster's own, which the
+//! Finds the topics, users and permissions that only this cluster has. On the way back, an operator has usually deleted
+//! or revoked them on the standby, and a switch would bring them back. They may also be this cluster's own, which the
 //! mirror cannot determine. So each text has a command that removes the item, and a setting that keeps it.
 
 use std::collections::BTreeSet;
@@ -11,7 +11,7 @@ use super::acls::{self, Fields, covered};
 use super::settings::{LOCAL_PRINCIPALS, MirrorSettings};
 use super::source::{self, Source, SourceTopics};
 use super::view::View;
-use super::{Mirrors, Result, patterns, switched};
+use super::{Mirrors, Result, passwords, patterns, switched};
 
 /// The topics or ACLs that one response names.
 const MAX_NAMED: usize = 20;
@@ -39,6 +39,53 @@ pub(super) fn describe_topics(view: &View, names: &[Str], mirror_exists: bool) -
         )
     });
     limited(texts, "topics")
+}
+
+/// Why a user's password should not be in this cluster, and the command that deletes it.
+pub(super) fn describe_deleted_user(user: &str) -> String {
+    format!("user {user} was deleted at the source, but still has a password here: run {}", deletion_of(user))
+}
+
+/// Describes the users whose deletion at the source the mirror has seen. A stopped mirror cannot be altered.
+pub(super) fn deleted_users(view: &View, may_alter: bool) -> Vec<Str> {
+    let texts = passwords::deleted_users(view).into_iter().map(|user| {
+        let text = describe_deleted_user(&user);
+        if may_alter { format!("{text}; to keep it, {}", keeping_user(view, &user)) } else { text }
+    });
+    limited(texts, "users")
+}
+
+/// Describes the other users that have a password only here. No mirror ran while the source had taken over.
+pub(super) async fn extra_users(source: &mut Source, view: &View) -> Result<Vec<Str>> {
+    let deleted = passwords::deleted_users(view);
+    let mut users = passwords::local_users(&view.image);
+    users.retain(|user| !deleted.contains(user) && !source.settings.local_principals.matches(&format!("User:{user}")));
+    if users.is_empty() {
+        return Ok(Vec::new());
+    }
+    let Some(at_source) = passwords::read(source).await? else {
+        let cause =
+            "cannot check for deleted users: grant the mirror's principal Describe on the cluster at the source";
+        return Ok(vec![format!("{cause}; to skip that, {}", add_pattern(view, true, LOCAL_PRINCIPALS, ".*")).into()]);
+    };
+
+    let texts = users.iter().filter(|user| !at_source.contains_key(*user)).map(|user| {
+        format!(
+            "user {user} has a password only here: if it was deleted at the source, run {}; to keep it, {}",
+            deletion_of(user),
+            keeping_user(view, user)
+        )
+    });
+    Ok(limited(texts, "users"))
+}
+
+fn deletion_of(user: &str) -> String {
+    let separator = if user.starts_with('-') { "-- " } else { "" };
+    format!("`vltava users delete {separator}{}`", quoted(user))
+}
+
+fn keeping_user(view: &View, user: &str) -> String {
+    add_pattern(view, true, LOCAL_PRINCIPALS, &patterns::literal(&format!("User:{user}")))
 }
 
 impl Mirrors {

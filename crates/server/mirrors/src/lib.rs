@@ -3,7 +3,7 @@
 //! ```text
 //!  every leader:     assign ─▶ fetcher (one for each source broker) ─▶ copy ─▶ holes, writes
 //!                    gaps ─▶ compare ─▶ committed
-//!  one coordinator:  sync ─▶ topics, configs, offsets, acls       switch ─▶ seals, and ends rewinds
+//!  one coordinator:  sync ─▶ topics, configs, offsets, acls, passwords       switch ─▶ seals, and ends rewinds
 //!  any broker:       admin ─▶ describe, promote, failback, rejoin        watch ─▶ conditions
 //! ```
 //!
@@ -37,6 +37,7 @@ mod local;
 mod local_groups;
 mod not_carried;
 mod offsets;
+mod passwords;
 mod patterns;
 mod process_login;
 mod promote;

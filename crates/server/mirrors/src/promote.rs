@@ -18,7 +18,8 @@ use super::source::{EARLIEST, Source};
 use super::sync::{LAST_CONTACT_TIMEOUT, last_round, same_topics};
 use super::view::{LocalTopic, PAUSED, STOPPED, View, entry, names_of, of_topics, offset_entries, removal, setting};
 use super::{
-    Key, Mirrors, Result, acls, cleanup, failback, gaps, invalid, leftovers, rejoin, source_groups, topics, uncopied,
+    Key, Mirrors, Result, acls, cleanup, failback, gaps, invalid, leftovers, passwords, rejoin, source_groups, topics,
+    uncopied,
 };
 
 /// How long one request waits for the topics to become writable.
@@ -100,7 +101,9 @@ impl Mirrors {
                     format!("topic {name} has failed, so it may lack more of the source's records than its lag shows");
                 response.notes.push(note.into());
             }
+            response.notes.extend(passwords::doubts(&view));
             if !is_planned {
+                response.notes.extend(leftovers::deleted_users(&view, false));
                 response.notes.extend(selection.pending(&view).iter().filter_map(gaps::warning));
                 response
                     .notes
@@ -239,6 +242,7 @@ impl Mirrors {
         let listed = topics.clone();
         topics.retain(|name, _| selection.includes(name));
         let problems = self.follow_source(source, view, &topics, true).await?;
+        Box::pin(self.follow_users(source, view)).await?;
         self.store_uncopied(view, &listed, &problems).await?;
         self.store_unmatched(view, "topics.include", &source.unmatched).await?;
         blockers.extend(problems.into_iter().map(|it| it.text));
@@ -321,7 +325,9 @@ impl Mirrors {
         left: &[Str],
         response: &mut MirrorResponse,
     ) -> Result<()> {
+        response.blockers.extend(leftovers::deleted_users(view, true));
         if failback::is_failback(source, view, &self.parts.cluster_id).await? {
+            response.blockers.extend(leftovers::extra_users(source, view).await?);
             response.blockers.extend(leftovers::describe_topics(view, left, true));
             response.blockers.extend(self.extra_permissions(source, view, names_of(pending)).await?);
         } else if source.settings.copies_acls {

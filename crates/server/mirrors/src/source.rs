@@ -35,6 +35,8 @@ pub(super) struct Source {
     pub(super) any: Address,
     /// The patterns that matched none of its topics when they were last listed, with their keys.
     pub(super) unmatched: Vec<(&'static str, Str)>,
+    /// Whether it had the owners' topic when its topics were last listed.
+    pub(super) has_owners: bool,
     /// See [`super::configs::take_warnings`].
     pub(super) config_warnings: BTreeMap<String, Str>,
 }
@@ -84,6 +86,7 @@ impl Source {
             turn: 0,
             any,
             unmatched: Vec::new(),
+            has_owners: false,
             config_warnings: BTreeMap::new(),
         }
     }

@@ -21,7 +21,7 @@ use super::local::{CLAMP, COMMIT, STATUS};
 use super::source::{self, Source, SourceTopics};
 use super::view::{ACTIVE, LocalTopic, STOPPED, View, entry, of_topics, offset_entries};
 use super::watch::{About, Problem};
-use super::{Key, Mirrors, Result, Running, acls, source_groups, tombstones, topics, uncopied};
+use super::{Key, Mirrors, Result, Running, acls, passwords, source_groups, tombstones, topics, uncopied};
 
 /// ACLs are compared in one of this many rounds.
 const ROUNDS_PER_FULL: u64 = 6;
@@ -173,6 +173,10 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
         let known = &mut running.sync.lock().source_ends;
         known.retain(|key, _| view.topics.contains_key(&key.0));
         known.extend(ends);
+    }
+    // The source logs each request that it denies.
+    if scope == Scope::All || !passwords::is_unlisted(&view) {
+        Box::pin(mirrors.follow_users(source, &mut view)).await?;
     }
     mirrors.watch_tombstones(source, &mut view).await?;
     // The topics that remain suspended are reported, and must not stop the others.

@@ -42,6 +42,7 @@ impl Plan {
 /// The source's topics that the mirror has or selects.
 pub(super) async fn list(source: &mut Source, view: &View) -> Result<SourceTopics> {
     let mut topics = source.metadata(None).await?;
+    source.has_owners = topics.contains_key(super::passwords::OWNERS_TOPIC);
     // A pattern has done its job if the source has deleted the topic since.
     let names = topics.keys().filter(|name| !name.starts_with("__")).chain(view.topics.keys());
     source.unmatched = source.settings.unmatched_topics(&names.collect::<Vec<_>>(), view.image.topic_names());

@@ -14,8 +14,9 @@ use types::{ErrorCode, Str};
 use super::describe::describe_topic;
 use super::gather::Gathered;
 use super::patterns::literal;
+use super::settings::LOCAL_PRINCIPALS;
 use super::view::{ACTIVE, FAILED_MS, LocalTopic, PAUSED, PAUSED_MS, STOPPED, View};
-use super::{Mirrors, Running, cleanup, gaps, holes, rejoin, uncopied};
+use super::{Mirrors, Running, cleanup, gaps, holes, leftovers, passwords, rejoin, uncopied};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A longer lag is a warning.
@@ -172,6 +173,13 @@ impl Found<'_> {
             lasting.push(since(rehearsal, topic.stored.text(key::COMPLETE_MS)));
         }
         lasting.extend(suspensions(view));
+        // After the switch, this cluster's users are its own. The switch has named these.
+        for user in passwords::deleted_users(view).iter().filter(|_| view.state() != STOPPED) {
+            let principal = format!("User:{user}");
+            let setting = format!("{LOCAL_PRINCIPALS}+={}", literal(&principal));
+            let deleted = MIRROR_SYNC.because(leftovers::describe_deleted_user(user)).mirror(&view.name);
+            lasting.push(altering(deleted.key(principal), &setting, "keep the user"));
+        }
         for (key, pattern) in uncopied::patterns(view).filter(|_| view.state() != STOPPED) {
             let unmatched = MIRROR_PATTERN_UNMATCHED.because(uncopied::pattern_warning(key, pattern));
             let unmatched = unmatched.mirror(&view.name).key(format!("{key}={pattern}"));

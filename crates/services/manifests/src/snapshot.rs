@@ -55,8 +55,12 @@ pub struct Snapshot {
     pub(crate) caller: Option<Caller>,
     /// Read only for users.
     pub(crate) cluster_id: String,
-    /// Whether the claims of another cluster are known not to have come through a mirror. Read only for passwords.
-    pub(crate) is_restored: bool,
+    /// What a mirror has seen of the passwords that were set in its source. It may know nothing of a user.
+    pub(crate) at_source: BTreeMap<ObjectId, AtSource>,
+    /// Whether a restore or a mirror has left out the claims of the former cluster. Read only for passwords.
+    pub(crate) may_lack_claims: bool,
+    /// Whether the request's owner has a claim on any user.
+    pub(crate) owner_has_users: bool,
     pub(crate) connect_url: Option<String>,
     /// The URLs under which the owner has first recorded that worker's cluster.
     pub(crate) first_connect_urls: BTreeSet<String>,
@@ -84,6 +88,16 @@ impl Snapshot {
             Kind::Connector => claim.identity.is_empty() || self.is_in_this_cluster(claim),
         }
     }
+}
+
+/// The last known state of a password that an owner has set in the source of a mirror.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AtSource {
+    /// The source still had it, and nobody has changed the user's password in this cluster since.
+    Intact,
+    /// The source had one that was set by hand.
+    Replaced,
+    Deleted,
 }
 
 /// Follows the cluster's id in a user's claim if the password came from a Secret that the operator does not write.

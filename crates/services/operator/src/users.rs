@@ -51,7 +51,7 @@ impl<'a> Secrets<'a> {
         let stored = UserSecret::new(username, &name, existing.clone());
         let is_generated = requested.is_none() && value_of(&stored.secret, "password").is_none();
         let password = UserSecret::new(username, &name, existing.clone()).ensure_password(requested)?;
-        user.password = Some(if is_generated {
+        let desired = if is_generated {
             Password::generated(password.clone(), &name)
         } else if stored.had_other_password(&password) {
             Password::replacing(password.clone())
@@ -59,7 +59,12 @@ impl<'a> Secrets<'a> {
             Password::provided(password.clone())
         } else {
             password.as_str().into()
-        });
+        };
+
+        // A resource that was restored from a backup has lost its status, but not its Secret.
+        let has_own_secret = existing.is_some() && !stored.is_foreign;
+        let was_applied = has_own_secret || !text(&resource["status"]["secret"]).is_empty();
+        user.password = Some(if was_applied { desired.of_applied_user() } else { desired });
         Ok(Draft { name, existing, password: Some(password) })
     }
 

@@ -54,7 +54,7 @@ kinds! {
         .after_seconds(5);
 
     /// A mirror cannot copy configs, group offsets or ACLs, cannot check for missed tombstones, or has suspended
-    /// retention after a failover.
+    /// retention after a failover. Or a user that its source has deleted still has a password here.
     MIRROR_SYNC = Kind::warning("mirror-sync")
         .with_stopgap()
         .problem("mirror {mirror} cannot follow its source completely")

@@ -4,6 +4,7 @@ mod caller;
 mod connect;
 mod execute;
 mod export;
+mod former_passwords;
 mod owners;
 mod passwords;
 mod read_topics;
@@ -99,7 +100,7 @@ impl Cluster {
             self.read_topic_details(request, &mut snapshot).await;
             self.read_named_users(&names(Kind::User), &mut snapshot).await;
             if !snapshot.cluster_id.is_empty() {
-                self.read_origin_of_claims(&mut snapshot).await;
+                self.read_former_passwords(request, &mut snapshot).await;
             }
             self.read_super_users(&names(Kind::User), &mut snapshot).await;
             self.read_mapped_users(request, &mut snapshot).await;

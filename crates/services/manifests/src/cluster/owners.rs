@@ -8,8 +8,8 @@ use vltava_client::{AdminError, ConfigResource, Execution, NewTopic, Producer, P
 
 use super::{Boxed, Cluster, Observer};
 use crate::plan::owned_by;
-use crate::snapshot::{CLEANUP_POLICY, FORMER_IDS, PROTECTION};
-use crate::{Claim, Credential, Kind, OWNERS_TOPIC, ObjectId, Ownership, Plan, Presence, Problem, Snapshot, Step};
+use crate::snapshot::{CLEANUP_POLICY, PROTECTION};
+use crate::{Claim, Credential, Kind, OWNERS_TOPIC, ObjectId, Ownership, Plan, Presence, Problem, Step};
 
 const MAX_REPLICAS: usize = 3;
 
@@ -182,18 +182,6 @@ impl Cluster {
             delivery.await.map_err(failed)?;
         }
         Ok(())
-    }
-
-    /// Finds out whether the claims on another cluster's passwords have come with a restore. Only the copies of mirrors
-    /// have former topic ids.
-    pub(super) async fn read_origin_of_claims(&self, snapshot: &mut Snapshot) {
-        let mut claims = snapshot.claims.iter().filter(|(_, claim)| claim.credential == Some(Credential::Password));
-        if claims.all(|(id, claim)| snapshot.is_about(claim, id)) {
-            return;
-        }
-        let described = self.describe_configs(vec![ConfigResource::topic(OWNERS_TOPIC)]).await;
-        let mut configs = described.into_values().flatten();
-        snapshot.is_restored = configs.any(|entries| entries.iter().all(|it| it.name != FORMER_IDS));
     }
 
     /// Fails the selected steps whose objects have changed their owners since the snapshot. A question on a terminal or

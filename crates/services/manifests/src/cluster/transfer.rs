@@ -1,7 +1,8 @@
 //! Gives objects to another owner, without a change to the objects.
 
+use super::former_passwords::has_foreign_password;
 use super::{Boxed, Cluster};
-use crate::snapshot::cluster_id_of;
+use crate::snapshot::AtSource;
 use crate::{Claim, Credential, Kind, ObjectId, Presence, Problem, Snapshot, Transfer};
 
 impl Cluster {
@@ -32,7 +33,9 @@ impl Cluster {
             if transfer == Transfer::Forced {
                 snapshot.cluster_id.clone_from(&cluster_id);
                 snapshot.claims = self.known_claims(Some(ids.iter().collect()));
-                self.read_origin_of_claims(&mut snapshot).await;
+                let users: Vec<ObjectId> =
+                    ids.iter().filter(|id| has_foreign_password(id, &snapshot)).cloned().collect();
+                self.ask_mirror(&users, &mut snapshot).await?;
             }
 
             // A super user may have no credential or ACL, and a forced transfer is how an owner gets it.
@@ -61,7 +64,7 @@ impl Cluster {
                     claim.identity = copy.id.to_string();
                 }
                 if id.kind == Kind::User && transfer == Transfer::Forced {
-                    accept_user(&mut claim, &snapshot, records_ids);
+                    accept_user(&mut claim, id, &snapshot, records_ids);
                 }
 
                 // The new claim has the old one's rank, and comes first. So the object is never without an owner.
@@ -94,16 +97,17 @@ impl Cluster {
 }
 
 /// Only a user that is named by itself may get a removed credential back.
-fn accept_user(claim: &mut Claim, snapshot: &Snapshot, is_named: bool) {
-    // A mirror copies claims, but no passwords. A restore has both, so a missing password was deleted.
-    let is_of_other_cluster = !claim.identity.is_empty() && cluster_id_of(claim) != snapshot.cluster_id;
-    let is_copied = is_of_other_cluster && !snapshot.is_restored;
-    claim.credential.take_if(|it| match it {
-        Credential::Password => is_named || is_copied,
+fn accept_user(claim: &mut Claim, id: &ObjectId, snapshot: &Snapshot, is_named: bool) {
+    let at_source = snapshot.at_source.get(id).copied();
+    claim.credential.take_if(|credential| match credential {
+        Credential::Password => is_named || at_source == Some(AtSource::Intact),
         Credential::RemovedCertificate => is_named,
         Credential::Certificate => false,
     });
-    claim.identity.clone_from(&snapshot.cluster_id);
+    // The source's id lets the next run find out again what has happened to the password there.
+    if claim.credential != Some(Credential::Password) || at_source.is_none() {
+        claim.identity.clone_from(&snapshot.cluster_id);
+    }
 }
 
 #[cfg(test)]
@@ -111,13 +115,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn restored_claim_forgets_its_password_only_if_the_user_is_named() {
-        for (is_restored, is_named, is_kept) in [(true, false, true), (true, true, false), (false, false, false)] {
-            let snapshot = Snapshot { cluster_id: "new".to_owned(), is_restored, ..Snapshot::default() };
-            let credential = Some(Credential::Password);
-            let mut claim = Claim { identity: "old".to_owned(), credential, ..Claim::default() };
-            accept_user(&mut claim, &snapshot, is_named);
-            assert_eq!(claim.credential.is_some(), is_kept, "restored: {is_restored}, named: {is_named}");
+    fn claim_forgets_its_password_only_if_that_is_intact_or_the_user_is_named() {
+        let id = ObjectId::new(Kind::User, "User:a");
+        for at_source in [None, Some(AtSource::Intact), Some(AtSource::Replaced), Some(AtSource::Deleted)] {
+            for is_named in [false, true] {
+                let mut snapshot = Snapshot { cluster_id: "new".to_owned(), ..Snapshot::default() };
+                snapshot.at_source.extend(at_source.map(|state| (id.clone(), state)));
+                let credential = Some(Credential::Password);
+                let mut claim = Claim { identity: "old".to_owned(), credential, ..Claim::default() };
+                accept_user(&mut claim, &id, &snapshot, is_named);
+
+                let is_forgotten = is_named || at_source == Some(AtSource::Intact);
+                assert_eq!(claim.credential.is_none(), is_forgotten, "{at_source:?}, named: {is_named}");
+            }
         }
     }
 }

@@ -13,15 +13,17 @@ pub struct Password {
     pub(crate) is_new: bool,
     /// Whether it is from a Secret with the user's name that something other than the operator writes.
     pub(crate) is_provided: bool,
+    /// Whether the operator has applied the user's resource before, perhaps to another cluster.
+    pub(crate) is_of_applied_user: bool,
 }
 
 impl Password {
     pub(crate) const UNKNOWN: Password =
-        Password { text: None, generated_for: None, is_new: false, is_provided: false };
+        Password { text: None, generated_for: None, is_new: false, is_provided: false, is_of_applied_user: false };
 
     /// A new password, which is to be stored in this Secret.
     pub fn generated(text: String, secret: &str) -> Password {
-        Password { text: Some(text), generated_for: Some(secret.to_owned()), is_new: true, is_provided: false }
+        Password { text: Some(text), generated_for: Some(secret.to_owned()), is_new: true, ..Password::UNKNOWN }
     }
 
     /// A password that replaces another one in the user's Secret.
@@ -32,6 +34,12 @@ impl Password {
     /// A password from a Secret that belongs to something else. No generated one replaces it while that is absent.
     pub fn provided(text: String) -> Password {
         Password { text: Some(text), is_provided: true, ..Password::UNKNOWN }
+    }
+
+    /// The same password, for a user that has had one before. That matters if the cluster has lost its owners.
+    #[must_use]
+    pub fn of_applied_user(self) -> Password {
+        Password { is_of_applied_user: true, ..self }
     }
 }
 

@@ -64,7 +64,7 @@ pub(super) fn privilege(id: &ObjectId, state: &UserState, all: &Snapshot) -> Opt
 }
 
 /// The operator has no such flag, so the first remedy works for both.
-fn how_to_force(id: &ObjectId, request: &Request) -> String {
+pub(super) fn how_to_force(id: &ObjectId, request: &Request) -> String {
     match request.owner {
         Some(_) => {
             format!("if this is meant, first run {}, or give that flag to `vltava apply`", forcing_command(id, request))

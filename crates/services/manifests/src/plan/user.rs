@@ -7,8 +7,10 @@ use vltava_client::ScramMechanism;
 
 use super::{Action, Ownership, Request, Step, doubt, guards, keep_unapplied};
 use crate::document::{QUOTAS, acl};
-use crate::snapshot::{PROVIDED, UserState};
-use crate::{Authentication, Claim, Credential, Document, ObjectId, Password, Problem, Snapshot, Spec, User};
+use crate::snapshot::{AtSource, PROVIDED, UserState};
+use crate::{
+    Authentication, Claim, Credential, Document, OWNERS_TOPIC, ObjectId, Password, Problem, Snapshot, Spec, User,
+};
 
 /// An owner sets passwords with the first of these iteration counts, and earlier versions with any. The default is 4096,
 /// so a password that was set by hand shows by its count.
@@ -192,10 +194,12 @@ fn track_credential(
     let has_password = state.mechanisms.contains(&ScramMechanism::Sha512);
     let password = desired.password.as_ref().filter(|_| desired.authentication == Some(Authentication::Scram));
 
-    // A mirror copies claims, but no passwords. A restore has both.
+    // A claim from another cluster counts like any other, unless a mirror vouches for its password.
     let is_copied = claim.is_some_and(|claim| !snapshot.is_about(claim, id));
-    let is_renewed = (!has_password || is_set_by_hand(state)) && password.is_some_and(|it| it.is_new);
-    if (is_copied && !snapshot.is_restored) || is_renewed || !step.change.user.revoked.is_empty() {
+    let at_source = snapshot.at_source.get(id).copied();
+    let is_changed = !has_password || is_set_by_hand(state) || at_source.is_some();
+    let is_renewed = is_changed && password.is_some_and(|it| it.is_new);
+    if at_source == Some(AtSource::Intact) || is_renewed || !step.change.user.revoked.is_empty() {
         recorded.take_if(|it| *it == Credential::Password);
     }
 
@@ -206,11 +210,30 @@ fn track_credential(
         }
         // A dry run without the password cannot tell whether the Secret already has the one that was set by hand.
         let is_known = password.is_some_and(|it| it.text.is_some());
-        if !has_password {
-            reject_former_password(step, id, if is_copied { "probably deleted" } else { "deleted" }, desired, request);
-        } else if is_replaced && is_known {
-            reject_former_password(step, id, "replaced", desired, request);
+        let event = match at_source {
+            Some(AtSource::Deleted) => Some("was deleted by hand in the mirror's source"),
+            Some(AtSource::Replaced) => Some("was replaced by hand in the mirror's source"),
+            _ if !has_password && is_copied => Some("may have been deleted by hand around a failover or a restore"),
+            _ if !has_password => Some("was deleted by hand"),
+            _ if is_replaced && is_known => Some("was replaced by hand"),
+            _ => None,
+        };
+        if let Some(event) = event {
+            reject_former_password(step, id, event, desired, request);
         }
+    }
+
+    // Without its claim, a user whose password was deleted looks like a new one. But it leaves its ACLs and quotas
+    // behind, and an owner's first users after the loss are probably its old ones.
+    let was_applied = password.is_some_and(|it| it.is_of_applied_user);
+    let may_be_former = was_applied || *state != UserState::default() || !snapshot.owner_has_users;
+    let is_unrecorded = snapshot.may_lack_claims && request.owner.is_some() && claim.is_none() && may_be_former;
+    if is_unrecorded && !has_password && password.is_some_and(|it| !it.is_new) && !request.force_adoption {
+        let cause = format!("a restore or a mirror has left out the records of {OWNERS_TOPIC}");
+        let remedy = guards::how_to_force(id, request);
+        step.reject(format!(
+            "{cause}, so its Secret may have a password that was deleted by hand; make sure that it has not; {remedy}"
+        ));
     }
 
     let change = &mut step.change.user;
@@ -222,7 +245,7 @@ fn track_credential(
     }
 }
 
-/// `event` is what a person has done to the password that the owner had set.
+/// `event` is what has happened to the password that the owner had set. It continues "its password".
 fn reject_former_password(step: &mut Step, id: &ObjectId, event: &str, desired: &User, request: &Request) {
     let is_provided = desired.password.as_ref().is_some_and(|it| it.is_provided);
     let remedy = match &desired.password_from {
@@ -234,7 +257,7 @@ fn reject_former_password(step: &mut Step, id: &ObjectId, event: &str, desired: 
         None => "make sure that its Secret has a new one; if this stays, run".into(),
     };
     let command = guards::forcing_command(id, request);
-    let message = format!("its password was {event} by hand, and may have leaked; {remedy} {command}");
+    let message = format!("its password {event}, and may have leaked; {remedy} {command}");
     // A broker may not have the credential yet.
     step.fail(Problem { is_stale: true, ..Problem::new(message) });
 }

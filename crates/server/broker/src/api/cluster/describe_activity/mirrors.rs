@@ -89,7 +89,7 @@ async fn administer(context: &Context, request: &DescribeActivityRequest) -> Res
 
 /// `None` if the history does not take the request.
 fn begin_change(context: &Context, request: &MirrorRequest) -> Option<PendingChanges> {
-    let only_reads = request.dry_run || matches!(request.action.as_str(), "describe" | "origins");
+    let only_reads = request.dry_run || matches!(request.action.as_str(), "describe" | "origins" | "passwords");
     let mut pending = (context.keeps_history() && !only_reads).then(|| context.begin_changes())??;
     let change = pending.change("", shortened(&request.action), kind::MIRROR, &request.name)?;
 
@@ -106,7 +106,8 @@ fn begin_change(context: &Context, request: &MirrorRequest) -> Option<PendingCha
 }
 
 async fn perform(context: &Context, request: &MirrorRequest) -> Result<MirrorResponse, Refusal> {
-    let operation = if request.action == "describe" { Operation::Describe } else { Operation::Alter };
+    let only_describes = matches!(request.action.as_str(), "describe" | "passwords");
+    let operation = if only_describes { Operation::Describe } else { Operation::Alter };
     if request.action != "origins" && !context.allows(operation, Resource::CLUSTER) {
         return Err(Refusal::new(
             ErrorCode::ClusterAuthorizationFailed,
