@@ -100,6 +100,9 @@ const CANARIES: &[Canary] = &[
     ("epoch-not-bumped", "transactions", "coordinator", ""),
     // Elections.
     ("elects-without-comparing", "simulation", "simulation", "scenarios::best_log::no_mix_of_outages"),
+    ("election-forgets-holders", "simulation", "simulation", "reconfiguration::no_change"),
+    ("raise-not-announced", "simulation", "simulation", "reconfiguration::late_leaders"),
+    ("isr-shrinks-before-raise", "simulation", "simulation", "reconfiguration::late_leaders"),
     // The whole node in a simulation, with its clients.
     ("dedup-window-of-four", "simulation", "simulation", "scenarios::new_leader_recognizes"),
     ("fence-skipped", "simulation", "simulation", SIMULATION),

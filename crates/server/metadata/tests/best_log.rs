@@ -221,3 +221,114 @@ fn a_longer_log_that_has_missed_a_deletion_is_elected_uncleanly() {
     }
     assert_eq!(outcome(&cluster), ("leader 1 isr [1] elr []".to_owned(), true));
 }
+
+fn set_min_in_sync(cluster: &mut Cluster, value: &str) {
+    cluster.set_config(ConfigResource::topic("t"), "min.insync.replicas", Some(value)).expect("a valid value");
+}
+
+fn set_elr_level(cluster: &mut Cluster, level: i16) {
+    let upgrade_type = if level > 0 { UpgradeType::Upgrade } else { UpgradeType::SafeDowngrade };
+    let feature = metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION.into();
+    let updates = vec![FeatureUpdate { feature, level, upgrade_type }];
+    let answer = cluster.ask(Command::UpdateFeatures(UpdateFeatures { updates, validate_only: false }));
+    assert_eq!(answer, Answer::UpdateFeatures(Ok(())));
+}
+
+/// Registers another process of a fenced broker after an unclean shutdown.
+fn restart(cluster: &mut Cluster, broker: NodeId, has_new_disk: bool) {
+    cluster.pass(10_000);
+    let mut registration = cluster.registration(broker, 1);
+    registration.features.push(LogReport::feature());
+    if has_new_disk {
+        registration.log_dirs = vec![directory(broker, 7)];
+    }
+    let answer = cluster.ask(Command::RegisterBroker(registration));
+    assert!(matches!(answer, Answer::RegisterBroker(Ok(_))), "{answer:?}");
+}
+
+/// The leader after broker 1 has returned with a new disk, and the others with logs that may have lost records.
+fn leader_without_first_disk(mut cluster: Cluster) -> NodeId {
+    cluster.fail_over();
+    restart(&mut cluster, 1, true);
+    report(&mut cluster, 1, Doubtful, [-1, 0, 0, 0], &[]);
+    (2..=3).for_each(|broker| report(&mut cluster, broker, Doubtful, [0, 0, 5, 5], &[]));
+    cluster.partition("t", 0).leader
+}
+
+/// Broker 1 leads alone. Broker 2 was the last to leave the ISR.
+fn with_lone_leader(min_in_sync: &str) -> Cluster {
+    let mut cluster = cluster(min_in_sync);
+    // It has two directories, so the controller has assigned none.
+    let topics = vec![TopicAssignment { topic_id: cluster.image().topic_id("t").unwrap(), partitions: vec![0] }];
+    let directories = vec![DirectoryAssignment { directory: directory(1, 0), topics }];
+    let assignment = AssignReplicasToDirs { broker_id: 1, broker_epoch: cluster.epoch(1), directories };
+    cluster.ask(Command::AssignReplicasToDirs(assignment));
+
+    [3, 2].into_iter().for_each(|broker| drop(cluster.fence(broker)));
+    cluster
+}
+
+#[test]
+fn election_waits_for_a_disk_that_could_commit_alone_whatever_the_setting_is_now() {
+    for (values, leader) in [(&["1", "2"][..], -1), (&["2", "1", "2"], -1), (&["2", "3"], 2), (&["2"], 2)] {
+        for has_elr in [true, false] {
+            let mut cluster = with_lone_leader(values[0]);
+            set_elr_level(&mut cluster, has_elr.into());
+            values.iter().for_each(|value| set_min_in_sync(&mut cluster, value));
+            cluster.fence(1);
+            restart(&mut cluster, 2, false);
+            assert_eq!(leader_without_first_disk(cluster), leader, "{values:?} {has_elr}");
+        }
+    }
+}
+
+#[test]
+fn replica_that_fetches_to_a_new_disk_is_no_holder() {
+    let mut cluster = with_lone_leader("2");
+    let mut registration = cluster.registration(2, 1);
+    registration.features.push(LogReport::feature());
+    cluster.ask(Command::RegisterBroker(registration.clone()));
+    assert_eq!(cluster.partition("t", 0).ineligible_holders, [2]);
+
+    registration.log_dirs = vec![directory(2, 7)];
+    cluster.ask(Command::RegisterBroker(registration));
+    assert!(cluster.partition("t", 0).ineligible_holders.is_empty());
+}
+
+#[test]
+fn unregistering_the_only_holder_elects_no_other_replica() {
+    let mut cluster = with_lone_leader("1");
+    cluster.ask(Command::UnregisterBroker(1));
+    (2..=3).for_each(|broker| report(&mut cluster, broker, Doubtful, [0, 0, 5, 5], &[]));
+    assert_eq!(cluster.partition("t", 0).leader, -1);
+    cluster.elect(ElectionType::Unclean, "t", 0).unwrap();
+    assert_eq!(cluster.partition("t", 0).leader, 2);
+}
+
+#[test]
+fn partition_without_a_leader_keeps_its_eligible_replicas() {
+    let mut cluster = after_outage();
+    for value in ["3", "1"] {
+        set_min_in_sync(&mut cluster, value);
+        assert_eq!(cluster.told("t", 0), "leader -1 isr [] elr [2, 3]");
+    }
+}
+
+#[test]
+fn replica_does_not_stay_eligible_while_the_feature_is_off() {
+    let mut cluster = with_lone_leader("2");
+    set_elr_level(&mut cluster, 0);
+    set_min_in_sync(&mut cluster, "1");
+    set_elr_level(&mut cluster, 1);
+    cluster.fence(1);
+    assert_eq!(cluster.told("t", 0), "leader -1 isr [] elr [1]");
+}
+
+#[test]
+fn cancellation_without_a_leader_removes_no_holder() {
+    let mut cluster = cluster_with(&[1], "2");
+    cluster.reassign("t", 0, Some(&[2, 3])).unwrap();
+    cluster.alter_isr("t", 0, &[1, 2]).unwrap();
+    (1..=2).for_each(|broker| drop(cluster.fence(broker)));
+    assert_eq!(code(cluster.reassign("t", 0, None)), types::ErrorCode::InvalidReplicaAssignment);
+}

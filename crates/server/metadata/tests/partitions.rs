@@ -43,18 +43,19 @@ fn alter(cluster: &mut Cluster, change: impl FnOnce(&mut AlterPartition)) -> Res
 #[test]
 fn a_leader_shrinks_and_grows_its_isr() {
     let mut cluster = three(PLAIN);
+    assert_eq!(cluster.partition("t", 0).partition_epoch, 1, "min.insync.replicas was raised");
     let shrunk = cluster.alter_isr("t", 0, &[1, 3]).expect("it may");
     let expected = PartitionState {
         leader: 1,
         leader_epoch: 0,
-        partition_epoch: 1,
+        partition_epoch: 2,
         isr: vec![1, 3],
         leader_recovery_state: LeaderRecoveryState::Recovered,
     };
     assert_eq!(shrunk, expected);
     let same = cluster.alter_isr("t", 0, &[1, 3]).expect("it may");
     assert_eq!(same, expected, "nothing changes, nothing is written");
-    assert_eq!(cluster.alter_isr("t", 0, &[1, 2, 3]).expect("it may").partition_epoch, 2);
+    assert_eq!(cluster.alter_isr("t", 0, &[1, 2, 3]).expect("it may").partition_epoch, 3);
 }
 
 #[test]
@@ -245,13 +246,15 @@ fn last_known_leader_leads_when_no_replica_is_eligible() {
 }
 
 #[test]
-fn a_change_of_min_in_sync_replicas_clears_eligible_replicas() {
+fn replica_stays_eligible_until_min_in_sync_replicas_lets_the_leader_commit_without_it() {
     let mut cluster = three("4.1");
     cluster.fence(3);
     cluster.fence(2);
     assert_eq!(cluster.told("t", 0), "leader 1 isr [1] elr [2]");
-    cluster.set_config(ConfigResource::topic("t"), "min.insync.replicas", Some("3")).expect("it can be set");
-    assert_eq!(cluster.told("t", 0), "leader 1 isr [1] elr []");
+    for (value, expected) in [("3", "elr [2]"), ("2", "elr [2]"), ("1", "elr []"), ("2", "elr []")] {
+        cluster.set_config(ConfigResource::topic("t"), "min.insync.replicas", Some(value)).expect("it can be set");
+        assert_eq!(cluster.told("t", 0), format!("leader 1 isr [1] {expected}"), "{value}");
+    }
 }
 
 #[test]

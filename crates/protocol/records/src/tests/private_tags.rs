@@ -19,6 +19,7 @@ const NUMBERS: &[(u32, &str)] = &[
     (10_004, "ShareDeletedRecords"),
     (10_005, "ShareLoad"),
     (10_006, "ShareDeletedTopics"),
+    (10_007, "IneligibleHolders"),
     (10_010, "LogReport"),
     (10_011, "Fitness"),
     (10_016, "Rebooted"),

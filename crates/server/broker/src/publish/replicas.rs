@@ -90,6 +90,7 @@ impl ReplicaPublisher {
         let deleted = changes.topics.iter().filter(|change| change.event == TopicEvent::Deleted);
         self.delete(deleted.flat_map(|change| self.delete_topic(change.id)).collect());
         self.release_damaged(changes, image);
+        self.raise_min_in_sync(changes, brokers_changed, image, &live);
         for change in changes.topics.iter().filter(|change| change.event != TopicEvent::Deleted) {
             if let Some(topic) = image.topic_by_id(change.id) {
                 let before = before.topic_by_id(change.id).map(Arc::as_ref);
@@ -406,6 +407,25 @@ impl ReplicaPublisher {
                 config.apply_throttles(&partition);
             }
             self.context.activity.flush_rules.raise();
+        }
+    }
+
+    /// One image can hold a new `min.insync.replicas` and a new ISR, and a leader must not commit with the old value of
+    /// one and the new value of the other. So a higher minimum applies before the ISRs change, and a lower one after.
+    fn raise_min_in_sync(&self, changes: &Changes, all: bool, image: &ClusterImage, live: &LiveConfig) {
+        if types::canary::planted("isr-shrinks-before-raise") {
+            return;
+        }
+        let own = changes.configs.iter().filter(|resource| resource.kind == ResourceType::TOPIC);
+        let topics = match all {
+            true => self.partitions.topics(),
+            false => own.filter_map(|resource| self.partitions.topic(&resource.name)).collect(),
+        };
+        for topic in topics {
+            let rules = self.topic_config(topic.name(), live, image).rules;
+            for partition in topic.partitions().iter().filter(|partition| partition.min_in_sync() < rules.min_in_sync) {
+                partition.set_rules(rules.clone());
+            }
         }
     }
 

@@ -2,17 +2,16 @@
 //!
 //! The changes of each resource are applied atomically. A broker config is written even if its value is unchanged,
 //! because the record makes brokers reload the files that the value names (KAFKA-14136). A change of
-//! `min.insync.replicas` invalidates the eligible leader replicas, so the same decision clears them.
+//! `min.insync.replicas` updates the partitions in the same decision (`min_in_sync.rs`).
 
 use std::collections::BTreeSet;
 
-use records::{ClearElrRecord, MetadataRecord, PartitionChangeRecord};
 use types::{ErrorCode, NodeId, Str};
 
-use super::backup_all;
 use super::draft::{Draft, MIN_IN_SYNC_REPLICAS};
+use super::{backup_all, min_in_sync};
 use crate::Refusal;
-use crate::image::{ConfigResource, Configs, NO_LEADER_CHANGE, ResourceType, size};
+use crate::image::{ConfigResource, Configs, ResourceType, size};
 use crate::state::{StateTopic, all_topics};
 
 /// The longest value, in bytes.
@@ -135,16 +134,15 @@ pub(super) fn change(
     if present.is_empty() || changes.iter().any(|(_, value)| value.is_some()) {
         check_existence(draft, resource)?;
     }
-    let mut clears_eligible = false;
+    let before = changes.iter().any(|(name, _)| *name == MIN_IN_SYNC_REPLICAS).then(|| draft.image().clone());
     for (name, value) in changes {
         if resource.kind != ResourceType::BROKER && present.get(&name) == value.as_ref() {
             continue;
         }
-        clears_eligible |= name == MIN_IN_SYNC_REPLICAS;
         draft.push_config(resource, &name, value);
     }
-    if clears_eligible && draft.keeps_eligible_replicas() {
-        clear_eligible_replicas(draft, resource);
+    if let Some(before) = before {
+        min_in_sync::follow_change(draft, &before, resource);
     }
     Ok(())
 }
@@ -165,38 +163,6 @@ pub(super) fn backup_configs(
         return all_topics::kept_configs(&resource.name, present, configs);
     }
     of_state
-}
-
-/// Clears the eligible leader replicas of a topic, or of all topics. A partition with no leader and an empty ISR could
-/// then never recover, so it keeps its last known leader, and its eligible replica if it has exactly one. That is safe:
-/// nothing is committed without a leader, and no other replica is eligible once that one leads.
-fn clear_eligible_replicas(draft: &mut Draft<'_>, resource: &ConfigResource) {
-    let topic_name = if resource.kind == ResourceType::TOPIC { resource.name.clone() } else { Str::EMPTY };
-    let image = draft.image();
-    let topics: Vec<_> = match resource.kind {
-        ResourceType::TOPIC => image.topic(&topic_name).into_iter().collect(),
-        _ => image.topics().collect(),
-    };
-    let partitions =
-        topics.iter().flat_map(|topic| topic.partitions.iter().map(|(number, it)| (topic.id, *number, it)));
-    let mut kept = Vec::new();
-    for (id, number, partition) in partitions.filter(|(.., it)| !it.has_leader() && it.isr.is_empty()) {
-        let single = Some(partition.eligible_leader_replicas.clone()).filter(|eligible| eligible.len() == 1);
-        let last_known = Some(partition.last_known_elr.clone()).filter(|last_known| !last_known.is_empty());
-        if single.is_some() || last_known.is_some() {
-            kept.push(PartitionChangeRecord {
-                partition_id: number,
-                topic_id: id,
-                leader: NO_LEADER_CHANGE,
-                leader_recovery_state: -1,
-                eligible_leader_replicas: single,
-                last_known_elr: last_known,
-                ..Default::default()
-            });
-        }
-    }
-    draft.push(MetadataRecord::ClearElr(ClearElrRecord { topic_name, ..Default::default() }));
-    kept.into_iter().for_each(|record| draft.push(MetadataRecord::PartitionChange(record)));
 }
 
 fn check_kind(resource: &ConfigResource) -> Result<(), Refusal> {

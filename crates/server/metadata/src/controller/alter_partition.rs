@@ -219,7 +219,7 @@ fn check_broker_health(
     let replicas = super::fitness::Replicas::of(draft, topic, partition);
     let mut joining = wanted.isr.iter().map(|it| it.broker_id).filter(|id| !partition.isr.contains(id));
     match joining.find(|&id| replicas.is_stopped(id)) {
-        Some(id) if partition.isr.len() >= draft.min_in_sync_replicas(topic) => {
+        Some(id) if partition.isr.len() >= draft.min_in_sync_replicas(topic, partition) => {
             let message = format!("Broker {id} is not eligible for the ISR: its disk hangs or its metadata is stale.");
             Err(Refusal::new(ErrorCode::IneligibleReplica, message))
         }

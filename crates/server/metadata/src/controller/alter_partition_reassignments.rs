@@ -128,7 +128,7 @@ fn cancel_reassignment(
         ));
     }
     if unclean && !draft.allows_unclean_election(&topic.name) {
-        let message = "The reassignment cannot be cancelled: only adding replicas are in the ISR, so records would be lost, \
+        let message = "The reassignment cannot be cancelled: committed records may be on adding replicas alone, \
              and unclean leader election is disabled.";
         return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
     }

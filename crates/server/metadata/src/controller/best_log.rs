@@ -10,8 +10,9 @@
 //! | [`Completeness::Intact`] | the replicas on unfenced brokers, and a second one of three if writes need two or its machine has restarted |
 //! | neither | every replica that could hold more |
 //!
-//! Without a complete or intact replica, an operator must decide in two cases: the disks that could commit by
-//! themselves were replaced, or two logs diverge and either may be the committed one.
+//! Without a complete or intact replica, an operator must decide in three cases. Every replica that was given all
+//! committed records (`image/holders.rs`) has a new disk or is unregistered. Or `min.insync.replicas` replicas have new
+//! disks, among them the last leader. Or two logs diverge, and either may be the committed one.
 //!
 //! A winner that is not eligible is elected cleanly if its log continues that of an eligible replica, and neither can
 //! have lost records. After a power failure, the best log may lack what all replicas had only in their page caches, so
@@ -31,8 +32,9 @@ use types::{LeaderEpoch, NO_EPOCH, NO_NODE, NodeId, Offset, Str, Uuid};
 
 use super::draft::Draft;
 use super::elections::{Candidates, Elected, Election, elect_where_leaderless};
+use super::rebuilt::awaits_first_leader;
 use super::soft::Soft;
-use crate::image::{Broker, ClusterImage, FeatureRange};
+use crate::image::{Broker, ClusterImage, FeatureRange, Partition};
 
 /// The feature with which a broker registers that it reports its logs. It is never finalized, and Kafka's controller
 /// accepts any feature whose range includes 0.
@@ -220,7 +222,18 @@ impl Known<'_> {
     }
 }
 
-/// The replicas of one partition. An unregistered broker never returns, so it is not among them.
+/// Is this log in the directory that the metadata names, and is its end known?
+fn is_original(log: &ReportedLog, broker: &Broker, partition: &Partition) -> bool {
+    let has_records = log.end_offset > 0;
+    match partition.directory_of(broker.id) {
+        // A lost log no longer names its directory, so only its emptiness shows that the disk was replaced.
+        Some(Uuid::DIRECTORY_LOST) => has_records,
+        Some(directory) if !broker.has_online_directory(directory) => false,
+        _ => has_records || log.completeness != Completeness::Unreadable,
+    }
+}
+
+/// The replicas of one partition. An unregistered broker is not expected to return, so it is not among them.
 pub(super) struct Comparison<'c> {
     candidates: &'c Candidates<'c>,
     known: Vec<Known<'c>>,
@@ -232,6 +245,8 @@ pub(super) struct Comparison<'c> {
     is_report_due: bool,
     /// The highest high watermark of the logs that cannot be read.
     unreadable_committed: Offset,
+    /// The replicas that have reported the log which the metadata knows, and not one on a new disk.
+    original: Vec<NodeId>,
     min_in_sync: usize,
 }
 
@@ -250,6 +265,7 @@ impl<'c> Comparison<'c> {
             unknown: Vec::new(),
             is_report_due: false,
             unreadable_committed: 0,
+            original: Vec::new(),
             min_in_sync,
         };
         let partition = candidates.partition;
@@ -261,7 +277,11 @@ impl<'c> Comparison<'c> {
                 *epoch == broker.epoch && !partition.has_leader() && !candidates.never.contains(&Some(broker.id))
             });
             let reported = report.and_then(|(_, report)| Some((*report.logs.get(&key)?, &**report)));
-            match reported.filter(|(log, _)| log.leader_epoch == partition.leader_epoch) {
+            let reported = reported.filter(|(log, _)| log.leader_epoch == partition.leader_epoch);
+            if reported.is_some_and(|(log, _)| is_original(&log, broker, partition)) {
+                comparison.original.push(broker.id);
+            }
+            match reported {
                 Some((log, _)) if log.completeness == Completeness::Partial && !is_unclean => {
                     comparison.unknown.push(broker)
                 }
@@ -364,7 +384,10 @@ impl<'c> Comparison<'c> {
     /// A log without its first segments that has all records that any replica has left.
     fn incomplete_with_all_records(&self) -> Option<&Known<'c>> {
         let registered = self.candidates.replicas.iter().filter(|id| self.candidates.image.broker(**id).is_some());
-        if self.all().count() < registered.count() || self.known.iter().any(|it| it.lacks_directory) {
+        if self.all().count() < registered.count()
+            || self.known.iter().any(|it| it.lacks_directory)
+            || self.lacks_all_holders()
+        {
             return None;
         }
         let candidates = self.incomplete.iter().filter(|(_, missing)| *missing == Missing::Start);
@@ -436,25 +459,25 @@ impl<'c> Comparison<'c> {
     /// Could electing `best` lose committed records although all replicas have reported?
     fn needs_operator(&self, best: &Known<'_>) -> bool {
         let replaced = || self.known.iter().filter(|it| it.lacks_directory);
-        // A reassignment can raise `min_in_sync` above the number of replicas that have committed the records.
-        let is_new = |it: &Known<'_>| {
-            self.candidates.partition.adding_replicas.contains(&it.id) && !it.is_eligible && !it.is_last_leader
-        };
-        // A lost log no longer names its directory, so only its emptiness shows that the disk was replaced.
-        let is_gone = |it: &Known<'_>| {
-            let is_lost = self.candidates.partition.directory_of(it.id) == Some(Uuid::DIRECTORY_LOST);
-            it.lacks_directory || is_lost && it.log.end_offset == 0
-        };
-        let old = || self.known.iter().filter(|it| !is_new(it));
-        let has_only_new = old().any(is_gone) && old().all(is_gone);
-        let lacks_all_copies =
-            has_only_new || replaced().count() >= self.min_in_sync && replaced().any(|it| it.is_last_leader);
+        // After a power failure, the last leader's old disk may have flushed what the other holders have lost.
+        let lacks_newest_copies = replaced().count() >= self.min_in_sync && replaced().any(|it| it.is_last_leader);
+        let lacks_all_copies = self.lacks_all_holders() || lacks_newest_copies;
         let confirms = |it: &Known<'_>| {
             it.log.last_epoch == best.log.last_epoch
                 && (it.is_last_leader || it.log.high_watermark > best.log.last_epoch_start)
         };
         let is_disputed = self.known.iter().any(|it| best.is_disputed_by(it)) && !self.known.iter().any(confirms);
         (lacks_all_copies || is_disputed) && !self.known.iter().any(Known::has_committed_records)
+    }
+
+    /// Are the logs of all replicas absent that were given every committed record? The present `min.insync.replicas`
+    /// cannot tell, because the records may have been committed under another value or with other replicas.
+    fn lacks_all_holders(&self) -> bool {
+        let partition = self.candidates.partition;
+        let are_known = partition.holders().next().is_some() && !awaits_first_leader(partition);
+        are_known
+            && !partition.holders().any(|id| self.original.contains(&id))
+            && !types::canary::planted("election-forgets-holders")
     }
 
     /// Among equal logs, the first replica of the assignment wins.

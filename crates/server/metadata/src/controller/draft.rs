@@ -131,11 +131,11 @@ impl<'c> Draft<'c> {
         own.or_else(|| self.image.config(&ConfigResource::cluster(), name))
     }
 
-    /// A topic's `min.insync.replicas`, capped at its replication factor.
-    pub fn min_in_sync_replicas(&self, topic: &Topic) -> usize {
+    /// A topic's `min.insync.replicas`, capped at the replicas of one partition, as its leader applies it.
+    pub fn min_in_sync_replicas(&self, topic: &Topic, partition: &Partition) -> usize {
         let set = self.topic_config(&topic.name, MIN_IN_SYNC_REPLICAS).and_then(|value| value.trim().parse().ok());
         let configured: i32 = set.unwrap_or(self.options.min_in_sync_replicas);
-        usize::try_from(configured).unwrap_or(1).max(1).min(topic.replication_factor())
+        usize::try_from(configured).unwrap_or(1).max(1).min(partition.replicas.len())
     }
 
     /// Whether a replica outside the ISR may lead this topic's partitions when no other replica can.

@@ -170,7 +170,7 @@ pub(super) fn update(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, reports: 
         let Some(topic) = draft.image().topic_by_id(topic_id).cloned() else { continue };
         let Some(partition) = topic.partitions.get(&number) else { continue };
         let replicas = Replicas::of(draft, &topic, partition);
-        let smaller_isr = replicas.smaller_isr(draft.min_in_sync_replicas(&topic));
+        let smaller_isr = replicas.smaller_isr(draft.min_in_sync_replicas(&topic, partition));
         let mut successors = replicas.successors(smaller_isr.is_some());
         let smaller_isr = smaller_isr.filter(|isr| !successors.is_empty() || isr.contains(&partition.leader));
         if successors.is_empty() && smaller_isr.is_none() {

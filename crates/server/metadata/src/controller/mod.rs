@@ -40,6 +40,7 @@ mod fencing;
 mod fitness;
 mod hints;
 mod incremental_alter_configs;
+mod min_in_sync;
 mod mirrors;
 mod no_op;
 mod options;

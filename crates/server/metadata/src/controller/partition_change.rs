@@ -8,6 +8,8 @@
 //! Eligible leader replicas have all committed records although they left the ISR, because the high watermark does not
 //! advance while the ISR is smaller than `min.insync.replicas`. They are kept exactly as long as it is that small: ELR
 //! = (old ISR ∪ old ELR) − new ISR − replicas that shut down uncleanly.
+//!
+//! The holders (`image/holders.rs`) follow the same rule, but an unclean shutdown does not remove one.
 
 use records::PartitionChangeRecord;
 use types::{NO_NODE, NodeId, Uuid};
@@ -15,8 +17,9 @@ use types::{NO_NODE, NodeId, Uuid};
 use super::best_log::{Comparison, Reports, are_compared};
 use super::draft::Draft;
 use super::elections::{self, Candidates, Election};
+use super::min_in_sync::smallest_committing_isr;
 use super::reassignment;
-use crate::image::{ClusterImage, LeaderRecoveryState, NO_LEADER_CHANGE, Partition, Topic};
+use crate::image::{ClusterImage, LeaderRecoveryState, NO_LEADER_CHANGE, Partition, Topic, holders};
 
 /// A partition's next state, to be filled in and then turned into a record.
 pub(super) struct PartitionChange<'d> {
@@ -42,7 +45,10 @@ pub(super) struct PartitionChange<'d> {
     pub leader_recovery_state: LeaderRecoveryState,
     /// A replica that moved to another directory.
     pub directory: Option<(NodeId, Uuid)>,
+    /// There is a record even if nothing else changes.
+    pub bumps_partition_epoch: bool,
     eligible: Vec<NodeId>,
+    holders: Vec<NodeId>,
     /// The new leader, if its log lacks segments.
     incomplete_leader: Option<NodeId>,
 }
@@ -59,7 +65,7 @@ impl<'d> PartitionChange<'d> {
             topic,
             number,
             partition,
-            min_in_sync_replicas: draft.min_in_sync_replicas(topic),
+            min_in_sync_replicas: draft.min_in_sync_replicas(topic, partition),
             keeps_eligible_replicas: draft.keeps_eligible_replicas(),
             awaits_suspect,
             election: if unclean { Election::Unclean } else { Election::Online },
@@ -72,7 +78,9 @@ impl<'d> PartitionChange<'d> {
             adding_replicas: partition.adding_replicas.clone(),
             leader_recovery_state: partition.leader_recovery_state,
             directory: None,
+            bumps_partition_epoch: false,
             incomplete_leader: None,
+            holders: partition.holders().collect(),
             eligible: partition.eligible_leader_replicas.clone(),
         }
     }
@@ -95,7 +103,16 @@ impl<'d> PartitionChange<'d> {
         self.bump_leader_epoch_if_isr_shrank(&mut record);
         self.write_last_known_leader(&mut record);
         self.write_assignment(&mut record);
-        (record != unchanged).then_some(record)
+        self.follow_holders(&record);
+
+        let has_same_holders = self.holders == self.partition.ineligible_holders;
+        if record == unchanged && has_same_holders && !self.bumps_partition_epoch {
+            return None;
+        }
+        if let Some(field) = holders::encode(&self.holders) {
+            record.set_ineligible_holders(field);
+        }
+        Some(record)
     }
 
     fn complete_reassignment(&mut self) {
@@ -158,6 +175,7 @@ impl<'d> PartitionChange<'d> {
             self.incomplete_leader = Some(elected.leader).filter(|id| comparison.is_incomplete(*id));
             let behind = comparison.behind(elected.leader);
             self.eligible.retain(|id| !behind.contains(id));
+            self.holders.retain(|id| !behind.contains(id));
             elected
         } else {
             elections::elect(self.election, &candidates)
@@ -169,16 +187,42 @@ impl<'d> PartitionChange<'d> {
         if elected.unclean {
             self.isr = vec![elected.leader];
             self.eligible.clear();
+            self.holders.clear();
             self.leader_recovery_state = LeaderRecoveryState::Recovering;
         } else if elected.leader != NO_NODE
             && (self.eligible.contains(&elected.leader) || !self.isr.contains(&elected.leader))
         {
             self.isr = vec![elected.leader];
-            // A leader that can commit alone leaves the others behind.
-            let commits_alone = self.min_in_sync_replicas <= 1;
+            // A leader that can commit alone leaves the others behind. Without the feature, it may have its own minimum.
+            let commits_alone = self.min_in_sync_replicas <= 1 || !self.keeps_eligible_replicas;
             self.eligible.retain(|id| *id != elected.leader && !commits_alone);
         }
         elected.unclean
+    }
+
+    /// Leaves those holders that the record does not name in the ISR or the ELR.
+    fn follow_holders(&mut self, record: &PartitionChangeRecord) {
+        let isr = record.isr.as_ref().unwrap_or(&self.partition.isr);
+        let leader = if record.leader == NO_LEADER_CHANGE { self.partition.leader } else { record.leader };
+        let mut holders = std::mem::take(&mut self.holders);
+        holders.retain(|id| self.replicas.contains(id) && !isr.contains(id) && !self.eligible.contains(id));
+        // Only the comparison of logs reads the list.
+        if holders.is_empty() || !are_compared(self.image, &self.replicas) {
+            return;
+        }
+
+        if leader != NO_NODE {
+            if isr.len() >= smallest_committing_isr(self.image, self.topic, &self.replicas) {
+                return;
+            }
+            // A replica that has lost its directory now starts again from an empty log.
+            let has_directory =
+                |id| self.image.broker(id).is_none_or(|broker| broker.has_online_directory(self.directory_of(id)));
+            holders.retain(|id| has_directory(*id));
+        }
+        holders.sort_unstable();
+        holders.dedup();
+        self.holders = holders;
     }
 
     fn bump_leader_epoch_if_replicas_left(&self, record: &mut PartitionChangeRecord) {

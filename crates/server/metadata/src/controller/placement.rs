@@ -194,6 +194,7 @@ pub(super) fn new_partition(image: &ClusterImage, replicas: Vec<NodeId>) -> Opti
         partition_epoch: 0,
         eligible_leader_replicas: Vec::new(),
         last_known_elr: Vec::new(),
+        ineligible_holders: Vec::new(),
         clean_since: 0,
         has_doubtful_election: false,
         balancer_reason: None,

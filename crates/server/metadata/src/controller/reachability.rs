@@ -47,7 +47,7 @@ pub(super) fn update(draft: &mut Draft<'_>, soft: &mut Soft, links: BrokenLinks)
         if draft.fitness.shares_hang(draft.image(), partition.leader) {
             continue;
         }
-        let required = draft.min_in_sync_replicas(&topic).max(2);
+        let required = draft.min_in_sync_replicas(&topic, partition).max(2);
         let mut change = draft.change(&topic, number, partition);
         change.unreachable = partition.isr.clone();
         change.unreachable.retain(|&id| links.isr_under(id, partition) < required);

@@ -6,7 +6,6 @@
 
 use types::{NodeId, Str};
 
-use super::hints::best_replicas;
 use crate::image::{ClusterImage, Partition, Topic};
 
 /// The replica lists of a partition during a reassignment.
@@ -45,7 +44,7 @@ pub(super) fn completed(
     complete.then_some((replicas, isr))
 }
 
-/// The replicas and the ISR after a cancellation, and whether it would lose every in-sync replica.
+/// The replicas and the ISR after a cancellation, and whether it could lose committed records.
 pub(super) fn reverted(partition: &Partition) -> (Vec<NodeId>, Vec<NodeId>, bool) {
     let staying = |ids: &[NodeId]| -> Vec<NodeId> {
         ids.iter().copied().filter(|id| !partition.adding_replicas.contains(id)).collect()
@@ -55,8 +54,8 @@ pub(super) fn reverted(partition: &Partition) -> (Vec<NodeId>, Vec<NodeId>, bool
     if unclean {
         isr.extend(replicas.first());
     }
-    // Without an ISR, the committed records may be on new replicas alone, and no leader could be elected afterwards.
-    let strands_records = isr.is_empty() && best_replicas(partition).all(|id| !replicas.contains(&id));
+    // Without a leader, it is unknown what is left on the other disks, so a new replica may have the only copy.
+    let strands_records = !partition.has_leader() && partition.holders().any(|id| !replicas.contains(&id));
     (replicas, isr, unclean || strands_records)
 }
 

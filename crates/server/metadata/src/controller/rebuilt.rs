@@ -17,6 +17,11 @@ fn has_first_leader(partition: &Partition) -> bool {
         && partition.leader_epoch % RESTORED_EPOCH_STEP == 1
 }
 
+/// Has the partition had no leader since a restore? Then no replica has any of its records.
+pub(super) fn awaits_first_leader(partition: &Partition) -> bool {
+    partition.leader_epoch > partition.partition_epoch && partition.leader_epoch % RESTORED_EPOCH_STEP == 0
+}
+
 /// Follows a change of the ISR. Returns true if the preferred replica has replaced the first leader.
 pub(super) fn elect_preferred(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &Partition) -> bool {
     if !(draft.options().leader_rebalance && has_first_leader(partition)) {

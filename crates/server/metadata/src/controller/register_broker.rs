@@ -1,6 +1,6 @@
 //! Registers a broker (BrokerRegistration, key 62).
 //!
-//! The controller first cleans up after an earlier incarnation and writes the registration last, so the records need
+//! The controller first cleans up after an earlier incarnation and then writes the registration, so the records need
 //! not be atomic: after a failure in between, the broker registers again. A new incarnation starts fenced. Its epoch is
 //! the log's next offset, which never repeats. An incarnation that registers again keeps its epoch and state.
 //!
@@ -116,8 +116,24 @@ pub(super) fn register(
     }
     let record = broker.to_record(draft.image().metadata_version());
     draft.push(MetadataRecord::RegisterBroker(record));
+    forget_replaced_holders(draft, &broker);
     soft.registered(&broker, draft.last_offset(command.next_offset), now);
     Ok(broker.epoch)
+}
+
+/// A replica on a new disk is about to fetch from its leader. Its partial log must not pass for that of a holder.
+fn forget_replaced_holders(draft: &mut Draft<'_>, broker: &Broker) {
+    let concerned = draft.partitions_where(|partition| {
+        partition.has_leader()
+            && partition.ineligible_holders.contains(&broker.id)
+            && partition.directory_of(broker.id).is_some_and(|directory| !broker.has_online_directory(directory))
+    });
+    for (topic_id, number) in concerned {
+        let Some(topic) = draft.image().topic_by_id(topic_id).cloned() else { continue };
+        let Some(partition) = topic.partitions.get(&number) else { continue };
+        let record = draft.change(&topic, number, partition).into_record();
+        draft.push_partition_change(record);
+    }
 }
 
 fn registration(draft: &Draft<'_>, command: &RegisterBroker) -> Broker {

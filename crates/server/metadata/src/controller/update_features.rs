@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use types::{ErrorCode, Str};
 
 use super::draft::{Draft, MIN_IN_SYNC_REPLICAS};
+use super::min_in_sync;
 use crate::features::{ELIGIBLE_LEADER_REPLICAS_VERSION, Feature, KRAFT_VERSION, METADATA_VERSION};
 use crate::image::{ConfigResource, FeatureRange, ResourceType, feature_record};
 use crate::refusal::{REPEATED_BYTES, abridged};
@@ -81,12 +82,16 @@ fn update_all(draft: &mut Draft<'_>, updates: &[FeatureUpdate]) -> Result<(), Re
             check_needs(draft, update, metadata_level)?;
         }
     }
+    let before = draft.image().clone();
     for update in updates {
         let switches_on = update.level > 0 && draft.image().feature_level(&update.feature) == 0;
         draft.push(feature_record(&update.feature, update.level));
         if switches_on && update.feature == ELIGIBLE_LEADER_REPLICAS_VERSION {
             unify_min_in_sync_replicas(draft);
         }
+    }
+    if updates.iter().any(|update| update.feature == ELIGIBLE_LEADER_REPLICAS_VERSION) {
+        min_in_sync::follow_change(draft, &before, &ConfigResource::cluster());
     }
     Ok(())
 }

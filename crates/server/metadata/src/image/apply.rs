@@ -217,7 +217,9 @@ impl ClusterImage {
             self.topic_id(&record.topic_name).into_iter().collect()
         };
         let has_any = |partition: &Partition| {
-            !partition.eligible_leader_replicas.is_empty() || !partition.last_known_elr.is_empty()
+            !partition.eligible_leader_replicas.is_empty()
+                || !partition.last_known_elr.is_empty()
+                || !partition.ineligible_holders.is_empty()
         };
         for id in ids {
             let Some(topic) = self.topics.get(&id) else { continue };
@@ -237,6 +239,7 @@ impl ClusterImage {
                     let partition = Arc::make_mut(partition);
                     partition.eligible_leader_replicas.clear();
                     partition.last_known_elr.clear();
+                    partition.ineligible_holders.clear();
                 }
             }
         }

@@ -15,6 +15,7 @@ mod apply;
 mod changes;
 pub(crate) mod clean_elections;
 mod config;
+pub(crate) mod holders;
 pub mod mirror;
 mod nodes;
 pub mod quota;

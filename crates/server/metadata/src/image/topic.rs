@@ -6,7 +6,7 @@ use machine::SharedMap;
 use records::{PartitionChangeRecord, PartitionRecord};
 use types::{LeaderEpoch, NO_NODE, NodeId, Str, Uuid};
 
-use super::clean_elections;
+use super::{clean_elections, holders};
 use crate::MetadataVersion;
 
 /// In a PartitionChangeRecord: the leader stays, and so does the leader epoch.
@@ -84,6 +84,8 @@ pub struct Partition {
     pub eligible_leader_replicas: Vec<NodeId>,
     /// The last leader, while no replica can lead safely.
     pub last_known_elr: Vec<NodeId>,
+    /// Replicas outside the ISR and the ELR that were given every committed record, but may have lost some.
+    pub ineligible_holders: Vec<NodeId>,
     /// Every leader after this leader epoch had all committed records.
     pub clean_since: LeaderEpoch,
     /// The leader of the epoch `clean_since` may have lacked committed records. Otherwise the earlier elections are
@@ -129,6 +131,7 @@ impl Partition {
             partition_epoch: record.partition_epoch,
             eligible_leader_replicas: record.eligible_leader_replicas.clone().unwrap_or_default(),
             last_known_elr: record.last_known_elr.clone().unwrap_or_default(),
+            ineligible_holders: holders::decode(record.ineligible_holders()),
             clean_since,
             has_doubtful_election,
             balancer_reason: record.balancer_reason(),
@@ -159,6 +162,7 @@ impl Partition {
             partition_epoch: self.partition_epoch.wrapping_add(1),
             eligible_leader_replicas: or_else(&record.eligible_leader_replicas, &self.eligible_leader_replicas),
             last_known_elr: or_else(&record.last_known_elr, &self.last_known_elr),
+            ineligible_holders: holders::decode(record.ineligible_holders()),
             clean_since: self.clean_since,
             has_doubtful_election: self.has_doubtful_election,
             balancer_reason: None,
@@ -198,6 +202,9 @@ impl Partition {
             ..Default::default()
         };
         record.set_balancer_reason(self.balancer_reason);
+        if let Some(field) = holders::encode(&self.ineligible_holders) {
+            record.set_ineligible_holders(field);
+        }
         record
     }
 }

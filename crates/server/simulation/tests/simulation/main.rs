@@ -27,6 +27,7 @@ mod machine;
 mod mirrors;
 mod network;
 mod operations;
+mod reconfiguration;
 mod scenarios;
 mod script;
 mod shape;

@@ -33,6 +33,9 @@
 //! | B7 | a move that can wait starts only while the partition's replicas are in sync |
 //! | D2 | with `vltava.durability=synced`, a follower acknowledges only what it has fsynced |
 //!
+//! P1 and P2 mean that no election loses a committed record. The only exception is a topic in which the operator has
+//! turned unclean elections on or asked for one.
+//!
 //! S4 fails when a node ends by itself, or a broker closes a connection because it cannot respond.
 
 mod balancer;
@@ -46,7 +49,7 @@ use std::collections::BTreeSet;
 
 use broker_state::node::Node;
 use metadata::ClusterImage;
-use types::{NodeId, Offset};
+use types::{NodeId, Offset, Uuid};
 
 use super::history::SharedHistory;
 use super::machine::Machine;
@@ -96,6 +99,12 @@ impl Invariants {
     /// The brokers whose segments the run has corrupted. Their batches are compared once they leave this set.
     pub(super) fn corrupt_brokers(&mut self) -> &mut BTreeSet<NodeId> {
         &mut self.replicas.corrupt
+    }
+
+    /// The topics in which unclean elections are on, or have taken place with the operator's consent. Their replicas
+    /// are not compared with the committed records.
+    pub(super) fn topics_with_accepted_loss(&mut self) -> &mut BTreeSet<Uuid> {
+        &mut self.replicas.accepted_loss
     }
 
     /// A process ends.

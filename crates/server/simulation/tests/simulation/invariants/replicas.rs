@@ -26,6 +26,7 @@ pub(super) struct Replicas {
     /// The replicas of the running processes.
     seen: BTreeMap<NodeId, Vec<Seen>>,
     pub(super) corrupt: BTreeSet<NodeId>,
+    pub(super) accepted_loss: BTreeSet<Uuid>,
 }
 
 /// What was last seen of a replica.
@@ -63,6 +64,7 @@ impl Replicas {
             leaders: BTreeMap::new(),
             seen: BTreeMap::new(),
             corrupt: BTreeSet::new(),
+            accepted_loss: BTreeSet::new(),
         }
     }
 
@@ -86,6 +88,9 @@ impl Replicas {
         }
         for seen in &mut replicas {
             let Some(partition) = seen.partition.upgrade() else { continue };
+            if self.accepted_loss.contains(&partition.topic_id()) {
+                continue;
+            }
             let (id, log_end) = (node.id, partition.log_end());
             // A replica outside the ISR fetches a compacted log again if it has missed a tombstone.
             if log_end < seen.compared

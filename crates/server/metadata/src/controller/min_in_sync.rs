@@ -1,0 +1,52 @@
+//! What the controller knows about the committed records when `min.insync.replicas` or the ELR feature changes.
+//!
+//! A change affects only the records that are committed after it. So no replica loses its eligibility, or its place
+//! among the holders (`image/holders.rs`), until a leader can commit without it. A partition without a leader commits
+//! nothing, and stays as it is. Apache Kafka instead clears the ELR at every change of the setting.
+//!
+//! A leader applies a raised minimum some time after the controller. If it shrank its ISR meanwhile, it would commit
+//! without a replica that the controller keeps eligible. So a raise also increases the partition epoch, and the
+//! controller rejects AlterPartition from a leader that has not seen it. That also holds for Kafka's brokers.
+
+use types::NodeId;
+
+use super::draft::{Draft, MIN_IN_SYNC_REPLICAS};
+use crate::image::{ClusterImage, ConfigResource, Partition, ResourceType, Topic};
+
+/// The size of the smallest ISR with which one of these replicas would commit records as the leader.
+///
+/// Without eligible leader replicas, each broker can have its own value. One in a broker's properties file is unknown
+/// here, so it counts as 1.
+pub(super) fn smallest_committing_isr(image: &ClusterImage, topic: &Topic, replicas: &[NodeId]) -> usize {
+    let value_of = |resource: ConfigResource| image.config(&resource, MIN_IN_SYNC_REPLICAS)?.trim().parse().ok();
+    let of_broker = |id: &NodeId| value_of(ConfigResource::broker(*id)).or_else(|| value_of(ConfigResource::cluster()));
+    let of_topic = value_of(ConfigResource::topic(topic.name.clone()));
+    let configured = of_topic.or_else(|| replicas.iter().map(|id| of_broker(id).unwrap_or(1)).min());
+    configured.unwrap_or(1).min(replicas.len())
+}
+
+/// Updates the partitions after the setting of this resource has changed, or the feature has. `before` is the image
+/// without that change.
+pub(super) fn follow_change(draft: &mut Draft<'_>, before: &ClusterImage, resource: &ConfigResource) {
+    let topics: Vec<_> = match resource.kind {
+        ResourceType::TOPIC => draft.image().topic(&resource.name).into_iter().cloned().collect(),
+        ResourceType::BROKER => draft.image().topics().cloned().collect(),
+        _ => Vec::new(),
+    };
+    for topic in topics {
+        for (number, partition) in topic.partitions.iter().filter(|(_, partition)| partition.has_leader()) {
+            let minimum = |image| smallest_committing_isr(image, &topic, &partition.replicas);
+            let is_raised = minimum(draft.image()) > minimum(before) && !types::canary::planted("raise-not-announced");
+            if is_raised || has_holders_outside_isr(partition) {
+                let mut change = draft.change(&topic, *number, partition);
+                change.bumps_partition_epoch = is_raised;
+                let record = change.into_record();
+                draft.push_partition_change(record);
+            }
+        }
+    }
+}
+
+fn has_holders_outside_isr(partition: &Partition) -> bool {
+    partition.holders().any(|id| !partition.isr.contains(&id))
+}

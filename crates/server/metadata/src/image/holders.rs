@@ -1,0 +1,46 @@
+//! The *holders* of a partition: the replicas that were given every committed record.
+//!
+//! The ISR and the eligible leader replicas (ELR) are holders. A replica leaves both after an unclean shutdown, but its
+//! disk may still have the only copy. So a tagged field lists the other holders, in each PartitionChangeRecord and in
+//! the PartitionRecord of a snapshot. Kafka skips the field.
+//!
+//! A record without the field empties the list. A controller that does not keep it therefore leaves too few holders,
+//! never too many, and an election waits where it would not have had to.
+
+use bytes::Bytes;
+use types::NodeId;
+
+use super::Partition;
+
+impl Partition {
+    /// The replicas that were given every committed record. One can appear twice.
+    pub(crate) fn holders(&self) -> impl Iterator<Item = NodeId> + '_ {
+        // Kafka's controller can keep other replicas in this field, but then it lists several.
+        let last_leader = self.last_known_elr.iter().filter(|_| !self.has_leader() && self.last_known_elr.len() == 1);
+        let eligible = self.isr.iter().chain(&self.eligible_leader_replicas);
+        eligible.chain(&self.ineligible_holders).chain(last_leader).copied()
+    }
+}
+
+pub(super) fn decode(field: Option<&Bytes>) -> Vec<NodeId> {
+    let (ids, _) = field.map_or(&[][..], |bytes| &bytes[..]).as_chunks();
+    ids.iter().copied().map(NodeId::from_be_bytes).collect()
+}
+
+/// `None` if the field is omitted.
+pub(crate) fn encode(holders: &[NodeId]) -> Option<Bytes> {
+    (!holders.is_empty()).then(|| holders.iter().flat_map(|id| id.to_be_bytes()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn field_has_the_bytes_of_released_builds() {
+        let field = encode(&[1, 258]);
+        assert_eq!(field.as_deref(), Some(&[0, 0, 0, 1, 0, 0, 1, 2][..]));
+        assert_eq!(decode(field.as_ref()), [1, 258]);
+        assert_eq!(encode(&[]), None);
+    }
+}
