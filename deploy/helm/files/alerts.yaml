@@ -587,6 +587,15 @@ groups:
           description: 'A replica''s segments are not copied, compacted or deleted, so its disk fills. Remove the cause, and the broker continues by itself. `vltava cluster conditions --name tiering-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name tiering-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/bucket-outage.md'
+      - alert: VltavaGapUnconfirmed
+        expr: '(vltava_condition_problem{job!="",name="gap-unconfirmed"}) or (vltava_condition{job!="",name="gap-unconfirmed"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="gap-unconfirmed"})'
+        for: 2m
+        labels: {condition: gap-unconfirmed, severity: warning}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''gap-unconfirmed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}gap-unconfirmed on {{ $labels.instance }}{{ end }}'
+          description: 'A segment has a gap that may be a loss, so it and the later ones are not uploaded. `vltava cluster conditions --name gap-unconfirmed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name gap-unconfirmed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#gap-unconfirmed'
       - alert: VltavaDisklessBacklog
         expr: '(count by (namespace, job, cluster) (vltava_condition{job!="",name="diskless-backlog"} > 0 unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="diskless-backlog"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"store-failing|denied-store"})'
         for: 2m
@@ -683,7 +692,7 @@ groups:
         labels: {condition: mirror-sync, severity: warning}
         annotations:
           summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-sync''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-sync on {{ $labels.instance }}{{ end }}'
-          description: 'A mirror cannot copy configs, group offsets or ACLs, cannot check for missed tombstones, or has suspended retention after a failover. `vltava cluster conditions --name mirror-sync` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'A mirror cannot copy configs, group offsets or ACLs, cannot check for missed tombstones, or has suspended retention after a failover. Or a user that its source has deleted still has a password here. `vltava cluster conditions --name mirror-sync` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-sync` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-sync'
       - alert: VltavaMirrorWaiting

@@ -88,6 +88,9 @@ const CANARIES: &[Canary] = &[
     // Tiered storage.
     ("local-deletion-ignores-catalog", "simulation", "simulation", "tiered::scenarios::local_segments_stay"),
     ("tombstone-gone-before-segment", "simulation", "simulation", "tiered::compaction::tombstone_stays"),
+    ("upload-trusts-inherited-gaps", "simulation", "simulation", "tiered::holes::bucket_gets_every"),
+    ("remote-hole-stays", "simulation", "simulation", "tiered::holes::bucket_gets_every"),
+    ("verify-ignores-gaps", "simulation", "simulation", "integrity::verify::verify_and_the_broker_agree_on"),
     // The quorum.
     ("second-vote", "quorum", "quorum", "simulation::"),
     ("other-origin-followed", "quorum", "quorum", "simulation::"),

@@ -1,6 +1,6 @@
 //! `vltava log verify PATH…`: checks log files for corruption.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -9,8 +9,10 @@ use bytes::Bytes;
 use clap::Args;
 use runtime::Disk;
 use serde_json::{Value, json};
+use storage::GapVerdict;
 use storage::inspect::{
-    BatchFile, Corruption, FileKind, Found, JournalReport, read_small, verify_journals, verify_segment,
+    BatchFile, Corruption, FileKind, Found, Gap, JournalReport, LogOutline, SegmentReport, read_small, verify_journals,
+    verify_segment,
 };
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, dash};
@@ -18,9 +20,9 @@ use types::CLUSTER_METADATA;
 
 use super::files::{find, topic_of};
 
-/// Verify batches, CRCs, offset order, index entries and metadata records.
+/// Verify batches, CRCs, offset order, missing offsets, index entries and metadata records.
 #[derive(Debug, Args)]
-#[command(after_help = "Reads all files without changing them. The exit code is 1 if any data is corrupt.
+#[command(after_help = "Reads all files without changing them. The exit code is 1 if any data is corrupt or missing.
 
 Examples:
   vltava log verify /data
@@ -40,6 +42,43 @@ struct Counted {
     batches: u64,
     records: u64,
     offsets: Option<(i64, i64)>,
+    /// The gaps that the files neither explain nor show to be losses.
+    unconfirmed: Vec<Gap>,
+}
+
+/// The partition directories that were read so far.
+#[derive(Default)]
+struct Outlines(BTreeMap<PathBuf, LogOutline>);
+
+impl Outlines {
+    /// Verifies a segment, and finds the gaps in it and after it.
+    fn verify(
+        &mut self,
+        disk: &Disk,
+        segment: &Path,
+        progress: impl Fn(u64, u64),
+    ) -> std::io::Result<(SegmentReport, Vec<Gap>)> {
+        // A file may be named from within its directory.
+        let mut directory = std::path::absolute(segment)?;
+        directory.pop();
+        let verify = |outline: &LogOutline| {
+            let report = verify_segment(disk, segment, &progress)?;
+            let gaps = outline.gaps(segment, &report);
+            Ok::<_, std::io::Error>((report, gaps))
+        };
+
+        if let Some(outline) = self.0.get(&directory) {
+            let (report, gaps) = verify(outline)?;
+            // A running broker may have compacted the log since the directory was read, so a loss is checked again.
+            if gaps.iter().all(|gap| gap.verdict != GapVerdict::Lost) {
+                return Ok((report, gaps));
+            }
+        }
+        let outline = LogOutline::read(disk, &directory)?;
+        let verified = verify(&outline);
+        self.0.insert(directory, outline);
+        verified
+    }
 }
 
 impl Verify {
@@ -49,6 +88,8 @@ impl Verify {
         let mut table = Table::new(&["FILE", "KIND", "BATCHES", "RECORDS", "FIRST", "LAST", "DAMAGES"]);
         let mut rows = Vec::new();
         let mut corruptions: Vec<(PathBuf, Corruption)> = Vec::new();
+        let mut outlines = Outlines::default();
+        let mut notes = Vec::new();
         let segments: BTreeSet<&PathBuf> =
             files.iter().filter(|(_, kind)| *kind == FileKind::Log).map(|(path, _)| path).collect();
         for (number, (path, kind)) in files.iter().enumerate() {
@@ -58,7 +99,10 @@ impl Verify {
                 continue;
             }
             let of_all = format!("{} of {} files", number + 1, files.len());
-            let (counted, found) = check(&disk, path, *kind, &of_all);
+            let (counted, found) = check(&disk, path, *kind, &of_all, &mut outlines);
+            notes.extend(describe_unconfirmed(path, &counted.unconfirmed));
+            let unconfirmed = counted.unconfirmed.iter().map(|gap| [gap.offsets.start, gap.offsets.end - 1]);
+            let unconfirmed: Vec<_> = unconfirmed.collect();
             if matches!(kind, FileKind::Log | FileKind::Checkpoint) || !found.is_empty() {
                 let is_batches = matches!(kind, FileKind::Log | FileKind::Checkpoint);
                 let number = |count: u64| if is_batches { count.to_string() } else { "-".to_owned() };
@@ -76,6 +120,7 @@ impl Verify {
                 "path": path.display().to_string(), "kind": kind.name(), "batches": counted.batches,
                 "records": counted.records, "first_offset": counted.offsets.map(|(first, _)| first),
                 "last_offset": counted.offsets.map(|(_, last)| last), "damages": found.len(),
+                "unconfirmed_gaps": unconfirmed,
             }));
             corruptions.extend(found);
         }
@@ -83,6 +128,9 @@ impl Verify {
         terminal::end_progress();
         let mut report = Report::new();
         report.table(&table, "no segments");
+        for note in notes {
+            report.line(note);
+        }
         corruptions.extend(report_journals(&mut report, journals));
         report.line(match corruptions.len() {
             0 => format!("{} files, no corruption", files.len()),
@@ -95,6 +143,17 @@ impl Verify {
         }
         Ok(report.print(self.json)?)
     }
+}
+
+fn describe_unconfirmed(path: &Path, gaps: &[Gap]) -> Option<String> {
+    let (first, others) = gaps.split_first()?;
+    let more = if others.is_empty() { String::new() } else { format!(", and has {} more gaps", others.len()) };
+    Some(format!(
+        "{} has no records at offsets {} to {}{more}; only another replica can show whether compaction removed them",
+        path.display(),
+        first.offsets.start,
+        first.offsets.end - 1
+    ))
 }
 
 /// Checks the journals of the log directories that these files are in.
@@ -119,19 +178,33 @@ fn report_journals(report: &mut Report, journals: Vec<JournalReport>) -> Vec<(Pa
     found
 }
 
-fn check(disk: &Disk, path: &Path, kind: FileKind, of_all: &str) -> (Counted, Vec<(PathBuf, Corruption)>) {
+fn check(
+    disk: &Disk,
+    path: &Path,
+    kind: FileKind,
+    of_all: &str,
+    outlines: &mut Outlines,
+) -> (Counted, Vec<(PathBuf, Corruption)>) {
     let progress = |done: u64, length: u64| {
         let percent = (done * 100).checked_div(length).unwrap_or(100);
         terminal::progress(&format!("{of_all}: {} {percent} %", path.display()));
     };
     let is_metadata = kind == FileKind::Checkpoint || topic_of(path).as_deref() == Some(CLUSTER_METADATA);
     let checked = match kind {
-        FileKind::Log => verify_segment(disk, path, progress).and_then(|report| {
+        FileKind::Log => outlines.verify(disk, path, progress).and_then(|(report, gaps)| {
+            let (lost, unconfirmed): (Vec<_>, _) = gaps.into_iter().partition(|gap| gap.verdict == GapVerdict::Lost);
             let mut corruptions = report.corruptions;
+            for Gap { position, offsets, .. } in lost {
+                let reason = format!("offsets {} to {} are missing", offsets.start, offsets.end - 1);
+                corruptions.push((path.to_owned(), Corruption { position, reason }));
+            }
             if is_metadata {
                 corruptions.extend(undecodable(disk, path)?);
             }
-            Ok((Counted { batches: report.batches, records: report.records, offsets: report.offsets }, corruptions))
+            Ok((
+                Counted { batches: report.batches, records: report.records, offsets: report.offsets, unconfirmed },
+                corruptions,
+            ))
         }),
         FileKind::Checkpoint => snapshot(disk, path),
         // An index whose segment is not among the files, or a file that is checked on its own.

@@ -68,8 +68,8 @@ pub use format::losses::{Loss, LossState};
 pub use gap_filler::GapFiller;
 pub use journal::{JournalFlush, JournalRound, sync_through_journal};
 pub use log::{
-    Append, AppendInfo, Checked, Checkpoint, CleanStats, Cleanable, Cleaned, CleanerOptions, GapLimits, Gaps,
-    Isolation, Log, LogAccounts, LogLimits, Move, MoveControl, MoveProgress, OffsetAndTimestamp, Origin, Patches,
+    Append, AppendInfo, Checked, Checkpoint, CleanStats, Cleanable, Cleaned, CleanerOptions, GapLimits, GapVerdict,
+    Gaps, Isolation, Log, LogAccounts, LogLimits, Move, MoveControl, MoveProgress, OffsetAndTimestamp, Origin, Patches,
     Purged, Queued, ReadBuffer, ReadResult, Removal, Truncated, Verified,
 };
 pub use log::{CATALOG_TOPIC, CleanerPosition, Deletion, LocalSegment, Prefix, StartState, StreamCleaner, Tiering};

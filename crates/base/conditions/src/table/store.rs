@@ -111,6 +111,15 @@ kinds! {
         .private_cause()
         .after_seconds(8);
 
+    /// A segment has a [gap that may be a loss](node-failures.md#an-upload-waits-at-a-gap), so it and the later ones are not uploaded.
+    GAP_UNCONFIRMED = Kind::warning("gap-unconfirmed")
+        .problem("{reporter} does not upload segments with a gap, so its disk fills")
+        .remedy(
+            "start all replicas of {topic}, and the upload continues by itself; if the records are gone for good, or \
+             compaction has removed them, accept the gap on {reporter} with `touch {path}`",
+        )
+        .after_seconds(8);
+
     /// Records of a diskless topic in mode `never` have waited over 5 s for their upload, and `acks=all` waits with them.
     DISKLESS_BACKLOG = Kind::error("diskless-backlog")
         .with_stopgap()

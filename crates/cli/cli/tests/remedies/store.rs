@@ -89,6 +89,33 @@ async fn missing_object_is_skipped_and_a_lost_bucket_is_claimed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_segment_fails_the_verification_and_is_uploaded_as_a_gap_once_it_is_accepted() {
+    let bucket = tempfile::tempdir().unwrap();
+    let mut node = start_with(bucket.path(), &[]).await;
+    let operator = Operator::of(node.address());
+    operator.run("vltava topics create events --config segment.ms=1");
+    for value in ["first", "lost", "third"] {
+        operator.run(&format!("echo {value} | vltava produce events"));
+    }
+    node.stop();
+
+    let partition = node.data().join("events-0").display().to_string();
+    let verify = format!("vltava log verify {partition}");
+    operator.run(&format!("{verify} && rm {partition}/00000000000000000001.*"));
+    operator.wait_for_error(&verify, "offsets 1 to 1 are missing").await;
+    // The log is now like one that Apache Kafka has written.
+    operator.run(&format!("rm {partition}/vltava-gaps-*"));
+    assert!(operator.run(&verify).contains("has no records at offsets 1 to 1"));
+
+    node.start().await;
+    operator.run("vltava configs alter --topic events --set remote.storage.enable=true --set local.retention.ms=1");
+    operator.run_command(&operator.wait_for("gap-unconfirmed").await);
+    await_local_start(&operator, 3).await;
+    operator.wait_until_cleared("gap-unconfirmed").await;
+    assert_eq!(operator.run("vltava consume events --from 0 -n 2"), "first\nthird\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restored_node_uses_only_the_store_that_it_was_restored_from() {
     let directory = tempfile::tempdir().unwrap();
     let [bucket, typo] = ["bucket", "typo"].map(|name| directory.path().join(name));

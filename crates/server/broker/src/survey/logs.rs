@@ -43,7 +43,7 @@ fn incomplete_cause(node: &Node, name: &TopicPartition, remains: &Remains) -> St
     )
 }
 
-/// `vltava log verify` cannot see that segments are missing, so the cause names the remedy.
+/// Missing segments have remedies of their own, which the cause names.
 fn corruption_cause(log: &Log) -> String {
     let TopicPartition { topic, partition } = log.partition();
     let Some(end) = log.missing_start_end() else {

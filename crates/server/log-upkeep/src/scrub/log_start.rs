@@ -82,7 +82,8 @@ async fn verify_leaders(scrubber: &Scrubber, confirmed: &Notify) {
         }
         for partition in lacking {
             let (leader, epoch) = partition.current_leader();
-            let verified = scrubber.verify_on(leader, &partition, 0..partition.high_watermark(), Gaps::Allowed).await;
+            let verified =
+                scrubber.others(&partition).verify_on(leader, 0..partition.high_watermark(), Gaps::Allowed).await;
             // The missing records may have expired meanwhile.
             let has_responded = tasks::timeout(QUERY_TIMEOUT, query_leader(scrubber, &partition)).await == Some(true);
             if verified.is_ok() && has_responded && partition.later_start() == Some(LaterStart::Confirmed) {

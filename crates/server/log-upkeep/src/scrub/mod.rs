@@ -1,8 +1,9 @@
 //! Finds corrupt segments in the background (`scan`), and repairs them from the other replicas (`repair`).
-//! Both use `compare` to find out what the other replicas have.
+//! Both use `compare` and `other_replicas` to find out what the other replicas have.
 
 mod compare;
 mod log_start;
+mod other_replicas;
 mod repair;
 mod scan;
 
@@ -12,13 +13,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use replicas::partition::{Partition, gaps};
-use replicas::peers::{BrokerClient, PeerError};
+use replicas::peers::BrokerClient;
 use storage::{GapLimits, Gaps, Log, LogDirectory, ScanFile, StorageError, Verified};
 use tasks::Group;
-use types::{ErrorCode, NodeId, Offset, TopicPartition};
-use wire::{ReplicaQuery, ReplicaReport};
+use types::{Offset, TopicPartition};
 
 use crate::log_manager::LogManager;
+pub use other_replicas::{Doubt, Finding, OtherReplicas};
 
 /// The size of one verified read.
 pub const READ_BYTES: usize = 1024 * 1024;
@@ -80,51 +81,8 @@ impl Scrubber {
         self.with_log(partition, move |log| gaps::explained(log, directory.as_deref())).await
     }
 
-    fn other_replicas(&self, partition: &Partition) -> Vec<NodeId> {
-        let replicas = self.logs.registration(partition).map(|it| it.replicas.clone()).unwrap_or_default();
-        replicas.into_iter().filter(|node| *node != self.logs.node).collect()
-    }
-
-    /// One verified read on another replica.
-    async fn read_on(
-        &self,
-        node: NodeId,
-        partition: &Partition,
-        range: Range<Offset>,
-        gaps: Gaps,
-        include_records: bool,
-    ) -> Result<ReplicaReport, Unavailable> {
-        let request = ReplicaQuery {
-            start_offset: range.start,
-            end_offset: range.end,
-            rejects_gaps: gaps == Gaps::Rejected,
-            include_records,
-            ..Default::default()
-        };
-        match partition.query(&self.brokers, node, request).await {
-            Ok(response) if response.error_code == 0 && response.next_offset > range.start => Ok(response),
-            Ok(response) if response.error_code == ErrorCode::CorruptMessage.code() => Err(Unavailable::Corrupt),
-            Err(PeerError::Unsupported(_)) => Err(Unavailable::Unsupported),
-            _ => Err(Unavailable::Absent),
-        }
-    }
-
-    /// Has another replica verify a whole range, apart from what retention deletes meanwhile.
-    async fn verify_on(
-        &self,
-        node: NodeId,
-        partition: &Partition,
-        range: Range<Offset>,
-        gaps: Gaps,
-    ) -> Result<(), Unavailable> {
-        let mut offset = range.start;
-        loop {
-            offset = offset.max(partition.local_start());
-            if offset >= range.end {
-                return Ok(());
-            }
-            offset = self.read_on(node, partition, offset..range.end, gaps, false).await?.next_offset;
-        }
+    fn others<'r>(&'r self, partition: &'r Partition) -> OtherReplicas<'r> {
+        OtherReplicas { logs: &self.logs, brokers: &self.brokers, partition }
     }
 
     /// The first log directory that is online holds the files for all.

@@ -66,7 +66,7 @@ async fn recheck_known(scrubber: &Scrubber) {
 async fn check_inherited_gaps(scrubber: &Scrubber) {
     for partition in scrubber.logs.partitions.all() {
         if let Some(offset) = partition.take_inherited_gap()
-            && !scrubber.other_replicas(&partition).is_empty()
+            && !scrubber.others(&partition).nodes().is_empty()
             && let Some(mut gaps) = scrubber.gap_limits(&partition).await
         {
             scan::check(scrubber, &partition, offset..partition.log_end(), &mut gaps).await;
@@ -163,10 +163,10 @@ async fn fetch(
     gaps: Gaps,
     max_bytes: usize,
 ) -> Option<Vec<u8>> {
-    let (mut records, mut nodes) = (Vec::new(), scrubber.other_replicas(partition));
+    let (mut records, mut nodes) = (Vec::new(), scrubber.others(partition).nodes());
     'range: while !range.is_empty() {
         for index in 0..nodes.len() {
-            if let Ok(response) = scrubber.read_on(nodes[index], partition, range.clone(), gaps, true).await
+            if let Ok(response) = scrubber.others(partition).read_on(nodes[index], range.clone(), gaps, true).await
                 && records.len() + response.records.len() <= max_bytes
                 && partition.log().is_own_history(&response.records).ok()?
             {
@@ -217,7 +217,7 @@ async fn check_source(scrubber: &Scrubber, partition: &Partition, node: NodeId) 
     scrubber.compare_with(node, partition).await?;
     for (base, _) in partition.corrupt_segments().into_iter().filter(|(_, gaps)| *gaps == Gaps::Rejected) {
         let end = partition.log().segment_range(base).map_or(base, |it| it.end.min(partition.high_watermark()));
-        scrubber.verify_on(node, partition, base..end, Gaps::Rejected).await?;
+        scrubber.others(partition).verify_on(node, base..end, Gaps::Rejected).await?;
     }
     Ok(())
 }

@@ -8,11 +8,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use replicas::partition::Partition;
-use storage::{Checked, GapLimits, Gaps, ScanFile};
+use storage::{Checked, GapLimits, GapVerdict, Gaps, ScanFile};
 use types::{Offset, SharedSort};
 
-use super::compare::Finding;
-use super::{READ_BYTES, Scrubber};
+use super::{Finding, READ_BYTES, Scrubber};
 
 /// The scan leaves the disk to the start of the broker for this long.
 const START_DELAY: Duration = Duration::from_secs(5);
@@ -112,18 +111,24 @@ pub(super) async fn check(
     }
     // The policy can change and compaction can run during a pass.
     gaps.known = gaps.known.max(scrubber.gap_limits(partition).await?.known);
-    if !is_inherited || range.start < gaps.known {
+    let rest = range.start..segment.end;
+    let gap = scrubber.with_log(partition, move |log| log.gap_at(rest)).await?.filter(|gap| !gap.is_empty());
+    let Some(gap) = gap.filter(|gap| gaps.judge(gap.end, partition.log_start()) == GapVerdict::Unconfirmed) else {
         return Some((next_offset, Read::default()));
-    }
-    let end = segment.end.min(partition.high_watermark()).max(next_offset);
-    match scrubber.examine_gap(partition, range.start..end, gaps.inherited).await {
+    };
+    match scrubber.others(partition).examine_gap(gap, gaps.inherited).await {
         Finding::Loss => {
             partition.note_corruption(segment.start, Gaps::Rejected, &reason);
-            Some((segment.end, Read::default()))
+            return Some((segment.end, Read::default()));
         }
-        Finding::Unproven(end) => {
-            gaps.known = end;
-            Some((next_offset, Read::default()))
+        Finding::Explained(known) => {
+            scrubber.with_log(partition, move |log| log.allow_gaps(GapLimits { known, inherited: 0 })).await;
+            gaps.known = known;
+        }
+        // A log that was once compacted can have millions of gaps, so a pass examines one in each segment.
+        Finding::Confirmed | Finding::Unconfirmed(_) => {
+            gaps.known = segment.end.min(partition.high_watermark()).max(next_offset);
         }
     }
+    Some((next_offset, Read::default()))
 }

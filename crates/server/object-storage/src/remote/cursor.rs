@@ -242,6 +242,31 @@ impl Remote {
         }
     }
 
+    /// The size of the batches in a piece's segment that end before this offset. Within the segment, that takes a
+    /// download.
+    pub(crate) async fn bytes_before(
+        self: &Arc<Self>,
+        partition: &PartitionId,
+        piece: &Piece,
+        offset: Offset,
+    ) -> Result<u32, RemoteError> {
+        if offset <= piece.segment.start {
+            return Ok(0);
+        }
+        if offset >= piece.segment.end {
+            return Ok(piece.segment.size);
+        }
+
+        let layout = self.layout(partition, piece, true).await?;
+        let position = layout.index.position_before(offset);
+        let mut open = Open { piece, layout, position, previous_end: None, chunk: (0, Bytes::new()) };
+        while let Some(header) = open.header(self, offset, true).await?.filter(|header| header.last_offset() < offset) {
+            open.position += header.size() as u32;
+            open.previous_end = Some(header.next_offset());
+        }
+        Ok(open.position)
+    }
+
     /// The aborted transactions whose markers are in this piece, below `end`.
     pub(crate) async fn aborted_in(
         self: &Arc<Self>,

@@ -25,6 +25,7 @@ pub(crate) use cursor::Cursor;
 pub use owner::wrong_url;
 pub(crate) use owner::{claim_of, incarnations};
 
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -93,6 +94,18 @@ pub enum RemoteError {
          vltava.store.max.segments or vltava.memory.bytes, or lower the retention of tiered topics"
     )]
     TooManySegments(usize),
+    #[error("offsets {} to {} have no records and no known cause, and {doubt}", .gap.start, .gap.end - 1)]
+    UnconfirmedGap {
+        gap: Range<Offset>,
+        doubt: String,
+        /// The name of the marker file with which an operator accepts the gap.
+        marker: String,
+    },
+    #[error(
+        "the object store lacks the records at offset {0}, so this replica keeps them until it has uploaded them, \
+         which needs remote.log.copy.disable=false"
+    )]
+    Hole(Offset),
     #[error("__remote_log_metadata is still being read")]
     Loading,
     #[error("the data is not in the cache")]
@@ -119,7 +132,10 @@ impl RemoteError {
     pub(crate) fn is_loss(&self) -> bool {
         match self {
             RemoteError::Store(error) => matches!(error.kind(), store::ErrorKind::NotFound | store::ErrorKind::Corrupt),
-            _ => matches!(self, RemoteError::Corrupt { .. } | RemoteError::Gap(_) | RemoteError::WrongStore(_)),
+            RemoteError::Corrupt { .. } | RemoteError::Gap(_) | RemoteError::Hole(_) | RemoteError::WrongStore(_) => {
+                true
+            }
+            _ => false,
         }
     }
 
@@ -135,6 +151,8 @@ impl RemoteError {
             RemoteError::Store(error) => matches!(error.kind(), store::ErrorKind::NotFound | store::ErrorKind::Corrupt),
             RemoteError::Log(StorageError::Deleted { .. } | StorageError::OffsetOutOfRange { .. }) => false,
             RemoteError::Loading | RemoteError::NotCached | RemoteError::Outdated => false,
+            // Its condition is logged.
+            RemoteError::UnconfirmedGap { .. } => false,
             _ => true,
         }
     }

@@ -13,8 +13,9 @@ use storage::{CleanerOptions, CleanerPosition, LogOptions, StreamCleaner, Tierin
 use tiering::{Chain, Piece, Segment, epochs_within};
 use types::{Offset, TimestampMs, Uuid};
 
-use super::leader::{Draft, Leader, READ_BYTES, Upload};
+use super::leader::{Leader, READ_BYTES, Upload};
 use super::local;
+use super::upload::Draft;
 use crate::remote::{Access, Cursor, RemoteError};
 
 pub(super) const SEQUENTIAL: Access = Access { waits: true, reads_ahead: true };

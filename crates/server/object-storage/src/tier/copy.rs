@@ -1,16 +1,17 @@
 //! The leader copies closed segments below the last stable offset, oldest first. It checks every batch on the way,
-//! because the copy will be the only one.
+//! and every gap before it begins (`gaps`), because the copy will be the only one.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use replicas::partition::{Diskless, Tiered, gaps};
-use storage::{AbortedList, Gaps, LocalSegment, Tiering, Verified};
-use tiering::{Chain, Segment, State, epochs_within};
+use replicas::partition::{Diskless, Tiered};
+use storage::{LocalSegment, Tiering};
+use tiering::{Chain, Segment, State};
 use types::{Offset, Uuid};
 
-use super::leader::{Draft, Leader, READ_BYTES};
+use super::leader::Leader;
+use super::upload::{Draft, read_local};
 use crate::remote::RemoteError;
 
 /// Limits the uploads to a store that keeps losing them.
@@ -47,9 +48,12 @@ impl Leader<'_> {
         if !is_stable || is_corrupt || !(is_needed || rules.remote.is_due(age_ms, local.newer_bytes)) {
             return Ok(false);
         }
+
+        let start = self.gap_check.upload_start(self.remote, self.partition, &chain, local.offsets.clone(), next);
+        let start = Box::pin(start).await?;
         let draft = match self.failed_copy.take() {
-            Some(draft) if self.can_repeat(&draft, &local) => draft,
-            _ => Box::new(self.draft(&chain, local, next < tiered_end).await?),
+            Some(draft) if self.can_repeat(&draft, &local, start) => draft,
+            _ => Box::new(self.draft(&chain, &local, start, next < tiered_end).await?),
         };
         let copied = self.upload_local(&draft).await;
         self.remote.stats.copies.count(&copied);
@@ -91,86 +95,50 @@ impl Leader<'_> {
         Some(offset)
     }
 
-    fn can_repeat(&self, draft: &Draft, local: &LocalSegment) -> bool {
-        let Segment { start, end, size, generation, .. } = *draft.segment;
-        (start..end, u64::from(size), generation) == (local.offsets.clone(), local.size, 0)
+    fn can_repeat(&self, draft: &Draft, local: &LocalSegment, start: Offset) -> bool {
+        let segment = &draft.segment;
+        // A repair or a compaction changes the size.
+        let size = match start == local.offsets.start {
+            true => Some(local.size),
+            false => tasks::block_in_place(|| self.partition.log().bytes_between(start..local.offsets.end)).ok(),
+        };
+        (segment.start..segment.end) == (start..local.offsets.end)
+            && size == Some(segment.size.into())
+            && segment.generation == 0
             && matches!(self.state(draft), Ok(Some(State::Copying)))
     }
 
-    async fn draft(&self, chain: &Chain, local: LocalSegment, replaces: bool) -> Result<Draft, RemoteError> {
+    async fn draft(
+        &self,
+        chain: &Chain,
+        local: &LocalSegment,
+        start: Offset,
+        replaces: bool,
+    ) -> Result<Draft, RemoteError> {
         if !replaces {
             self.remote.check_catalog_limit()?;
         }
-        let (log, offsets) = (self.partition.log().clone(), local.offsets.clone());
-        let read = move || {
-            // A power failure must not leave the store with records that the log lacks.
-            log.sync_up_to(offsets.end)?;
-            let mut aborted = AbortedList::new(0..Offset::MAX);
-            log.collect_aborted(offsets.clone(), &mut aborted)?;
-            Ok((log.start_state(offsets.end)?, aborted))
-        };
-        let (end, aborted) = self.remote.blocking(read).await?;
+        let author = self.remote.author(self.epoch);
+        let mut draft = Draft::of_local(self.remote, self.partition, chain, local, start, author).await?;
         // The chain can be older than the first batch of this leader's epoch.
         if self.chain()?.history() != chain.history() {
             return Err(RemoteError::Outdated);
         }
-        let segment = Segment {
-            id: self.new_id(),
-            start: local.offsets.start,
-            end: local.offsets.end,
-            size: local.size as u32,
-            max_timestamp: local.newest_ms,
-            epochs: epochs_within(chain.history(), local.offsets),
-            has_aborted: !aborted.is_empty(),
-            generation: if replaces { self.next_generation(Uuid::ZERO)? } else { 0 },
-            ..Segment::default()
-        };
-        Ok(Draft { segment: Arc::new(segment), author: self.remote.author(self.epoch), end, aborted })
+
+        let generation = if replaces { self.next_generation(Uuid::ZERO)? } else { 0 };
+        draft.segment = Arc::new(Segment { id: self.new_id(), generation, ..Segment::clone(&draft.segment) });
+        Ok(draft)
     }
 
     async fn upload_local(&self, draft: &Draft) -> Result<(), RemoteError> {
-        let (mut upload, mut offset, end) = (self.begin_upload(draft).await?, draft.segment.start, draft.segment.end);
-        let log = self.partition.log().clone();
-        let directory = self.remote.logs.directories.at(self.partition.directory()).cloned();
-        let mut known = self.remote.blocking(move || gaps::explained(&log, directory.as_deref())).await?.known;
-        while offset < end {
-            // Inherited gaps may be losses. An upload would make them permanent.
-            let (gaps, end) = if offset < known { (Gaps::Allowed, end.min(known)) } else { (Gaps::Rejected, end) };
-            let log = self.partition.log().clone();
-            match self.remote.blocking(move || log.read_verified(offset..end, READ_BYTES, gaps)).await? {
-                Verified::Intact { records, next_offset } => {
-                    upload.write(records).await?;
-                    offset = next_offset;
-                }
-                // A topic that was once compacted has gaps too.
-                Verified::Corrupt { .. } if gaps == Gaps::Rejected && !self.is_dense_elsewhere(offset, end).await => {
-                    known = end
-                }
-                Verified::Corrupt { reason, .. } => {
-                    self.partition.note_corruption(draft.segment.start, gaps, &reason);
-                    return Err(RemoteError::Outdated);
-                }
-            }
+        let mut upload = self.begin_upload(draft).await?;
+        let mut offset = draft.segment.start;
+        while offset < draft.segment.end {
+            let (batches, next_offset) = read_local(self.remote, self.partition, offset..draft.segment.end).await?;
+            upload.write(batches).await?;
+            offset = next_offset;
         }
         upload.finish().await
-    }
-
-    /// Has another replica a record at each of these offsets? This log then lacks some, and can be repaired.
-    async fn is_dense_elsewhere(&self, start: Offset, end_offset: Offset) -> bool {
-        for node in self.other_live_replicas() {
-            let mut start_offset = start;
-            loop {
-                let query = wire::ReplicaQuery { start_offset, end_offset, rejects_gaps: true, ..Default::default() };
-                match self.partition.query(&self.remote.client.brokers, node, query).await {
-                    Ok(report) if report.error_code == 0 && report.next_offset >= end_offset => return true,
-                    Ok(report) if report.error_code == 0 && report.next_offset > start_offset => {
-                        start_offset = report.next_offset
-                    }
-                    _ => break,
-                }
-            }
-        }
-        false
     }
 
     pub(super) fn other_live_replicas(&self) -> Vec<types::NodeId> {

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use replicas::partition::{Partition, Tiered};
-use storage::{AbortedList, IndexBuilder, StartState, StorageError, Tiering};
-use tiering::{Author, Chain, ChunkChecksums, Event, INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, Manifest};
-use tiering::{PartitionId, Segment, State};
-use tokio::sync::SemaphorePermit;
+use storage::Tiering;
+use tiering::{Chain, Event, PartitionId, State};
 use tokio::time::Instant;
 use types::{LeaderEpoch, Offset, Uuid};
 
 use super::Manager;
+use super::gaps::GapCheck;
+use super::upload::{Draft, SegmentWriter};
 use crate::remote::{Remote, RemoteError};
 
 /// The bytes of batches that are read at once.
@@ -29,6 +29,8 @@ pub(super) struct Leader<'m> {
     pub(super) epoch: LeaderEpoch,
     /// A copy that has failed. It is repeated under the same id, so that an outage does not fill the catalog.
     pub(super) failed_copy: Option<Box<Draft>>,
+    /// The examination of the next segment to copy.
+    pub(super) gap_check: GapCheck,
     /// The end of the last segment that this leader has copied.
     pub(super) copied_end: Offset,
     /// No upload of this or an earlier leader has a higher generation. The catalog can forget a segment that is still
@@ -43,22 +45,11 @@ pub(super) struct Leader<'m> {
     pub(super) in_wal_since: Option<(Offset, Instant)>,
 }
 
-/// Everything in a segment's objects but the batches.
-pub(super) struct Draft {
-    pub(super) segment: Arc<Segment>,
-    pub(super) author: Author,
-    pub(super) end: StartState,
-    pub(super) aborted: AbortedList,
-}
-
 /// A segment whose batches are being uploaded.
 pub(super) struct Upload<'u> {
     leader: &'u Leader<'u>,
     draft: &'u Draft,
-    log: store::Upload,
-    index: IndexBuilder,
-    checksums: ChunkChecksums,
-    _memory: Option<SemaphorePermit<'u>>,
+    writer: SegmentWriter<'u>,
 }
 
 impl<'m> Leader<'m> {
@@ -71,6 +62,7 @@ impl<'m> Leader<'m> {
             id,
             epoch,
             failed_copy: None,
+            gap_check: GapCheck::default(),
             copied_end: 0,
             used_generation: AtomicU64::new((epoch as u64) << 32),
             reconciled_at: None,
@@ -120,8 +112,7 @@ impl<'m> Leader<'m> {
 
     pub(super) async fn begin_upload<'u>(&'u self, draft: &'u Draft) -> Result<Upload<'u>, RemoteError> {
         let segment = &draft.segment;
-        let kibibytes = (((segment.size as usize).min(store::UPLOAD_MEMORY_BYTES) + READ_BYTES) / 1024) as u32;
-        let _memory = self.manager.upload_memory.acquire_many(kibibytes.min(self.manager.upload_kibibytes)).await.ok();
+        let memory = SegmentWriter::reserve(self.manager, draft).await;
         self.remote.owner().await?;
         self.check()?;
         if self.state(draft)?.is_none() {
@@ -132,15 +123,7 @@ impl<'m> Leader<'m> {
             return Err(RemoteError::Outdated);
         }
         self.used_generation.fetch_max(segment.generation, Ordering::Relaxed);
-        let log = self.remote.store.upload(&(segment.path(&self.id) + LOG_SUFFIX));
-        Ok(Upload {
-            leader: self,
-            draft,
-            log,
-            index: IndexBuilder::new(segment.start),
-            checksums: ChunkChecksums::default(),
-            _memory,
-        })
+        Ok(Upload { leader: self, draft, writer: SegmentWriter::new(self.remote, &self.id, draft, memory) })
     }
 
     fn check_copying(&self, draft: &Draft) -> Result<(), RemoteError> {
@@ -152,34 +135,15 @@ impl<'m> Leader<'m> {
 impl Upload<'_> {
     /// Adds whole batches, at the rate of `remote.log.manager.copy.max.bytes.per.second`.
     pub(super) async fn write(&mut self, batches: Vec<u8>) -> Result<(), RemoteError> {
-        let (throttle, clock) = (&self.leader.remote.throttles.remote_copy, &self.leader.remote.logs.clock);
-        while let Err(delay) = throttle.allowance(clock.monotonic()) {
-            self.leader.check_copying(self.draft)?;
-            tasks::sleep(delay).await;
-        }
-        throttle.record(batches.len(), false, clock.monotonic());
-        self.leader.check_copying(self.draft)?;
-        self.index.add(&batches).map_err(StorageError::from)?;
-        self.checksums.update(&batches);
-        Ok(self.log.write(batches.into()).await?)
+        let Upload { leader, draft, writer } = self;
+        writer.write(batches, || leader.check_copying(draft)).await
     }
 
     pub(super) async fn finish(self) -> Result<(), RemoteError> {
-        let Upload { leader, draft, log, index, checksums, _memory } = self;
-        let (remote, path) = (leader.remote, draft.segment.path(&leader.id));
-        leader.check_copying(draft)?;
-        if checksums.size() != u64::from(draft.segment.size) {
-            return Err(RemoteError::Outdated);
-        }
-        let sections = index.finish(draft.end.clone(), &draft.aborted);
-        let (indexes, manifest) = Manifest::encode(&leader.id, &draft.segment, &draft.author, checksums, &sections);
+        let Upload { leader, draft, writer } = self;
+        let remote = leader.remote;
         let finished = async {
-            log.finish().await?;
-            remote.store.put(&format!("{path}{INDEXES_SUFFIX}"), indexes).await?;
-            drop(_memory);
-            remote.owner().await?;
-            leader.check_copying(draft)?;
-            remote.store.put(&format!("{path}{MANIFEST_SUFFIX}"), manifest).await?;
+            writer.finish(|| leader.check_copying(draft)).await?;
             leader.record(draft, Event::CopyFinished).await
         };
         let finished = finished.await;

@@ -1,4 +1,5 @@
-//! Local retention. A replica deletes a segment only if its own catalog covers it and it finds the objects itself.
+//! Local retention. A replica deletes a segment only if its own catalog covers it, it finds the objects itself, and
+//! they have all its records (`holes`).
 //!
 //! A compacted topic is also compacted on each disk, below the tiered offset. With unlimited local retention, a replica
 //! downloads what it lacks of it (`download`).
@@ -12,7 +13,7 @@ use storage::{Log, StorageError, Tiering};
 use tiering::Chain;
 use types::{Offset, TimestampMs, canary};
 
-use super::download;
+use super::{download, holes};
 use crate::remote::{CHECK_PERMITS, Remote, RemoteError};
 
 /// The segments that one round checks and deletes.
@@ -69,7 +70,7 @@ pub(super) enum Reason {
 
 /// Looks for the segments' objects in parallel. Returns the offset up to which the store has them, and the error there.
 pub(super) async fn check(
-    remote: &Remote,
+    remote: &Arc<Remote>,
     partition: &Partition,
     Removable { chain, offsets, .. }: &Removable,
 ) -> (Offset, Result<(), RemoteError>) {
@@ -82,6 +83,10 @@ pub(super) async fn check(
         let checks: Vec<_> = pieces.iter().map(|piece| remote.check_stored(&id, &piece.segment)).collect();
         for (piece, checked) in pieces.iter().zip(tasks::join_all(checks).await) {
             let start = piece.start.max(offsets.start);
+            let checked = match checked {
+                Ok(()) => Box::pin(holes::check_whole(remote, partition, chain, piece)).await,
+                failed => failed,
+            };
             let is_unreadable = matches!(checked, Err(RemoteError::WrongStore(_) | RemoteError::Corrupt { .. }));
             *tiered.state().unreadable.lock() = is_unreadable.then_some(start);
             let is_lost = checked.as_ref().is_err_and(RemoteError::is_loss);

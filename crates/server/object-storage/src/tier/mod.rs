@@ -3,8 +3,9 @@
 //! | Role | Work |
 //! |---|---|
 //! | every replica | deletes local segments that the store has (`local`), reports lost objects (`missing`) |
+//! | every replica | replaces remote segments that lack some of its records (`holes`) |
 //! | every replica of a compacted topic | downloads what local retention should have kept (`download`) |
-//! | leader | copies closed segments (`copy`), applies retention (`expire`), compacts (`clean`) |
+//! | leader | copies closed segments (`copy`, `gaps`), applies retention (`expire`), compacts (`clean`) |
 //! | new leader | compares the catalog with the store (`reconcile`) |
 //! | every replica, in a failback | downloads what a mirror truncates; the leader then deletes it (`rewind`) |
 //! | follower | skips the records that the leader has only in the store (`start`) |
@@ -18,6 +19,8 @@ mod deleted;
 mod download;
 pub mod evict;
 mod expire;
+mod gaps;
+mod holes;
 mod leader;
 mod local;
 mod missing;
@@ -25,18 +28,20 @@ mod overdue;
 mod reconcile;
 mod rewind;
 pub mod start;
+mod upload;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use conditions::table::store::TIERING_STALLED;
+use conditions::table::store::{GAP_UNCONFIRMED, TIERING_STALLED};
 use replicas::partition::{Partition, Tiered, Waiter};
 use tiering::PartitionKey;
 use tokio::sync::{Semaphore, oneshot};
 use types::Backoff;
 
 use crate::remote::{Remote, RemoteError};
+use gaps::GapCheck;
 use leader::Leader;
 
 /// A busy partition is checked this often for a segment to copy. It is also the first backoff after an error.
@@ -118,6 +123,7 @@ impl Manager {
 
     async fn run(&self, partition: &Arc<Partition>) {
         let mut leader = None;
+        let mut hole_check = GapCheck::default();
         let conditions = &self.remote.logs.conditions;
         let mut retry = conditions.retry(Backoff::new(MIN_PAUSE, MAX_BACKOFF));
         let lost = conditions.raiser();
@@ -139,7 +145,7 @@ impl Manager {
                     tasks::sleep(MIN_PAUSE).await;
                 }
             };
-            let result = Box::pin(self.round(partition, &mut leader)).await;
+            let result = Box::pin(self.round(partition, &mut leader, &mut hole_check)).await;
             let has_loss = Box::pin(missing::check(&self.remote, partition, &lost)).await;
             let interval = if has_loss { self.interval.min(MAX_BACKOFF) } else { self.interval };
             match result {
@@ -161,6 +167,11 @@ impl Manager {
                     let delay = match (self.remote.condition_for(&error), &error) {
                         (Some(condition), RemoteError::TooManySegments(_)) => retry.lasting(condition),
                         (Some(condition), _) => retry.passing(condition),
+                        (None, RemoteError::UnconfirmedGap { marker, .. }) => {
+                            let waiting =
+                                GAP_UNCONFIRMED.because(&error).path(partition.log().path().join(marker).display());
+                            retry.passing(waiting.partition(partition.topic_name(), partition.number()))
+                        }
                         (None, RemoteError::Gap(_) | RemoteError::Outdated) => retry.expected(),
                         (None, error) if error.is_about_owner() => retry.expected(),
                         (None, _) => retry.passing(stalled),
@@ -176,6 +187,7 @@ impl Manager {
         &'m self,
         partition: &'m Arc<Partition>,
         leader: &mut Option<Leader<'m>>,
+        hole_check: &mut GapCheck,
     ) -> Result<bool, RemoteError> {
         if partition.log().is_tiered() {
             let _permit = self.creator.acquire().await;
@@ -199,7 +211,8 @@ impl Manager {
         if rewind::is_due(partition) {
             return Box::pin(rewind::run(&self.remote, partition, leader.as_ref())).await;
         }
-        let mut steps = vec![Box::pin(local::retain(&self.remote, partition)).await];
+        let mut steps = vec![Box::pin(holes::fill(self, partition, hole_check)).await];
+        steps.push(Box::pin(local::retain(&self.remote, partition)).await);
         if let Some(leader) = leader {
             Box::pin(leader.check_claim()).await?;
             steps.push(Box::pin(leader.reconcile()).await);

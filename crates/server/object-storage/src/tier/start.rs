@@ -11,6 +11,7 @@ use storage::StartState;
 use types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 use wire::{list_offsets_request, list_offsets_response};
 
+use super::holes;
 use crate::remote::Remote;
 
 const EARLIEST: TimestampMs = -2;
@@ -46,6 +47,11 @@ pub(super) async fn run(remote: &Arc<Remote>, partition: &Partition) {
     loop {
         Tiered::of(partition).state().moved.notified().await;
         if Tiered::of(partition).state().start.lock().is_none() && !partition.is_leader() {
+            // The skip deletes the local log.
+            if Box::pin(holes::may_have_only_copy(remote, partition)).await {
+                Tiered::of(partition).state().changed.notify_one();
+                continue;
+            }
             let start = Box::pin(fetch(remote, partition)).await;
             remote.stats.starts.count(&start);
             *Tiered::of(partition).state().start.lock() = start.ok();

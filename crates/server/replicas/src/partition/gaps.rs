@@ -21,7 +21,7 @@ pub fn explained(log: &Log, directory: Option<&LogDirectory>) -> Result<GapLimit
     if let Some(directory) = directory.filter(|_| limits.known < limits.inherited)
         && directory.cleaned_offset(log.partition())?.is_some_and(|offset| offset > 0)
     {
-        limits.known = limits.inherited;
+        limits = limits.after_compaction();
     }
     Ok(limits)
 }

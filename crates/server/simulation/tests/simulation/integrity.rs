@@ -1,6 +1,7 @@
 //! Directed and seeded runs for copies of truncated records, compaction with absent replicas, and repairs.
 
-mod gaps;
+pub(super) mod gaps;
+pub(super) mod verify;
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};

@@ -7,9 +7,11 @@
 //! BatchFile     .log and .checkpoint: batches with their positions, and corrupt ranges
 //! read_small    all other files, read whole
 //! verify        checks a segment's indexes against its batches, and a log up to its recovery point
+//! LogOutline    finds the offsets that a log lacks, and judges them as the broker does
 //! ```
 
 mod batches;
+mod gaps;
 mod journal;
 mod small;
 mod verify;
@@ -17,6 +19,7 @@ mod verify;
 use std::path::Path;
 
 pub use batches::{BatchFile, Found};
+pub use gaps::{Gap, LogOutline};
 pub use journal::{JournalReport, relies_on_journal, verify_journals};
 pub use small::{Aborted, ProducerEntry, SmallFile, read_small};
 pub use verify::{SegmentReport, first_corruption, trusted_end, verify_segment};

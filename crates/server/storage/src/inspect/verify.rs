@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use batch::{BatchView, DecompressionLimit};
@@ -25,6 +26,10 @@ pub struct SegmentReport {
     pub offsets: Option<(i64, i64)>,
     /// The corruption found, by file.
     pub corruptions: Vec<(PathBuf, Corruption)>,
+    /// The offsets without a batch before the last one, each range with the position of the batch after it.
+    pub gaps: Vec<(u64, Range<Offset>)>,
+    /// The position after the last valid batch.
+    pub end_position: u64,
 }
 
 /// The properties of a batch that index entries refer to.
@@ -59,6 +64,7 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
             continue;
         }
 
+        let is_legacy = batch.is_legacy();
         // The header of a compressed message of format 0 or 1 has neither the first offset nor the count.
         let upgraded = batch.upgraded(DecompressionLimit::for_stored(bytes.len())).ok().flatten();
         let max_timestamp = batch.max_timestamp();
@@ -71,7 +77,11 @@ pub fn verify_segment(disk: &Disk, log: &Path, mut progress: impl FnMut(u64, u64
             report_error(error.to_string());
         }
 
+        if batch.base_offset() > next && !is_legacy {
+            report.gaps.push((position, next..batch.base_offset()));
+        }
         next = batch.next_offset();
+        report.end_position = position + bytes.len() as u64;
         let first = report.offsets.map_or(batch.base_offset(), |(first, _)| first);
         report.offsets = Some((first, batch.last_offset()));
         report.batches += 1;

@@ -1,5 +1,8 @@
 //! Tracks where a log may have gaps, which are offsets without a batch. Any other gap is corruption.
 //!
+//! [`GapLimits::judge`] alone says whether a log with a gap is whole. Recovery, fetches, the scan, the upload to the
+//! object store and `vltava log verify` all call it.
+//!
 //! The limits are stored in the name of an empty file, `vltava-gaps-<known>-<inherited>.deleted`. A name cannot be
 //! torn, and needs only an fsync of the directory. Apache Kafka and earlier versions do not maintain the limits, and
 //! the suffix makes them remove the file. A log without the file may have gaps up to its end offset at load time.
@@ -25,7 +28,37 @@ pub struct GapLimits {
     pub inherited: Offset,
 }
 
+/// What a gap means for a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GapVerdict {
+    /// No record is missing: the offsets were deleted, or the gap has a known cause.
+    Explained,
+    /// The log has inherited the gap. It is served, but only the other replicas can show whether it lacks records.
+    Unconfirmed,
+    /// The log had records at these offsets.
+    Lost,
+}
+
 impl GapLimits {
+    /// The limits of a log that has no record of its gaps.
+    pub(crate) const UNRECORDED: GapLimits = GapLimits { known: 0, inherited: Offset::MAX };
+
+    /// Judges the gap that ends before `gap_end`, in a log that starts at `log_start`.
+    pub fn judge(self, gap_end: Offset, log_start: Offset) -> GapVerdict {
+        if gap_end <= self.known.max(log_start) {
+            GapVerdict::Explained
+        } else if gap_end <= self.inherited {
+            GapVerdict::Unconfirmed
+        } else {
+            GapVerdict::Lost
+        }
+    }
+
+    /// The limits of a log that is or was compacted, which explains the gaps that it has inherited.
+    pub fn after_compaction(self) -> GapLimits {
+        GapLimits { known: self.end(), ..self }
+    }
+
     /// The log has every offset from here on.
     pub fn end(self) -> Offset {
         self.known.max(self.inherited)
@@ -35,7 +68,8 @@ impl GapLimits {
         GapLimits { known: self.known.max(other.known), inherited: self.inherited.max(other.inherited) }
     }
 
-    fn file_name(self) -> String {
+    /// The name of the marker file with these limits.
+    pub fn file_name(self) -> String {
         format!("{}{}-{}{}", names::GAPS_PREFIX, self.known, self.inherited, names::DELETED)
     }
 
@@ -46,7 +80,7 @@ impl GapLimits {
     }
 
     /// The limits that a partition directory records. A crash during a change leaves two files.
-    pub(super) fn in_files(files: &[Entry]) -> Option<GapLimits> {
+    pub(crate) fn in_files(files: &[Entry]) -> Option<GapLimits> {
         files.iter().filter_map(|file| GapLimits::parse(&file.name)).reduce(GapLimits::merge)
     }
 }
@@ -95,7 +129,7 @@ impl Log {
     pub fn gap_limits(&self) -> Result<GapLimits, StorageError> {
         let mut limits = self.recorded_gap_limits()?;
         if limits.known < limits.inherited && (self.options.load().compact || self.purged_offset()? > 0) {
-            limits.known = limits.inherited;
+            limits = limits.after_compaction();
         }
         Ok(limits)
     }
@@ -105,15 +139,34 @@ impl Log {
         self.with_writer(|_| self.raise_gap_limits(limits))
     }
 
+    /// Raises the limits to those of any marker file that an operator has created in the directory.
+    pub fn adopt_gap_markers(&self) -> Result<(), StorageError> {
+        self.recorded_gap_limits()?;
+        let entries = self.dir.list()?;
+        let Some(found) = GapLimits::in_files(&entries) else { return Ok(()) };
+        // A mistyped offset must not allow gaps in the records that are still to come.
+        let end = self.log_end_offset();
+        let limits = GapLimits { known: found.known.min(end), inherited: 0 };
+        if limits.known <= self.gaps.get().known {
+            return Ok(());
+        }
+
+        self.with_writer(|_| {
+            let markers = self.dir.list()?.into_iter().map(|entry| entry.name).filter(|name| is_gap_marker(name));
+            *self.gaps.files.lock() = Some(markers.collect());
+            self.raise_gap_limits(limits)
+        })
+    }
+
     /// Returns true if a gap may end at this offset.
     pub(super) fn allows_gap_before(&self, offset: Offset) -> Result<bool, StorageError> {
-        Ok(offset <= self.recorded_gap_limits()?.end().max(self.log_start_offset()))
+        Ok(self.recorded_gap_limits()?.judge(offset, self.log_start_offset()) != GapVerdict::Lost)
     }
 
     /// Like `allows_gap_before`, for a read. Also records a gap that has no known cause.
     pub(super) fn passes_gap(&self, gap: Range<Offset>) -> Result<bool, StorageError> {
         let is_allowed = self.allows_gap_before(gap.end)?;
-        if is_allowed && gap.end > self.gap_limits()?.known {
+        if is_allowed && self.gap_limits()?.judge(gap.end, self.log_start_offset()) == GapVerdict::Unconfirmed {
             self.gaps.passed.store(gap.start, Ordering::Relaxed);
         }
         Ok(is_allowed)

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use types::Offset;
 
-use super::Log;
+use super::{GapVerdict, Log};
 use crate::error::StorageError;
 use crate::segment::{Headers, Segment, Step};
 
@@ -12,12 +12,12 @@ impl Log {
     /// Returns the holes in offset order. `missing` is the base offset of a segment that is known to lack records; the
     /// gap there counts even if compaction could explain it. Fails if a segment ends inside a batch.
     pub fn holes(&self, missing: Offset) -> Result<Vec<Range<Offset>>, StorageError> {
-        let explained_end = self.gap_limits()?.known;
+        let limits = self.gap_limits()?;
         let state = self.state.load();
         let mut holes = Vec::new();
         for (index, pair) in state.segments.windows(2).enumerate() {
             let offsets = pair[0].base_offset..pair[1].base_offset;
-            if offsets.end > explained_end || offsets.contains(&missing) {
+            if limits.judge(offsets.end, state.log_start) != GapVerdict::Explained || offsets.contains(&missing) {
                 let end = end_of(&pair[0], state.size_of(index), offsets.end)?;
                 holes.push(end.max(state.log_start)..offsets.end);
             }

@@ -8,7 +8,7 @@ use types::{LeaderEpoch, Offset};
 
 use super::append::{check_epoch, unexpected_offset};
 use super::group::Source;
-use super::{AppendInfo, GapLimits, Log, Origin};
+use super::{AppendInfo, GapLimits, GapVerdict, Log, Origin};
 use crate::error::StorageError;
 
 /// The leading batches of a buffer. They have valid checksums and ascending offsets.
@@ -150,7 +150,8 @@ impl<'r> CheckedBatches<'r> {
 
             // A compressed message of format 0 or 1 stores only its last offset.
             if base_offset > log_end && !header.is_legacy() {
-                let needed = explain(log_end..base_offset).filter(|limits| base_offset <= limits.end());
+                let needed =
+                    explain(log_end..base_offset).filter(|limits| limits.judge(base_offset, 0) != GapVerdict::Lost);
                 let needed = needed.ok_or_else(|| unexpected_offset(header, log_end))?;
                 limits = Some(needed.merge(limits.unwrap_or_default()));
             }

@@ -12,8 +12,8 @@ use std::sync::atomic::Ordering;
 use batch::{BatchView, HEADER_LENGTH, Header};
 use types::{NO_EPOCH, Offset, canary};
 
-use super::Log;
 use super::state::LogState;
+use super::{GapLimits, GapVerdict, Log};
 use crate::epochs::Epochs;
 use crate::error::StorageError;
 use crate::segment::{Headers, Segment, Step, Window};
@@ -114,6 +114,22 @@ impl Log {
         self.walk(range, max_bytes, gaps, None).map(|read| read.verified)
     }
 
+    /// The offsets without a batch at the start of a range, up to the end of the segment. It is empty if the range
+    /// starts with a batch, and `None` if the log is corrupt there.
+    pub fn gap_at(&self, range: Range<Offset>) -> Result<Option<Range<Offset>>, StorageError> {
+        let start = range.start;
+        let Verified::Intact { records, next_offset } = self.read_verified(range, 1, Gaps::Allowed)? else {
+            return Ok(None);
+        };
+        let end = match Header::parse_stored(&records) {
+            // A compressed message of format 0 or 1 stores only its last offset.
+            Ok(header) if header.is_legacy() => start,
+            Ok(header) => header.base_offset().max(start),
+            Err(_) => next_offset,
+        };
+        Ok(Some(start..end))
+    }
+
     pub(super) fn verify(&self, range: Range<Offset>, max_bytes: usize, gaps: Gaps) -> Result<Located, StorageError> {
         let mut records = Vec::new();
         let Located { verified: Checked { corruption, next_offset, .. }, state, index, position, end_position } =
@@ -169,7 +185,7 @@ impl Log {
             epochs: self.with_epochs(Epochs::clone)?,
             last_indexed: segment.largest_timestamp()?.map_or(-1, |(_, offset)| offset),
             compacted_end: limits.known,
-            gaps_end: if gaps == Gaps::Allowed { limits.end().max(log_start) } else { 0 },
+            gap_limits: (gaps == Gaps::Allowed).then_some(limits),
             size,
             limit,
             position: 0,
@@ -209,8 +225,8 @@ struct Walk<'a> {
     last_indexed: Offset,
     /// Gaps are to be expected below this offset.
     compacted_end: Offset,
-    /// A gap that ends after this offset is corruption.
-    gaps_end: Offset,
+    /// `None` if every gap counts as corruption.
+    gap_limits: Option<GapLimits>,
     size: u64,
     /// The base offset of the next segment.
     limit: Offset,
@@ -263,8 +279,9 @@ impl Walk<'_> {
                 break;
             }
             let base = header.map_or(self.limit, |header| header.base_offset());
+            let is_lost = |limits: GapLimits| limits.judge(base, self.state.log_start) == GapVerdict::Lost;
             // A compressed message of format 0 or 1 stores only its last offset.
-            let is_gap = base > self.gaps_end && !header.is_some_and(|header| header.is_legacy());
+            let is_gap = self.gap_limits.is_none_or(is_lost) && !header.is_some_and(|header| header.is_legacy());
             let is_truncated = header.is_none() && (self.end..self.limit).contains(&self.last_indexed);
             if base > offset && (fault.is_some() || is_gap || is_truncated) {
                 if offset > range.start {

@@ -52,6 +52,8 @@ pub struct Tier {
     pub chain: Mutex<Option<(u64, u64, Arc<Chain>)>>,
     /// A local offset whose remote segment is missing or corrupt.
     pub unreadable: Mutex<Option<Offset>>,
+    /// Below this offset, the local segments have no batch that the store lacks.
+    pub compared_end: AtomicI64,
     /// The last check of the oldest local segment has not found it in the store, so eviction cannot pass it.
     pub blocks_eviction: AtomicBool,
     /// A replica's disk runs short, so the leader uploads the segments before this offset whatever the copy lag.

@@ -41,10 +41,11 @@ fn repairs(world: &World, broker: NodeId) -> u64 {
 }
 
 /// Leaves a stopped broker's log as a version without recorded gaps would.
-fn forget_gaps(world: &World, broker: NodeId) {
+pub(crate) fn forget_gaps(world: &World, broker: NodeId) {
     let (disk, directory) = (world.machine(broker).simulated.disk(), Path::new(LOG_DIR).join("t-0"));
-    let marker = disk.list(&directory).unwrap().into_iter().find(|it| it.name.starts_with("vltava-gaps-")).unwrap();
-    disk.remove_file(&directory.join(marker.name)).unwrap();
+    for marker in disk.list(&directory).unwrap().iter().filter(|entry| entry.name.starts_with("vltava-gaps-")) {
+        disk.remove_file(&directory.join(&marker.name)).unwrap();
+    }
 }
 
 /// Gives a stopped broker's log the hole that such a version copied from a flipped base offset: the second batch of

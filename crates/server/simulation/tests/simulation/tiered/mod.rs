@@ -10,10 +10,13 @@
 //! | T6 | an empty leader continues after the segments in the store, and deletes none |
 //! | T7 | a cluster that does not own the store neither writes nor deletes segments |
 //! | T8 | when the store returns, full disks take writes again without a command, and every acknowledged record is there |
+//! | T9 | a segment that is uploaded has every acknowledged record at its offsets, while any disk has the record |
+//! | T10 | once the disks have deleted their segments, the store has every acknowledged record, whatever it had before |
 
 mod catalog;
 mod compaction;
 mod full_disks;
+mod holes;
 mod outages;
 pub(super) mod scenarios;
 

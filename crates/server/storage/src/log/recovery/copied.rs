@@ -12,7 +12,7 @@ use super::find_segments;
 use super::overlap::{Overlap, check_overlap, keep_segment};
 use crate::error::StorageError;
 use crate::log::discarded::{Keep, intact_batches};
-use crate::log::gaps::GapLimits;
+use crate::log::gaps::{GapLimits, GapVerdict};
 use crate::names;
 use crate::segment::{Headers, PartitionDirectory, Segment, Step};
 
@@ -35,8 +35,7 @@ pub(super) fn join_segments(
 ) -> Result<Vec<Range<Offset>>, StorageError> {
     let (mut segments, _) = find_segments(dir, files);
     let mut holes = Vec::new();
-    // A log without limits may have gaps anywhere.
-    let gaps_end = GapLimits::in_files(files).map_or(Offset::MAX, GapLimits::end);
+    let limits = GapLimits::in_files(files).unwrap_or(GapLimits::UNRECORDED);
     let was_closed = |segment: &Segment| closed.binary_search_by_key(&segment.base_offset, |it| it.0).is_ok();
     // The most recent overlap check: the segment's base offset and the result.
     let mut checked: Option<(Offset, Overlap)> = None;
@@ -97,7 +96,7 @@ pub(super) fn join_segments(
         }
 
         let missing = end.max(log_start)..next.base_offset;
-        if !missing.is_empty() && (is_incomplete || missing.end > gaps_end) {
+        if !missing.is_empty() && (is_incomplete || limits.judge(missing.end, log_start) == GapVerdict::Lost) {
             holes.push(missing);
         }
         index += 1;

@@ -8,12 +8,13 @@ use types::{NO_EPOCH, Offset};
 
 use super::Recovery;
 use crate::error::StorageError;
+use crate::log::gaps::{GapLimits, GapVerdict};
 use crate::segment::{Headers, Segment, Step};
 
 impl Recovery<'_> {
     /// Returns true if the offsets just before this one may be absent.
     pub(super) fn allows_gap_before(&self, offset: Offset) -> bool {
-        self.gap_limits.is_none_or(|limits| offset <= limits.end().max(self.hints.log_start))
+        self.gap_limits.unwrap_or(GapLimits::UNRECORDED).judge(offset, self.hints.log_start) != GapVerdict::Lost
     }
 
     /// Returns an error message if the batch starts after the expected offset and the gap is not legitimate.

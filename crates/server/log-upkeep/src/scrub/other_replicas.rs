@@ -1,0 +1,156 @@
+//! Verified reads on the other replicas of a partition, and what they show about a gap that the local log has
+//! inherited. The scan and the upload to the object store both decide by [`OtherReplicas::examine_gap`].
+
+use std::ops::Range;
+
+use replicas::partition::Partition;
+use replicas::peers::{BrokerClient, PeerError};
+use storage::{GapLimits, GapVerdict, Gaps};
+use types::{ErrorCode, NodeId, Offset};
+use wire::{ReplicaQuery, ReplicaReport};
+
+use super::Unavailable;
+use crate::log_manager::LogManager;
+
+/// What the other replicas show about an inherited gap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Finding {
+    /// One has gaps of a known cause up to this offset, which is past the gap.
+    Explained(Offset),
+    /// None was compacted there, and one has every offset of the gap, or a corrupt batch in it.
+    Loss,
+    /// Every other replica has responded, and none has a record in the gap. One such response is not enough, because
+    /// followers copy their leader's gaps, and can share a fault.
+    Confirmed,
+    /// The reason why nothing is shown.
+    Unconfirmed(Doubt),
+}
+
+/// Why a gap is not confirmed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Doubt {
+    NoOtherReplica,
+    NoResponse(NodeId),
+    /// The broker runs Apache Kafka or an earlier version.
+    Unsupported(NodeId),
+    /// The replica has records in the gap, but not enough for a repair.
+    HasRecords(NodeId),
+}
+
+/// The other replicas of a local one.
+#[derive(Clone, Copy, Debug)]
+pub struct OtherReplicas<'r> {
+    pub logs: &'r LogManager,
+    pub brokers: &'r BrokerClient,
+    pub partition: &'r Partition,
+}
+
+impl OtherReplicas<'_> {
+    /// Their brokers, whether they run or not.
+    pub(super) fn nodes(self) -> Vec<NodeId> {
+        let registration = self.logs.registration(self.partition);
+        let replicas = registration.map(|registration| registration.replicas.clone()).unwrap_or_default();
+        replicas.into_iter().filter(|node| *node != self.logs.node).collect()
+    }
+
+    /// Examines a gap below `inherited`, the local log's limit.
+    pub async fn examine_gap(self, gap: Range<Offset>, inherited: Offset) -> Finding {
+        let nodes = self.nodes();
+        for &node in &nodes {
+            let known = self.known_gaps_on(node).await.min(inherited);
+            if (GapLimits { known, inherited }).judge(gap.end, 0) == GapVerdict::Explained {
+                return Finding::Explained(known);
+            }
+        }
+
+        let mut doubt = nodes.is_empty().then_some(Doubt::NoOtherReplica);
+        for node in nodes {
+            match self.has_records_on(node, gap.clone()).await {
+                Ok(false) => {}
+                Ok(true) if self.verify_on(node, gap.clone(), Gaps::Rejected).await.is_ok() => return Finding::Loss,
+                Ok(true) => doubt = Some(Doubt::HasRecords(node)),
+                Err(Unavailable::Corrupt) => return Finding::Loss,
+                Err(Unavailable::Unsupported) => doubt = Some(Doubt::Unsupported(node)),
+                Err(Unavailable::Absent) => doubt = Some(Doubt::NoResponse(node)),
+            }
+        }
+        doubt.map_or(Finding::Confirmed, Finding::Unconfirmed)
+    }
+
+    /// Whether another replica has a batch in this range on its disk.
+    async fn has_records_on(self, node: NodeId, mut range: Range<Offset>) -> Result<bool, Unavailable> {
+        while !range.is_empty() {
+            let response = self.query(node, range.clone(), Gaps::Allowed, true).await;
+            // Its log ends before the offset, or starts after it. In that case it may still have the rest of the range.
+            if response.as_ref().is_ok_and(|report| report.error_code == ErrorCode::OffsetOutOfRange.code()) {
+                if range.end - range.start == 1 {
+                    break;
+                }
+                range.start = range.end - 1;
+                continue;
+            }
+            let report = checked(response, range.start)?;
+            if !report.records.is_empty() {
+                return Ok(true);
+            }
+            range.start = report.next_offset;
+        }
+        Ok(false)
+    }
+
+    /// The offset below which another replica has gaps of a known cause; 0 if it does not say.
+    pub(super) async fn known_gaps_on(self, node: NodeId) -> Offset {
+        let report = self.query(node, 0..0, Gaps::Allowed, false).await.ok();
+        report.and_then(|report| report.gap_limits()).map_or(0, |limits| limits.known)
+    }
+
+    /// One verified read on another replica.
+    pub(super) async fn read_on(
+        self,
+        node: NodeId,
+        range: Range<Offset>,
+        gaps: Gaps,
+        include_records: bool,
+    ) -> Result<ReplicaReport, Unavailable> {
+        checked(self.query(node, range.clone(), gaps, include_records).await, range.start)
+    }
+
+    /// Has another replica verify a whole range, apart from what retention deletes meanwhile.
+    pub(super) async fn verify_on(self, node: NodeId, range: Range<Offset>, gaps: Gaps) -> Result<(), Unavailable> {
+        let mut offset = range.start;
+        loop {
+            offset = offset.max(self.partition.local_start());
+            if offset >= range.end {
+                return Ok(());
+            }
+            offset = self.read_on(node, offset..range.end, gaps, false).await?.next_offset;
+        }
+    }
+
+    async fn query(
+        self,
+        node: NodeId,
+        range: Range<Offset>,
+        gaps: Gaps,
+        include_records: bool,
+    ) -> Result<ReplicaReport, PeerError> {
+        let request = ReplicaQuery {
+            start_offset: range.start,
+            end_offset: range.end,
+            rejects_gaps: gaps == Gaps::Rejected,
+            include_records,
+            ..Default::default()
+        };
+        self.partition.query(self.brokers, node, request).await
+    }
+}
+
+/// The response to a read from `start`, if the read has succeeded.
+fn checked(response: Result<ReplicaReport, PeerError>, start: Offset) -> Result<ReplicaReport, Unavailable> {
+    match response {
+        Ok(report) if report.error_code == 0 && report.next_offset > start => Ok(report),
+        Ok(report) if report.error_code == ErrorCode::CorruptMessage.code() => Err(Unavailable::Corrupt),
+        Err(PeerError::Unsupported(_)) => Err(Unavailable::Unsupported),
+        _ => Err(Unavailable::Absent),
+    }
+}
