@@ -34,4 +34,5 @@ mod records;
 mod rights;
 mod stored_format;
 mod token_groups;
+mod topic_ids;
 mod transactions;

@@ -58,6 +58,7 @@ const CANARIES: &[Canary] = &[
     ("download-drops-batch", "simulation", "simulation", "diskless::replication::records_travel"),
     ("download-hides-dropped-batch", "simulation", "simulation", "diskless::diskless_topics_keep"),
     // The log.
+    ("log-adopted-by-name", "simulation", "simulation", "aftermath::"),
     ("recovery-keeps-torn-batch", "storage", "lib", "log::tests::recovery"),
     ("recovery-keeps-torn-batch", "storage", "lib", "log::crash_tests"),
     ("sync-skips-old-segments", "storage", "lib", "log::crash_tests"),

@@ -4,6 +4,7 @@ mod cordon;
 mod corrupt;
 mod incomplete;
 pub mod leaderless;
+mod other_topics;
 mod removals;
 mod replaced;
 mod spellings;
@@ -27,6 +28,9 @@ use self::replaced::ReplacedLogs;
 use self::spellings::Spellings;
 use crate::partition::Partition;
 
+/// Logs by their name, each with the index of its directory.
+type Namesakes = BTreeMap<TopicPartition, Vec<(Arc<Log>, usize)>>;
+
 /// The node's log directories.
 #[derive(Debug)]
 pub struct Directories {
@@ -43,6 +47,8 @@ pub struct Directories {
     usable: Mutex<HashMap<TopicPartition, UsableLog>>,
     /// Logs that were found at startup and that no partition has claimed yet.
     loaded: Mutex<HashMap<TopicPartition, (Arc<Log>, usize)>>,
+    /// Further logs with the names of those, but with other topic ids and in other directories.
+    namesakes: Mutex<Namesakes>,
     /// The topics whose deletion is in the part of the metadata log that the startup has read.
     deleted_topics: Mutex<HashSet<Uuid>>,
     /// Files that wait for their removal.
@@ -141,8 +147,17 @@ impl Directories {
         all: LogDirectories,
         metadata: (Arc<LogDirectory>, Arc<Log>),
         damaged: HashMap<TopicPartition, usize>,
-        mut loaded: HashMap<TopicPartition, (Arc<Log>, usize)>,
+        logs: Vec<(Arc<Log>, usize)>,
     ) -> Directories {
+        let mut loaded = HashMap::with_capacity(logs.len());
+        let mut namesakes = Namesakes::new();
+        for (log, index) in logs {
+            let name = log.partition().clone();
+            if let Some(other) = loaded.insert(name.clone(), (log, index)) {
+                namesakes.entry(name).or_default().push(other);
+            }
+        }
+
         let ignores_case = all.all().iter().any(|directory| directory.ignores_case());
         let spellings = ignores_case.then(|| {
             // A clean stop also lists logs that have no directory yet. These must not take that of another.
@@ -169,6 +184,7 @@ impl Directories {
             incomplete_ends: Mutex::default(),
             usable: Mutex::default(),
             loaded,
+            namesakes: Mutex::new(namesakes),
             deleted_topics,
             removals,
             are_claimed: AtomicBool::new(false),
@@ -231,6 +247,7 @@ impl Directories {
         place: Place,
         options: Arc<LogOptions>,
     ) -> Result<(Arc<Log>, usize), StorageError> {
+        self.clear_name(name, topic_id)?;
         self.check_segments(name, place)?;
         self.accept_incomplete(name, topic_id, place)?;
         if place.is_new {
@@ -246,13 +263,8 @@ impl Directories {
             self.make_way_for(name, place)?;
         }
         if let Some((log, index)) = self.loaded.lock().remove(name) {
-            // A log written by a version without topic ids has none: it is adopted.
-            if log.topic_id() == topic_id || log.topic_id().is_zero() {
-                log.update_options(options);
-                return Ok((log, index));
-            }
-            self.discard_or_set_aside(&log);
-            self.forget(index, std::slice::from_ref(name));
+            log.update_options(options);
+            return Ok((log, index));
         }
         let directory = self.directory_for(place).map_err(|reason| StorageError::Offline { reason })?;
         if let Some(spellings) = &self.spellings {
@@ -319,7 +331,9 @@ impl Directories {
         let mut gone: BTreeMap<usize, Vec<TopicPartition>> = BTreeMap::new();
         // Sort them, so that a simulation is repeatable.
         let strays: BTreeMap<_, _> = std::mem::take(&mut *self.loaded.lock()).into_iter().collect();
-        for (name, (log, index)) in strays {
+        let namesakes = std::mem::take(&mut *self.namesakes.lock());
+        let namesakes = namesakes.into_values().flatten().map(|found| (found.0.partition().clone(), found));
+        for (name, (log, index)) in strays.into_iter().chain(namesakes) {
             if self.is_damaged(&name.topic, name.partition) {
                 let other = log.path();
                 tracing::error!(
@@ -348,7 +362,9 @@ impl Directories {
     /// cluster.
     fn discard_or_set_aside(&self, log: &Log) {
         let partition = log.partition();
-        if log.size() == 0 || self.deleted_topics.lock().contains(&log.topic_id()) {
+        // An operator may have put a log without an id there for the topic that has the name now.
+        let is_deleted = self.deleted_topics.lock().contains(&log.topic_id()) && !log.has_restored_topic_id();
+        if log.size() == 0 || is_deleted {
             tracing::info!(%partition, "removing the remaining files of a deleted topic");
             return self.remove(log);
         }
@@ -392,6 +408,7 @@ impl Directories {
         }
         if !self.are_claimed() {
             self.loaded.lock().values().for_each(|(log, index)| grouped[*index].1.push(log.clone()));
+            self.unclaimed_namesakes().into_iter().for_each(|(log, index)| grouped[index].1.push(log));
         }
         let (directory, log) = &self.metadata;
         match grouped.iter_mut().find(|(other, _)| Arc::ptr_eq(other, directory)) {

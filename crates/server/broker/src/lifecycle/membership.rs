@@ -92,15 +92,18 @@ pub(super) fn registration(
     }
 }
 
-/// Could the controller elect a replica whose log directory or segments this broker no longer has? An unclean
-/// registration ends that, so that the replica can be fetched again.
+/// Could the controller elect a replica whose log directory, log or segments this broker no longer has? An
+/// unclean registration ends that, so that the replica can be fetched again.
 fn lacks_replicas(node: &Node) -> bool {
     let (image, online) = (node.cluster.image(), node.directories.ids_where(false));
     let is_gone = |id: Uuid| id == Uuid::DIRECTORY_LOST || !id.is_reserved() && !online.contains(&id);
     let mut partitions = image.topics().flat_map(|topic| topic.partitions.values());
     let mut incomplete = node.directories.incomplete().filter_map(|name| image.partition(&name.topic, name.partition));
+    let replaced = node.directories.replaced.names();
+    let mut replaced = replaced.iter().filter_map(|name| image.partition(&name.topic, name.partition));
     partitions.any(|it| is_electable(it, node.id) && it.directory_of(node.id).is_some_and(is_gone))
         || incomplete.any(|it| it.replicas.len() > 1)
+        || replaced.any(|partition| partition.replicas.len() > 1 && is_electable(partition, node.id))
 }
 
 /// Registers the broker, and stores its epoch.

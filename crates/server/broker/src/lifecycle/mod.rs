@@ -36,6 +36,7 @@ mod self_check;
 mod shared_groups;
 mod sockets;
 mod start;
+mod topic_ids;
 mod usage_handover;
 mod voter_list;
 

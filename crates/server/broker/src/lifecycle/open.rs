@@ -12,6 +12,7 @@ use types::{CLUSTER_METADATA, TopicPartition, Uuid};
 use super::failures::Failures;
 use super::identity::Identity;
 use super::start::{ServerOptions, StartError};
+use super::topic_ids;
 
 /// The directories of a starting node, and the logs that were found in them.
 pub(super) struct Opened {
@@ -19,13 +20,16 @@ pub(super) struct Opened {
     pub(super) for_topics: Vec<Arc<LogDirectory>>,
     pub(super) metadata_directory: Arc<LogDirectory>,
     pub(super) metadata_log: Arc<Log>,
-    /// The logs of topics, each with the index of its directory.
-    pub(super) logs: HashMap<TopicPartition, (Arc<Log>, usize)>,
+    /// The logs of topics, each with the index of its directory. Logs of different topics can have the same name.
+    pub(super) logs: Vec<(Arc<Log>, usize)>,
     /// The corrupt logs, each with the index of its directory.
     pub(super) damaged: HashMap<TopicPartition, usize>,
     /// The broker epoch of the last clean shutdown; -1 if the last shutdown was not clean, or if that is unknown.
     pub(super) clean_broker_epoch: i64,
 }
+
+/// The online directories, each with the logs that were loaded from it.
+pub(super) type Found = Vec<(Arc<LogDirectory>, LoadedLogs)>;
 
 /// Opens the directories and loads their logs.
 pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Identity) -> Result<Opened, StartError> {
@@ -44,49 +48,76 @@ pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Iden
     let for_topics: Vec<_> = all.iter().filter(|directory| is_topic_path(directory.path())).cloned().collect();
     // Rejects a copy of a directory before recovery sets its logs aside as duplicates.
     storage::LogDirectories::new(for_topics.clone())?;
-    let metadata_name = TopicPartition::new(CLUSTER_METADATA, 0);
     let metadata_options = Arc::new(metadata_log_options(settings));
     let mut found = load(&all, settings, &metadata_options, &mut failures)?;
-    resolve_duplicates(&mut found).map_err(|error| StartError::Metadata(error.to_string()))?;
+    let damaged = damaged_logs(&found, &for_topics)?;
 
-    // Only the directories of topics count: Apache Kafka writes no marker into a separate metadata directory.
-    let of_topics = found.iter().filter(|(directory, _)| is_topic_path(directory.path()));
-    let marks: Vec<Option<i64>> = of_topics.map(|(_, loaded)| loaded.clean_broker_epoch).collect();
-    let clean_broker_epoch = common_epoch(&marks, for_topics.len());
     let metadata_path = PathBuf::from(settings.metadata_log_dir());
-    let (mut logs, mut damaged, mut metadata_log) = (HashMap::new(), HashMap::new(), None);
-    for (directory, loaded) in found {
-        let index = for_topics.iter().position(|other| Arc::ptr_eq(other, &directory));
-        for failed in loaded.failed {
-            // Such a log is not corrupt. Its recovery only lacked disk space.
-            if let StorageError::DiskFull { path } = &failed.error {
-                return Err(StartError::NoSpace(path.clone()));
-            }
-            if failed.partition == metadata_name {
-                return Err(StartError::Metadata(kraft::damaged(failed.error)));
-            }
-            tracing::error!(partition = %failed.partition, error = %failed.error, "a corrupt log stays offline");
-            damaged.extend(index.map(|index| (failed.partition, index)));
-        }
-        for log in loaded.logs {
-            if *log.partition() == metadata_name {
-                if directory.path() == metadata_path {
-                    metadata_log = Some(log);
-                }
-            } else if let Some(index) = index {
-                logs.insert(log.partition().clone(), (log, index));
-            }
-        }
-    }
     let metadata_directory = all
         .iter()
         .find(|directory| directory.path() == metadata_path)
         .cloned()
         .ok_or_else(|| StartError::Configuration("metadata.log.dir is not among the log directories".to_owned()))?;
-    let metadata_log = metadata_log.unwrap_or_else(|| {
-        metadata_directory.create_log(metadata_name, Uuid::METADATA_TOPIC, metadata_options.clone())
-    });
+    let resolve =
+        |found: &mut Found| resolve_duplicates(found).map_err(|error| StartError::Metadata(error.to_string()));
+    resolve(&mut found)?;
+    let metadata_log = metadata_log(&found, &metadata_directory, metadata_options);
+
+    // Only the directories of topics count: Apache Kafka writes no marker into a separate metadata directory.
+    found.retain(|(directory, _)| is_topic_path(directory.path()));
+    let marks: Vec<Option<i64>> = found.iter().map(|(_, loaded)| loaded.clean_broker_epoch).collect();
+    let clean_broker_epoch = common_epoch(&marks, for_topics.len());
+
+    // A log that gets its id back can turn out to be the duplicate of one without records.
+    if topic_ids::restore(&mut found, &metadata_directory, &metadata_log, settings.node_id())? {
+        resolve(&mut found)?;
+    }
+
+    let mut logs = Vec::new();
+    for (directory, loaded) in found {
+        let Some(index) = index_of(&directory, &for_topics) else { continue };
+        let of_topics = loaded.logs.into_iter().filter(|log| !is_metadata(log.partition()));
+        logs.extend(of_topics.map(|log| (log, index)));
+    }
     Ok(Opened { for_topics, metadata_directory, metadata_log, logs, damaged, clean_broker_epoch })
+}
+
+fn is_metadata(partition: &TopicPartition) -> bool {
+    *partition.topic == *CLUSTER_METADATA && partition.partition == 0
+}
+
+fn index_of(directory: &Arc<LogDirectory>, directories: &[Arc<LogDirectory>]) -> Option<usize> {
+    directories.iter().position(|other| Arc::ptr_eq(other, directory))
+}
+
+/// The metadata log that was loaded from its directory, or a new one.
+fn metadata_log(found: &Found, directory: &Arc<LogDirectory>, options: Arc<LogOptions>) -> Arc<Log> {
+    let in_directory = found.iter().filter(|(other, _)| Arc::ptr_eq(other, directory));
+    let loaded = in_directory.flat_map(|(_, loaded)| &loaded.logs).find(|log| is_metadata(log.partition()));
+    let create = || directory.create_log(TopicPartition::new(CLUSTER_METADATA, 0), Uuid::METADATA_TOPIC, options);
+    loaded.cloned().unwrap_or_else(create)
+}
+
+/// The corrupt logs, each with the index of its directory. Fails if the node cannot start without one of them.
+fn damaged_logs(found: &Found, for_topics: &[Arc<LogDirectory>]) -> Result<HashMap<TopicPartition, usize>, StartError> {
+    let mut damaged = HashMap::new();
+    for (directory, loaded) in found {
+        for failed in &loaded.failed {
+            // Such a log is not corrupt. Its recovery only lacked disk space.
+            if let StorageError::DiskFull { path } = &failed.error {
+                return Err(StartError::NoSpace(path.clone()));
+            }
+            if is_metadata(&failed.partition) {
+                return Err(StartError::Metadata(kraft::damaged(failed.error.clone())));
+            }
+
+            tracing::error!(partition = %failed.partition, error = %failed.error, "a corrupt log stays offline");
+            if let Some(index) = index_of(directory, for_topics) {
+                damaged.insert(failed.partition.clone(), index);
+            }
+        }
+    }
+    Ok(damaged)
 }
 
 /// Loads the logs of the online directories. A directory that fails now goes offline.
@@ -95,7 +126,7 @@ fn load(
     settings: &Settings,
     metadata_options: &Arc<LogOptions>,
     failures: &mut Failures,
-) -> Result<Vec<(Arc<LogDirectory>, LoadedLogs)>, StartError> {
+) -> Result<Found, StartError> {
     let topic_options = Arc::new(LogOptions::default());
     let options_of = |name: &TopicPartition| {
         if &*name.topic == CLUSTER_METADATA { metadata_options.clone() } else { topic_options.clone() }

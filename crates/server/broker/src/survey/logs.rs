@@ -16,8 +16,8 @@ use types::TopicPartition;
 const FAILBACK: &str = "a failback removed them, because the other cluster had not copied them before its failover; \
                         they can be sent again once the failback's mirror is promoted";
 
-const REPLACED: &str = "it lacked segments, and is deleted once the replica has the same batches again; if it stays, it \
-                        may have the only copy of some records";
+const REPLACED: &str = "it lacked segments or its topic id, and is deleted once the replica has the same batches \
+                        again; if it stays, it may have the only copy of some records";
 
 const RESTART_ALL: &str = "stop the brokers of all replicas, and then start them";
 

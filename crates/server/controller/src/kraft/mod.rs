@@ -27,6 +27,7 @@ mod slow_fsyncs;
 mod snapshots;
 mod status;
 mod tagged;
+mod topic_ids;
 mod worker;
 
 pub use driver::{Driver, DriverParts};
@@ -35,6 +36,7 @@ pub use liveness::{Liveness, Presence};
 pub use log::damaged;
 pub use network::Contact;
 pub use tagged::Tagged;
+pub use topic_ids::recent_topic_ids;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -12,6 +12,7 @@ use metadata::image::Partition as Registration;
 use storage::{GapLimits, Log, StorageError};
 use types::{LeaderEpoch, NO_EPOCH, NodeId, Offset, TopicPartition, Uuid};
 
+use super::other_topics::is_replica_of;
 use super::{Directories, Place};
 use crate::partition::Partition;
 
@@ -117,8 +118,7 @@ impl Directories {
         let Some(UsableLog { log, directory: index, holes }) = usable else { return Ok(()) };
         let Some(segment) = self.incomplete.get(name) else { return Ok(()) };
         let is_needed = place.is_elected || place.is_lost_everywhere && holes.is_empty();
-        let is_other_topic = log.topic_id() != topic_id && !log.topic_id().is_zero();
-        if !is_needed || is_other_topic || self.loaded.lock().contains_key(name) {
+        if !is_needed || !is_replica_of(&log, topic_id) || self.loaded.lock().contains_key(name) {
             return Ok(());
         }
 

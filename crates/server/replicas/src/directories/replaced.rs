@@ -1,5 +1,6 @@
-//! Replicas whose corrupt log was set aside and that have not rejoined the ISR. If their leader loses records
-//! meanwhile, the old log may be the only copy, so an election must not take the new log for all that the broker has.
+//! Replicas that have not rejoined the ISR since their log was set aside, because it was corrupt or its topic was
+//! unknown. If their leader loses records meanwhile, the old log may be the only copy, so an election must not take the
+//! new log for all that the broker has.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,6 +43,11 @@ impl ReplacedLogs {
         if let Some(Err(error)) = removed.map(|(directory, _)| directory.set_replaced(name, None)) {
             tracing::warn!(partition = %name, %error, "cannot update vltava-replaced-logs");
         }
+    }
+
+    /// The partitions of these replicas.
+    pub fn names(&self) -> Vec<TopicPartition> {
+        self.0.lock().keys().cloned().collect()
     }
 
     /// Can the old log hold records from this offset on?

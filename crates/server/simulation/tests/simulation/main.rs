@@ -12,6 +12,7 @@
 //! and `invariants` list the checks by name. A failure prints its seed and the smallest script that still fails.
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
+mod aftermath;
 mod applications;
 mod balancer;
 mod clients;

@@ -82,7 +82,7 @@ pub struct Stray {
     pub bytes: u64,
     /// The copy was made by a failback. Earlier versions marked only the copy of a split transaction.
     pub is_from_failback: bool,
-    /// This is a whole log that lacked segments. It is removed once its replica has the same batches.
+    /// This is a whole log that lacked segments or its topic id. It is removed once its replica has the same batches.
     pub is_replaced: bool,
 }
 

@@ -6,13 +6,14 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use types::{CLUSTER_METADATA, Offset, SharedSort, TopicPartition};
+use types::{CLUSTER_METADATA, Offset, SharedSort, TopicPartition, Uuid};
 
 use super::LogDirectory;
 use super::changes::{Listing, first_offset, has_lost_records};
 use super::journal::Segments;
 use super::progress::Progress;
 use super::run::RunFile;
+use super::topic_ids::recorded_topic_ids;
 use crate::error::{DirectoryError, StorageError};
 use crate::format::clean_shutdown;
 use crate::format::logs_checkpoint::{self, ClosedLog, Summary};
@@ -52,6 +53,8 @@ pub struct LoadedLogs {
     pub missing: Vec<TopicPartition>,
     /// Partitions among `logs` that lack records which they held at the last clean shutdown.
     pub shortened: Vec<TopicPartition>,
+    /// For partitions among `logs` that have no topic id, the id that the last process recorded for their name.
+    pub recorded_topic_ids: BTreeMap<TopicPartition, Uuid>,
     /// The broker epoch at the clean shutdown. `None` if the last shutdown was unclean, or if any partition is failed,
     /// missing or shortened: the broker must then register as unclean, so that the controller does not elect it leader
     /// of a partition for which it has lost records.
@@ -217,8 +220,11 @@ impl LogDirectory {
         }
         self.load_deletions(&loaded.logs);
 
-        // The process may have crashed after it deleted a log, but before it removed the log's checkpoint lines.
         let epochs = self.committed_epochs();
+        let closed = last.closed.as_deref().unwrap_or_default();
+        loaded.recorded_topic_ids = recorded_topic_ids(&loaded.logs, closed, &epochs);
+
+        // The process may have crashed after it deleted a log, but before it removed the log's checkpoint lines.
         let mut recovery_points = last.recovery_points.clone();
         let listed =
             high_watermarks.keys().chain(recovery_points.keys()).chain(run.iter().flat_map(RunFile::partitions));
@@ -402,7 +408,8 @@ impl LogDirectory {
                 }
             }
         }
-        LoadedLogs { logs, failed, missing: Vec::new(), shortened, clean_broker_epoch: None }
+        let recorded_topic_ids = BTreeMap::new();
+        LoadedLogs { logs, failed, missing: Vec::new(), shortened, recorded_topic_ids, clean_broker_epoch: None }
     }
 
     /// Adds the partitions that existed at the last clean shutdown but have no directory, because they were never
@@ -450,7 +457,10 @@ impl LogDirectory {
         }
 
         // A new log must not inherit the entries of one that was deleted, or removed by hand because it was corrupt.
-        let named = last.recovery_points.keys().chain(last.log_starts.keys()).chain(&loaded.missing);
+        let high_watermarks = self.offsets(names::HIGH_WATERMARKS)?;
+        let cleaned_to = self.cleaned_to().map_err(|error| self.write_failed(names::CLEANED_TO, &error))?;
+        let files = [&last.recovery_points, &last.log_starts, &high_watermarks, &cleaned_to];
+        let named = files.into_iter().flat_map(Offsets::keys).chain(&loaded.missing);
         let gone: Vec<_> = named.filter(|partition| partitions.binary_search(partition).is_err()).cloned().collect();
         if !gone.is_empty() {
             self.remove_checkpoints(&gone).map_err(|error| self.write_failed(names::RECOVERY_POINTS, &error))?;

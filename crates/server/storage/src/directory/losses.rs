@@ -87,6 +87,12 @@ impl LogDirectory {
         self.record_loss(log, offsets, LossState::Hole)
     }
 
+    /// Records that the replica will lack all committed records of this log, which is about to be set aside.
+    pub fn record_whole_log_missing(&self, log: &Log) -> Result<(), StorageError> {
+        let state = LossState::Short(log.latest_epoch().unwrap_or(LeaderEpoch::MAX));
+        self.record_loss(log, log.log_start_offset()..log.high_watermark(), state)
+    }
+
     /// Returns true if this log lacks its first segments and it is still unknown whether the partition has lost them.
     pub fn has_missing_start(&self, log: &Log) -> bool {
         let is_own = |it: &Loss| it.partition == *log.partition() && it.topic_id == log.topic_id();

@@ -20,6 +20,7 @@ mod run;
 mod saved;
 mod scan_files;
 mod starts;
+mod topic_ids;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

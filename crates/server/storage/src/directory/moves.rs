@@ -74,15 +74,19 @@ impl LogDirectory {
 
 /// Resolves partitions that exist in two directories, because a move was interrupted between its last two steps. Uses
 /// the log with the latest leader epoch, then the longest, then the first. The others are renamed and kept.
+///
+/// Logs with the same name but different topic ids all stay, because only the metadata says which topic exists.
 pub fn resolve_duplicates(loaded: &mut [(Arc<LogDirectory>, LoadedLogs)]) -> Result<(), StorageError> {
-    let mut locations: HashMap<TopicPartition, Vec<usize>> = HashMap::default();
+    let mut locations: HashMap<(TopicPartition, Uuid), Vec<usize>> = HashMap::default();
     for (index, (_, found)) in loaded.iter().enumerate() {
-        found.logs.iter().for_each(|log| locations.entry(log.partition().clone()).or_default().push(index));
+        for log in &found.logs {
+            locations.entry((log.partition().clone(), log.topic_id())).or_default().push(index);
+        }
     }
     let mut duplicates: Vec<_> = locations.into_iter().filter(|(_, indexes)| indexes.len() > 1).collect();
     duplicates.sort_unstable();
 
-    for (partition, indexes) in duplicates {
+    for ((partition, _), indexes) in duplicates {
         let logs = indexes.iter().filter_map(|&index| find(&loaded[index].1, &partition).map(|log| (index, log)));
         // The reversed index makes the first log win a tie.
         let best = logs.max_by_key(|(index, log)| (log.latest_epoch(), log.log_end_offset(), Reverse(*index)));

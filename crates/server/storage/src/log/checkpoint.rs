@@ -57,7 +57,7 @@ impl Log {
         self.check_journal_marker()?;
         *count = count.wrapping_add(1);
         // The logs of a node take their full checkpoints in different rounds.
-        let phase = self.topic_id.to_bytes()[15].wrapping_add(self.dir.partition.partition as u8);
+        let phase = self.topic_id().to_bytes()[15].wrapping_add(self.dir.partition.partition as u8);
         let is_due = count.wrapping_add(phase).is_multiple_of(FULL_INTERVAL);
         if may_be_light && self.light_checkpoint(if is_due { MIN_REPLAY_BYTES } else { MAX_REPLAY_BYTES })? {
             return Ok(());

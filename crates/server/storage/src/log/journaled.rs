@@ -121,7 +121,7 @@ impl Log {
 
     pub(crate) fn segment_name(&self, part: &Unsynced) -> SegmentName {
         let base_offset = part.after.location.segment;
-        SegmentName { partition: self.partition().clone(), topic_id: self.topic_id, base_offset }
+        SegmentName { partition: self.partition().clone(), topic_id: self.topic_id(), base_offset }
     }
 
     /// Records that these bytes are fsynced in the journal. Returns false if the log has left the journal meanwhile.

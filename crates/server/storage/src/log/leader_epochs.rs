@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use parking_lot::RwLockUpgradableReadGuard;
 use types::{LeaderEpoch, Offset};
 
-use super::{Log, recovery};
+use super::Log;
 use crate::epochs::{EpochEnd, EpochStart, Epochs};
 use crate::error::StorageError;
 use crate::names;
@@ -125,8 +125,7 @@ impl Log {
     pub(super) fn change_epochs<T>(&self, work: impl FnOnce(&mut Epochs) -> (T, bool)) -> Result<T, StorageError> {
         let mut slot = self.epochs.write();
         if let EpochsOnDemand::Latest(_) = *slot {
-            let epochs = Box::new(recovery::load_epochs(&self.dir, &self.state.load())?);
-            *slot = EpochsOnDemand::Loaded { epochs, changed: false, unsynced: false };
+            *slot = self.load_epochs()?;
         }
 
         let EpochsOnDemand::Loaded { epochs, changed, .. } = &mut *slot else { unreachable!("loaded above") };
@@ -134,6 +133,19 @@ impl Log {
         self.latest_epoch.store(epochs.latest().map_or(i64::MIN, i64::from), Ordering::Release);
         *changed |= has_changed;
         Ok(result)
+    }
+
+    fn load_epochs(&self) -> Result<EpochsOnDemand, StorageError> {
+        let state = self.state.load();
+        let (mut epochs, in_file) = read_epochs(&self.dir, &state.segments)?;
+        let has_files = !state.segments.is_empty();
+        // The batches can rebuild a lost file only until tiering deletes their segments.
+        let changed = has_files && in_file.as_ref() != Some(&epochs);
+
+        epochs.truncate_start(state.log_start);
+        epochs.truncate_end(state.end.offset);
+        // A process that was killed may have left the file in the page cache.
+        Ok(EpochsOnDemand::Loaded { epochs: Box::new(epochs), changed, unsynced: has_files })
     }
 
     /// Writes `leader-epoch-checkpoint` if it is out of date. With `durably`, also ensures that it is fsynced.

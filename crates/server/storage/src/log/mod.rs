@@ -42,6 +42,7 @@ mod replay;
 mod replicate;
 mod retention;
 mod roll;
+mod snapshots;
 mod stalls;
 mod start;
 mod state;
@@ -51,6 +52,7 @@ mod sync;
 mod tail;
 mod tiered;
 mod timestamps;
+mod topic_id;
 mod truncate;
 mod trusted;
 mod txn_index_check;
@@ -204,7 +206,7 @@ pub struct Log {
     listed: Mutex<recorded_end::SegmentListHash>,
     state: Published,
     rejections: admission::Rejections,
-    topic_id: Uuid,
+    topic_id: topic_id::TopicId,
     epochs: RwLock<EpochsOnDemand>,
     /// The segments are fsynced up to this offset.
     synced: AtomicI64,
@@ -293,7 +295,7 @@ impl Log {
         let options = Arc::new(ArcSwap::new(options));
         Log {
             dir,
-            topic_id: summary.topic_id,
+            topic_id: topic_id::TopicId::stored(summary.topic_id),
             clock,
             has_flush_rule: has_flush_rule.into(),
             options: options.clone(),
@@ -331,11 +333,6 @@ impl Log {
     /// The partition.
     pub fn partition(&self) -> &TopicPartition {
         &self.dir.partition
-    }
-
-    /// The topic's id.
-    pub fn topic_id(&self) -> Uuid {
-        self.topic_id
     }
 
     /// The directory of the partition.

@@ -145,18 +145,10 @@ pub(crate) fn load(
     recovery.summarize(topic_id, scanned)
 }
 
-/// Loads the leader epochs of a recovered log.
-pub(super) fn load_epochs(dir: &PartitionDirectory, state: &LogState) -> Result<Epochs, StorageError> {
-    let (mut epochs, _) = read_epochs(dir, &state.segments)?;
-    epochs.truncate_start(state.log_start);
-    epochs.truncate_end(state.end.offset);
-    Ok(epochs)
-}
-
 fn read_topic_id(dir: &PartitionDirectory) -> Result<Uuid, StorageError> {
     let topic_id = match dir.read_if_exists(names::PARTITION_METADATA)? {
         None => Uuid::ZERO,
-        // The file was never fsynced, so nothing else in the directory was either.
+        // Earlier versions did not fsync the file before the first append.
         Some(content) if content.iter().all(|&byte| byte == 0) => {
             tracing::warn!(partition = %dir.partition, "the topic id in partition.metadata was lost in a power failure");
             Uuid::ZERO
@@ -561,17 +553,14 @@ impl Recovery<'_> {
     /// Removes snapshots beyond the log end, and those that are neither at a segment's base offset nor needed for
     /// recovery.
     fn clean_up_snapshots(&self) -> Result<(), StorageError> {
-        // Until the next checkpoint, another recovery starts where this one did.
-        let last_before = |limit: Offset| self.snapshots.range(..=limit).next_back().copied();
-        let needed = if self.segments.is_empty() {
-            [None; 2]
-        } else {
-            [last_before(self.end), last_before(self.hints.recovery_point)]
-        };
+        // Until the next checkpoint, another recovery starts where this one did. A later snapshot may describe truncated
+        // records, because a power failure can undo its removal.
+        let trusted = self.snapshots.range(..=self.end.min(self.hints.recovery_point));
+        let needed = trusted.copied().next_back().filter(|_| !self.segments.is_empty());
 
         let at_segment = |offset: Offset| self.segments.iter().any(|segment| segment.base_offset == offset);
         for &offset in &self.snapshots {
-            if offset > self.end || !(needed.contains(&Some(offset)) || at_segment(offset)) {
+            if offset > self.end || !(needed == Some(offset) || at_segment(offset)) {
                 self.dir.remove(&names::file_name(offset, names::SNAPSHOT))?;
             }
         }

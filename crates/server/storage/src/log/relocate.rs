@@ -292,7 +292,7 @@ impl Copy<'_> {
         self.drop_deleted(&state)?;
         self.round(&state, true)?;
         self.write(&names::file_name(state.end.offset, names::SNAPSHOT), &open.producers.to_snapshot())?;
-        self.write(names::PARTITION_METADATA, &partition_metadata::encode(log.topic_id))?;
+        self.write(names::PARTITION_METADATA, &partition_metadata::encode(log.topic_id()))?;
         if let Some(purged) = log.dir.read_if_exists(names::PURGED)? {
             self.write(names::PURGED, &purged)?;
         }

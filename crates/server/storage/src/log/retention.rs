@@ -110,8 +110,8 @@ impl Log {
             .count();
         // A power failure may keep only some of the deletions. The snapshot at the resulting first segment is then the
         // only record of earlier producers, so fsync each of them.
-        for next in &state.segments[1..=count] {
-            self.dir.sync_file(&next.name(names::SNAPSHOT))?;
+        for index in 1..=count {
+            self.secure_snapshot(open, &state, index)?;
         }
         self.dir.sync_directory()?;
         self.dir.record_first_segment(state.segments[count].base_offset);

@@ -219,7 +219,7 @@ impl Log {
     fn summary(&self) -> Summary {
         let state = self.state.load();
         Summary {
-            topic_id: self.topic_id,
+            topic_id: self.topic_id(),
             log_start: state.log_start,
             log_end: state.end.offset,
             recovery_point: self.recovery_point.load(Ordering::Acquire),

@@ -17,6 +17,7 @@ mod recovery;
 mod removed_segments;
 mod repairs;
 mod slow_disk;
+mod small_files;
 mod tail;
 mod tiered;
 mod txn_indexes;

@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering;
 
 use types::{Offset, TimestampMs};
 
-use super::replay::load_producers;
 use super::state::{LogState, Mark};
 use super::{Log, Removal};
 use crate::epochs::Epochs;
@@ -190,18 +189,14 @@ impl Log {
         let state = self.state.load();
         let index = state.floor(offset).ok_or_else(|| state.out_of_range(offset))?;
         let offset = state.segments[index].base_offset;
-        let stored = self.dir.read_if_exists(&names::file_name(offset, names::SNAPSHOT))?;
-        let producers = match stored.filter(|it| Producers::from_snapshot(it, offset, usize::MAX).is_ok()) {
+        let producers = match self.stored_snapshot(&state, index)? {
             Some(snapshot) => snapshot,
             None => {
-                let segments = state.segments[..index].into();
-                let end = Mark::without_position(offset);
-                let before = LogState { segments, end, log_start: offset, ..state.without_tail() };
-                let rebuilt = load_producers(&self.dir, &before, self.options.load().max_producers)?;
+                let rebuilt = self.rebuild_snapshot(&state, index)?;
                 if self.local_start_offset() != state.local_start() {
                     return Err(state.out_of_range(offset));
                 }
-                rebuilt.to_snapshot()
+                rebuilt
             }
         };
 
@@ -266,7 +261,7 @@ impl Log {
             let mut paths = Vec::new();
             let pairs = state.segments.windows(2).take(MAX_DELETED_AT_ONCE);
             for pair in pairs.take_while(|pair| pair[1].base_offset <= offset.min(state.high_watermark.offset)) {
-                self.dir.sync_file(&pair[1].name(names::SNAPSHOT))?;
+                self.secure_snapshot(open, &self.state.load(), 1)?;
                 // One at a time: if only an earlier segment came back, reads would skip the offsets of this one.
                 self.dir.sync_directory()?;
                 self.dir.record_first_segment(pair[1].base_offset);

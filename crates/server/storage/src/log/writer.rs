@@ -213,8 +213,7 @@ impl Log {
 
     /// Creates the partition directory and the first segment.
     fn create_files(&self, base_offset: Offset, max_producers: usize) -> Result<OpenLog, StorageError> {
-        self.dir.create()?;
-        self.dir.write_identity(self.topic_id)?;
+        self.dir.create_with_identity(self.topic_id())?;
         self.create_gap_marker()?;
 
         let active = self.begin_segment(base_offset, |segments, segment| segments.push(segment))?;

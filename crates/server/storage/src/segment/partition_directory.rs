@@ -1,13 +1,13 @@
 //! The partition directory of a log. It can be renamed or moved to another log directory.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use runtime::{Descriptors, Disk, Entry, File, Open};
-use types::{TopicPartition, Uuid};
+use types::{TopicPartition, Uuid, canary};
 
 use super::{Health, SpaceLevel};
 use crate::error::{StorageError, is_full};
@@ -37,7 +37,7 @@ pub(crate) struct PartitionDirectory {
     /// Directory entries have changed since the last fsync. Set after the change, so that a concurrent fsync cannot
     /// clear it too early.
     entries_changed: AtomicBool,
-    /// The topic id was written but not fsynced.
+    /// The topic id may be only in the page cache, because an earlier version did not fsync it at once.
     identity_changed: AtomicBool,
     /// The log is deleted.
     deleted: AtomicBool,
@@ -186,11 +186,28 @@ impl PartitionDirectory {
         written
     }
 
-    /// Writes the topic id. It becomes durable with the next [`PartitionDirectory::sync_directory`].
+    /// Writes the topic id of an existing directory durably.
     pub(crate) fn write_identity(&self, topic_id: Uuid) -> Result<(), StorageError> {
-        self.write(names::PARTITION_METADATA, &partition_metadata::encode(topic_id), false)?;
-        self.identity_changed.store(true, Ordering::Release);
-        Ok(())
+        self.write(names::PARTITION_METADATA, &partition_metadata::encode(topic_id), true)
+    }
+
+    /// Creates the directory with its topic id. Directory entries reach the disk in order, so a segment that is created
+    /// afterwards never survives a power failure without the id.
+    pub(crate) fn create_with_identity(&self, topic_id: Uuid) -> Result<(), StorageError> {
+        let temporary = format!("{}{}", names::PARTITION_METADATA, names::TEMPORARY);
+        let content = partition_metadata::encode(topic_id);
+        let is_synced = !canary::planted("log-adopted-by-name");
+        self.make_directory()?;
+        self.with_file("write", &temporary, |disk, path| {
+            let file = disk.open(path, Open::Create)?;
+            file.write_all_at(&[IoSlice::new(&content)], 0)?;
+            if is_synced { file.sync_data() } else { Ok(()) }
+        })?;
+        self.identity_changed.store(!is_synced, Ordering::Release);
+
+        // Nothing has changed since the first fsync, so a journaling file system needs one commit for both.
+        self.sync_parent(&self.location.read())?;
+        self.rename(&temporary, names::PARTITION_METADATA).map(drop)
     }
 
     /// Removes the segment list from `vltava-run` if `name` is a listed segment, so that the next startup does not
@@ -243,11 +260,15 @@ impl PartitionDirectory {
 
     /// Creates the directory and fsyncs its parent.
     pub(crate) fn create(&self) -> Result<(), StorageError> {
+        self.make_directory()?;
+        self.sync_parent(&self.location.read())
+    }
+
+    fn make_directory(&self) -> Result<(), StorageError> {
         let location = self.location.read();
         let Location { path, .. } = &*location;
         let created = location.health.with_reserve_retry(is_full, || self.disk.create_dir_all(path));
-        created.map_err(|error| self.failed_in(&location, "create", path, error))?;
-        self.sync_parent(&location)
+        created.map_err(|error| self.failed_in(&location, "create", path, error))
     }
 
     fn sync_parent(&self, location: &Location) -> Result<(), StorageError> {

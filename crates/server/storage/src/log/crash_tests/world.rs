@@ -164,6 +164,8 @@ impl World {
             Some(log) if log.topic_id() == id => Some(log),
             Some(log) => {
                 assert!(log.topic_id().is_zero(), "a deleted log has reappeared");
+                assert_eq!(log.segment_count(), 0, "a segment has survived without its topic id");
+                self.directories[self.at].restore_topic_id(&log, id).map_err(|error| startup_error(&error))?;
                 Some(log)
             }
             None => None,

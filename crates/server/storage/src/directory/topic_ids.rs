@@ -1,0 +1,58 @@
+//! What a log directory does with logs that have no topic id (`log/topic_id.rs`).
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use types::{TopicPartition, Uuid};
+
+use super::LogDirectory;
+use crate::error::StorageError;
+use crate::format::logs_checkpoint::ClosedLog;
+use crate::format::losses::CommittedEpochs;
+use crate::log::Log;
+
+/// For each log without a topic id, the id that the last process recorded for its name, if any.
+pub(super) fn recorded_topic_ids(
+    logs: &[Arc<Log>],
+    closed: &[ClosedLog],
+    epochs: &CommittedEpochs,
+) -> BTreeMap<TopicPartition, Uuid> {
+    let mut recorded = BTreeMap::new();
+    for log in logs.iter().filter(|log| log.topic_id().is_zero()) {
+        let name = log.partition();
+        let in_summary = closed.binary_search_by(|closed| closed.partition.cmp(name));
+        let at_clean_stop = in_summary.ok().map(|index| closed[index].summary.topic_id);
+        let at_checkpoint = epochs.get(name).map(|(topic_id, _)| *topic_id);
+        if let Some(topic_id) = at_clean_stop.or(at_checkpoint) {
+            recorded.insert(name.clone(), topic_id);
+        }
+    }
+    recorded
+}
+
+impl LogDirectory {
+    /// Gives a loaded log without a topic id one, durably. Call it before the log is used.
+    pub fn restore_topic_id(&self, log: &Arc<Log>, topic_id: Uuid) -> Result<(), StorageError> {
+        log.restore_topic_id(topic_id)?;
+        // The stored deletion names the topic by its id, so it did not match before.
+        self.load_deletions(std::slice::from_ref(log));
+        // A `partition.metadata` that is newer than `vltava-run` would look like a restored copy at the next start.
+        self.health.run.append(|| log.end_line());
+        Ok(())
+    }
+
+    /// Turns a loaded log into a stray, because its topic is unknown. Returns the new path. The log may have held
+    /// committed records, so it is listed among the [`LogDirectory::replaced_logs`].
+    pub fn set_unidentified_aside(&self, log: &Log) -> Result<PathBuf, StorageError> {
+        let end = log.log_end_offset();
+        self.set_replaced(log.partition(), Some(end))?;
+        let kept = log.rename_as_stray()?;
+        self.remove_checkpoints(std::slice::from_ref(log.partition()))?;
+
+        if let Err(error) = self.mark_replaced(&kept, end) {
+            tracing::warn!(partition = %log.partition(), %error, "the old files stay until an operator deletes them");
+        }
+        Ok(kept)
+    }
+}
