@@ -16,7 +16,11 @@ type Files = Vec<(String, Vec<u8>)>;
 
 /// Starts the broker, replaces the topic with a new one that has these records, and stops the broker.
 async fn recreate(disk: &Disk, values: &[&str]) {
-    let broker = TestBroker::on(disk.clone(), &SETTINGS).await;
+    recreate_with(disk, &SETTINGS, values).await;
+}
+
+async fn recreate_with(disk: &Disk, settings: &[(&str, &str)], values: &[&str]) {
+    let broker = TestBroker::on(disk.clone(), settings).await;
     let mut client = Client::connect(broker.address()).await;
     let delete = DeleteTopicsRequest { topic_names: vec!["t".into()], timeout_ms: 10_000, ..Default::default() };
     client.ask(5, &delete).await;
@@ -120,8 +124,6 @@ async fn log_that_may_belong_to_either_of_two_topics_is_set_aside_and_can_be_put
     recreate(&disk, &[]).await;
 
     put(&disk, PARTITION, &copy);
-    let high_watermarks = Path::new("/data/a/replication-offset-checkpoint");
-    disk.write_durably(high_watermarks, b"0\n1\nt 0 1\n").expect("a file can be written");
     forget_topic_ids(&disk);
     assert_eq!(served(&disk).await, [""; 0]);
     assert_eq!(stray_count(&disk), 1);
@@ -146,5 +148,25 @@ async fn longer_log_of_a_deleted_topic_does_not_displace_the_current_one() {
         put(&disk, "/data/b/t-0", &if has_topic_id { old } else { without_topic_id(&old) });
         assert_eq!(served(&disk).await, ["new"], "with its id: {has_topic_id}");
         assert!(!disk.exists(Path::new("/data/b/t-0")));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_without_an_id_is_not_adopted_if_its_directory_was_away_while_the_topic_was_recreated() {
+    testkit::simulate();
+    let without_the_first = [("log.dirs", "/data/b"), SETTINGS[1]];
+    for has_recorded_id in [true, false] {
+        let disk = Disk::memory();
+        recreate(&disk, &["old"]).await;
+        disk.remove_file(Path::new(TOPIC_ID)).expect("it is there");
+        if !has_recorded_id {
+            forget_topic_ids(&disk);
+        }
+        recreate_with(&disk, &without_the_first, &[]).await;
+        // After a further start, the metadata log no longer shows the deletion as recent.
+        TestBroker::on(disk.clone(), &without_the_first).await.stop().await;
+
+        assert_eq!(served(&disk).await, [""; 0], "with a recorded id: {has_recorded_id}");
+        assert_eq!(stray_count(&disk), 1);
     }
 }

@@ -7,23 +7,41 @@
 //!
 //! Both outcomes are durable before the node joins the quorum. A later start would find newer metadata.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use controller::kraft::recent_topic_ids;
+use controller::kraft::LastRegistration;
 use storage::{Log, LogDirectory, StorageError};
 use types::{NodeId, TopicPartition, Uuid, canary};
 
 use super::open::Found;
 use super::start::StartError;
 
-/// What the log directories know about the name of a log without a topic id.
-#[derive(Default)]
-struct Evidence {
-    /// The ids that the last process recorded for the name.
-    recorded: Vec<Uuid>,
+/// What is known about the name of a log without a topic id.
+#[derive(Clone, Copy, Default)]
+struct Evidence<'a> {
+    /// The ids that the name has had since the last process registered, oldest first.
+    candidates: &'a [Uuid],
+    /// The id that the log's own directory has recorded for the name.
+    recorded: Option<Uuid>,
+    /// The last process did not use the log's directory.
+    was_offline: bool,
     /// Another directory has a log with this name that has an id and records.
     has_namesake: bool,
+}
+
+impl Evidence<'_> {
+    /// The log's topic, if it is certain.
+    fn topic_id(self) -> Option<Uuid> {
+        match (self.candidates, self.recorded) {
+            _ if self.has_namesake => None,
+            // The process has removed the logs of earlier topics if it got as far as opening the latest one. Any other
+            // recorded id may be outdated, and so may the metadata log after a power failure.
+            ([.., latest], Some(recorded)) if recorded == *latest => Some(recorded),
+            ([only], None) if !self.was_offline => Some(*only),
+            _ => None,
+        }
+    }
 }
 
 /// Gives each log with records a topic id, or sets it aside. A log without records needs none: a new one replaces it.
@@ -34,19 +52,26 @@ pub(super) fn restore(
     metadata_log: &Arc<Log>,
     node: NodeId,
 ) -> Result<bool, StartError> {
-    let evidence = collect_evidence(found);
-    if evidence.is_empty() || canary::planted("log-adopted-by-name") {
+    let all_logs = || found.iter().flat_map(|(_, loaded)| &loaded.logs);
+    if !all_logs().any(|log| lacks_id(log)) || canary::planted("log-adopted-by-name") {
         return Ok(false);
     }
-    let recent = recent_topic_ids(metadata_directory, metadata_log, node)
+    let identified = all_logs().filter(|log| !log.topic_id().is_zero() && log.log_end_offset() > 0);
+    let identified: BTreeSet<TopicPartition> = identified.map(|log| log.partition().clone()).collect();
+    let last = LastRegistration::read(metadata_directory, metadata_log, node)
         .map_err(|error| StartError::Metadata(format!("the metadata log cannot be used: {error}")))?;
 
     for (directory, loaded) in found {
-        let unidentified: Vec<Arc<Log>> = loaded.logs.iter().filter(|log| lacks_id(log)).cloned().collect();
-        for log in unidentified {
+        for log in loaded.logs.iter().filter(|log| lacks_id(log)) {
             let name = log.partition();
-            let candidates = recent.get(&*name.topic).map_or(&[][..], Vec::as_slice);
-            match identify(directory, &log, candidates, &evidence[name]) {
+            let evidence = Evidence {
+                candidates: last.topic_ids.get(&*name.topic).map_or(&[], Vec::as_slice),
+                // An earlier version recorded zero for such a log.
+                recorded: loaded.recorded_topic_ids.get(name).copied().filter(|id| !id.is_zero()),
+                was_offline: !last.has_used(directory.id()),
+                has_namesake: identified.contains(name),
+            };
+            match identify(directory, log, evidence) {
                 Ok(()) => {}
                 Err(StorageError::DiskFull { path }) => return Err(StartError::NoSpace(path)),
                 // No partition of a failed directory is served, so none is replaced by an empty log.
@@ -62,47 +87,10 @@ fn lacks_id(log: &Log) -> bool {
     log.topic_id().is_zero() && log.log_end_offset() > 0
 }
 
-fn collect_evidence(found: &Found) -> BTreeMap<TopicPartition, Evidence> {
-    let mut all: BTreeMap<TopicPartition, Evidence> = BTreeMap::new();
-    for (_, loaded) in found {
-        for log in loaded.logs.iter().filter(|log| lacks_id(log)) {
-            let evidence = all.entry(log.partition().clone()).or_default();
-            evidence.recorded.extend(loaded.recorded_topic_ids.get(log.partition()));
-        }
-    }
-
-    let identified = found.iter().flat_map(|(_, loaded)| &loaded.logs).filter(|log| !log.topic_id().is_zero());
-    for log in identified {
-        if let Some(evidence) = all.get_mut(log.partition()) {
-            evidence.recorded.push(log.topic_id());
-            evidence.has_namesake |= log.log_end_offset() > 0;
-        }
-    }
-    all
-}
-
-/// `candidates` are the ids that the name has had since the last process registered, oldest first.
-fn choose(candidates: &[Uuid], evidence: &Evidence) -> Option<Uuid> {
-    match candidates {
-        // The log's disk may have been offline while the other log was created, so the last process never saw it.
-        _ if evidence.has_namesake => None,
-        // A power failure can leave the metadata log older than the topic that the process has recorded.
-        [only] if evidence.recorded.iter().all(|id| id == only || id.is_zero()) => Some(*only),
-        // The process has removed the logs of the earlier topics if it got as far as opening the latest one.
-        [.., latest] if evidence.recorded.contains(latest) => Some(*latest),
-        _ => None,
-    }
-}
-
 /// Restores the log's id, or sets the log aside.
-fn identify(
-    directory: &LogDirectory,
-    log: &Arc<Log>,
-    candidates: &[Uuid],
-    evidence: &Evidence,
-) -> Result<(), StorageError> {
+fn identify(directory: &LogDirectory, log: &Arc<Log>, evidence: Evidence<'_>) -> Result<(), StorageError> {
     let partition = log.partition();
-    match choose(candidates, evidence) {
+    match evidence.topic_id() {
         Some(topic_id) => {
             directory.restore_topic_id(log, topic_id)?;
             tracing::info!(%partition, %topic_id, "restored the topic id of a log that had none");
@@ -130,16 +118,19 @@ mod tests {
     #[test]
     fn id_is_restored_only_if_nothing_points_to_another_topic() {
         let [old, new] = [1, 2].map(|byte| Uuid::from_bytes([byte; 16]));
-        let recorded = |ids: &[Uuid]| Evidence { recorded: ids.to_vec(), has_namesake: false };
+        let both = [old, new];
+        let only_old = Evidence { candidates: &both[..1], ..Evidence::default() };
+        let recreated = Evidence { candidates: &both, ..Evidence::default() };
 
-        assert_eq!(choose(&[old], &recorded(&[])), Some(old));
-        assert_eq!(choose(&[old], &recorded(&[Uuid::ZERO])), Some(old), "an earlier version served it without an id");
-        assert_eq!(choose(&[old, new], &recorded(&[new])), Some(new));
+        assert_eq!(only_old.topic_id(), Some(old));
+        assert_eq!(Evidence { recorded: Some(old), was_offline: true, ..only_old }.topic_id(), Some(old));
+        assert_eq!(Evidence { recorded: Some(new), ..recreated }.topic_id(), Some(new));
 
-        assert_eq!(choose(&[], &recorded(&[])), None, "the metadata log does not know the name");
-        assert_eq!(choose(&[old], &recorded(&[new])), None);
-        assert_eq!(choose(&[old, new], &recorded(&[])), None);
-        assert_eq!(choose(&[old, new], &recorded(&[old])), None, "the record can be older than the log");
-        assert_eq!(choose(&[new], &Evidence { has_namesake: true, ..recorded(&[new]) }), None);
+        assert_eq!(Evidence::default().topic_id(), None, "the metadata log does not know the name");
+        assert_eq!(Evidence { recorded: Some(new), ..only_old }.topic_id(), None);
+        assert_eq!(Evidence { was_offline: true, ..only_old }.topic_id(), None);
+        assert_eq!(Evidence { has_namesake: true, ..only_old }.topic_id(), None);
+        assert_eq!(recreated.topic_id(), None);
+        assert_eq!(Evidence { recorded: Some(old), ..recreated }.topic_id(), None);
     }
 }

@@ -36,7 +36,7 @@ pub use liveness::{Liveness, Presence};
 pub use log::damaged;
 pub use network::Contact;
 pub use tagged::Tagged;
-pub use topic_ids::recent_topic_ids;
+pub use topic_ids::LastRegistration;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -9,33 +9,57 @@ use types::{NodeId, Uuid};
 
 use super::log::MetadataLog;
 
-/// The ids that each topic name has had since the broker last registered, oldest first. If a snapshot has replaced that
-/// registration, the list starts at the snapshot. Call it before the node joins the quorum, which adds later records.
-pub fn recent_topic_ids(
-    directory: &Arc<LogDirectory>,
-    log: &Arc<Log>,
-    broker: NodeId,
-) -> Result<BTreeMap<String, Vec<Uuid>>, String> {
-    let mut ids: BTreeMap<String, Vec<Uuid>> = BTreeMap::new();
-    let mut deleted = BTreeSet::new();
-    let mut visit = |record: MetadataRecord| {
+/// What a node's metadata log says about the time since its broker last registered. If a snapshot has replaced that
+/// registration, the time starts at the snapshot.
+#[derive(Debug, Default)]
+pub struct LastRegistration {
+    /// The ids that each topic name has had, oldest first.
+    pub topic_ids: BTreeMap<String, Vec<Uuid>>,
+    /// The log directories that stayed online. It is empty if the metadata version has no directories.
+    log_dirs: Vec<Uuid>,
+    deleted_topics: BTreeSet<Uuid>,
+}
+
+impl LastRegistration {
+    /// Reads the metadata log. Call it before the node joins the quorum, which adds later records.
+    pub fn read(directory: &Arc<LogDirectory>, log: &Arc<Log>, broker: NodeId) -> Result<LastRegistration, String> {
+        let mut last = LastRegistration::default();
+        let mut visit = |record: MetadataRecord| {
+            last.apply(record, broker);
+            Ok(())
+        };
+
+        let log = MetadataLog::new(directory.disk().clone(), directory.clone(), log.clone());
+        let replayed = log.replay(&mut visit)?;
+        log.read_records(replayed.snapshot_end..log.end(), &mut |_, record| visit(record))?;
+        Ok(last)
+    }
+
+    /// Returns false if the broker ran without this log directory, and so did not remove deleted topics from it.
+    pub fn has_used(&self, directory_id: Uuid) -> bool {
+        self.log_dirs.is_empty() || self.log_dirs.contains(&directory_id)
+    }
+
+    fn apply(&mut self, record: MetadataRecord, broker: NodeId) {
         match record {
-            MetadataRecord::Topic(topic) => ids.entry(topic.name.to_string()).or_default().push(topic.topic_id),
+            MetadataRecord::Topic(topic) => {
+                self.topic_ids.entry(topic.name.to_string()).or_default().push(topic.topic_id);
+            }
             MetadataRecord::RemoveTopic(topic) => {
-                deleted.insert(topic.topic_id);
+                self.deleted_topics.insert(topic.topic_id);
             }
             // A new process starts from the topics that exist at its registration.
             MetadataRecord::RegisterBroker(registration) if registration.broker_id == broker => {
-                ids.values_mut().for_each(|of_name| of_name.retain(|id| !deleted.contains(id)));
-                deleted.clear();
+                let deleted = std::mem::take(&mut self.deleted_topics);
+                self.topic_ids.values_mut().for_each(|ids| ids.retain(|id| !deleted.contains(id)));
+                self.log_dirs = registration.log_dirs;
+            }
+            MetadataRecord::BrokerRegistrationChange(change)
+                if change.broker_id == broker && !change.log_dirs.is_empty() =>
+            {
+                self.log_dirs = change.log_dirs;
             }
             _ => {}
         }
-        Ok(())
-    };
-
-    let log = MetadataLog::new(directory.disk().clone(), directory.clone(), log.clone());
-    let replayed = log.replay(&mut visit)?;
-    log.read_records(replayed.snapshot_end..log.end(), &mut |_, record| visit(record))?;
-    Ok(ids)
+    }
 }

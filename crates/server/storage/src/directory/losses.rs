@@ -87,10 +87,11 @@ impl LogDirectory {
         self.record_loss(log, offsets, LossState::Hole)
     }
 
-    /// Records that the replica will lack all committed records of this log, which is about to be set aside.
+    /// Records that the replica will lack all records of this log, which is about to be set aside. That includes those
+    /// above the high watermark, whose checkpoint can be outdated.
     pub fn record_whole_log_missing(&self, log: &Log) -> Result<(), StorageError> {
         let state = LossState::Short(log.latest_epoch().unwrap_or(LeaderEpoch::MAX));
-        self.record_loss(log, log.log_start_offset()..log.high_watermark(), state)
+        self.record_loss(log, log.log_start_offset()..log.log_end_offset(), state)
     }
 
     /// Returns true if this log lacks its first segments and it is still unknown whether the partition has lost them.
