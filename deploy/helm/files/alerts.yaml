@@ -260,7 +260,7 @@ groups:
         labels: {condition: truncated-unconfirmed, severity: warning}
         annotations:
           summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''truncated-unconfirmed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}truncated-unconfirmed on {{ $labels.instance }}{{ end }}'
-          description: 'A broker has a copy of batches that it truncated because they followed a torn or corrupt one. `vltava cluster conditions --name truncated-unconfirmed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'A broker has a copy of batches that it truncated because they followed a torn or corrupt one, or that it could not compare with the bucket. `vltava cluster conditions --name truncated-unconfirmed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name truncated-unconfirmed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#truncated-unconfirmed'
       - alert: VltavaJournalUnplaced

@@ -91,6 +91,7 @@ const CANARIES: &[Canary] = &[
     ("tombstone-gone-before-segment", "simulation", "simulation", "tiered::compaction::tombstone_stays"),
     ("upload-trusts-inherited-gaps", "simulation", "simulation", "tiered::holes::bucket_gets_every"),
     ("remote-hole-stays", "simulation", "simulation", "tiered::holes::bucket_gets_every"),
+    ("skip-drops-uncompared-records", "simulation", "simulation", "tiered::holes::follower_that_cannot"),
     ("verify-ignores-gaps", "simulation", "simulation", "integrity::verify::verify_and_the_broker_agree_on"),
     // The quorum.
     ("second-vote", "quorum", "quorum", "simulation::"),

@@ -44,12 +44,12 @@ kinds! {
         .cause("the leader lacked them, and was elected without this log; its disk may hold an older state")
         .remedy(RESEND);
 
-    /// A broker has a copy of batches that it truncated because they followed a torn or corrupt one.
+    /// A broker has a copy of batches that it truncated because they followed a torn or corrupt one, or that it could not compare with the bucket.
     TRUNCATED_UNCONFIRMED = Kind::warning("truncated-unconfirmed")
         .affects_clients_if("the partition lacks these records")
         .problem("{reporter} truncated records that may have been committed")
-        .cause("they followed a torn or corrupt batch at the start, or Apache Kafka or an earlier version handled \
-             the election")
+        .cause("they followed a torn or corrupt batch at the start, Apache Kafka or an earlier version handled \
+             the election, or a follower skipped ahead while it could not check that the bucket has them")
         .remedy(RECOVER);
 
     /// A broker has a copy of journal entries that [did not continue their segment](../explanation/durability.md#replay).

@@ -97,6 +97,22 @@ fn next_step(log: &Log, range: Range<Offset>) -> Result<Step, StorageError> {
     })
 }
 
+/// Whether the local log lacks any of these offsets, or is corrupt there. It reads them all.
+pub(super) async fn has_gap(
+    remote: &Remote,
+    partition: &Partition,
+    mut offsets: Range<Offset>,
+) -> Result<bool, RemoteError> {
+    while !offsets.is_empty() {
+        let (log, range) = (partition.log().clone(), offsets.clone());
+        match remote.blocking(move || next_step(&log, range)).await? {
+            Step::Batches(next_offset) => offsets.start = next_offset,
+            Step::Gap(..) | Step::Corrupt(_) => return Ok(true),
+        }
+    }
+    Ok(false)
+}
+
 /// Succeeds if no copy of the log has records in the gap, or if the gap has a cause. Returns the log's limits.
 async fn confirm(
     remote: &Arc<Remote>,
@@ -114,15 +130,21 @@ async fn confirm(
 
     let others = OtherReplicas { logs: &remote.logs, brokers: &remote.client.brokers, partition };
     let finding = others.examine_gap(gap.clone(), limits.inherited).await;
+    // Another replica's cause for the gap does not allow an upload to hide records that the store has there.
+    let is_in_chain = !chain.within(gap.clone()).is_empty();
     let doubt = match finding {
-        Finding::Explained(known) => {
+        Finding::Explained(known) if !is_in_chain => {
             let log = partition.log().clone();
             remote.blocking(move || log.allow_gaps(GapLimits { known, inherited: 0 })).await?;
             return Ok(GapLimits { known, ..limits });
         }
         Finding::Loss => return Err(repair(partition, gap.start, Gaps::Rejected, reason)),
-        Finding::Confirmed if !is_stored(remote, partition, chain, gap.clone()).await? => return Ok(limits),
-        Finding::Confirmed => "only the object store has records there".to_owned(),
+        Finding::Explained(_) | Finding::Confirmed => {
+            if !is_stored(remote, partition, chain, gap.clone()).await? {
+                return Ok(limits);
+            }
+            "the object store has records there".to_owned()
+        }
         Finding::Unconfirmed(Doubt::NoOtherReplica) => "the partition has no other replica".to_owned(),
         Finding::Unconfirmed(Doubt::NoResponse(node)) => format!("the replica on broker {node} does not respond"),
         Finding::Unconfirmed(Doubt::Unsupported(node)) => format!("broker {node} cannot compare logs"),

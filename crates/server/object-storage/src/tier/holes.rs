@@ -2,7 +2,8 @@
 //! from a version that uploaded unconfirmed gaps, or from a leader that could not know of this copy.
 //!
 //! Every replica compares each remote segment with its own log, once after its start or after the upload, and again
-//! before it deletes its copy. It compares sizes, and downloads the segment only if they differ.
+//! before it deletes its copy. It compares sizes, and downloads the segment only if they differ. Two copies with
+//! different gaps can have the same size, so before a deletion it also searches its inherited offsets for a gap.
 //!
 //! The whole copy may be on a follower, so any replica uploads a replacement. That has a higher generation than the
 //! segments that it shadows, which the leader then deletes. It enters the catalog only when it is complete, because the
@@ -14,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use batch::Batches;
-use replicas::partition::{Partition, Tiered};
+use replicas::partition::{Partition, Tier, Tiered};
 use storage::{StorageError, Tiering};
 use tiering::{Author, Chain, Piece, Segment};
 use types::{Offset, Uuid, canary};
@@ -27,8 +28,8 @@ use crate::remote::{Cursor, Remote, RemoteError};
 
 /// The remote segments that one round compares.
 const MAX_SEGMENTS: usize = 32;
-/// Replication must not depend on the store, so a follower waits only this long to learn of a hole.
-const SKIP_TIMEOUT: Duration = Duration::from_secs(5);
+/// One attempt to compare a follower's whole log ends after this time.
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Compares the next few remote segments, and replaces the first that has a hole. Returns true if there may be more.
 pub(super) async fn fill(manager: &Manager, partition: &Partition, check: &mut GapCheck) -> Result<bool, RemoteError> {
@@ -37,7 +38,8 @@ pub(super) async fn fill(manager: &Manager, partition: &Partition, check: &mut G
         return Ok(false);
     }
     let chain = remote.chain(partition)?;
-    let compared_end = &Tiered::of(partition).state().compared_end;
+    let Tier { compared_end, thorough_end, .. } = Tiered::of(partition).state();
+    let thorough_before = thorough_end.load(Ordering::Relaxed);
     let start = compared_end.load(Ordering::Relaxed).max(partition.local_start());
 
     let pieces = chain.from(start);
@@ -46,6 +48,7 @@ pub(super) async fn fill(manager: &Manager, partition: &Partition, check: &mut G
             Ok(Some(hole)) => return replace(manager, partition, &chain, piece, hole, check).await,
             // The check before the local deletion has a missing or corrupt object copied again.
             Err(error) if !error.is_loss() => return Err(error),
+            _ if thorough_end.load(Ordering::Relaxed) != thorough_before => return Ok(true),
             Ok(None) | Err(_) => compared_end.store(piece.end, Ordering::Relaxed),
         }
     }
@@ -59,11 +62,16 @@ pub(super) async fn check_whole(
     chain: &Chain,
     piece: &Piece,
 ) -> Result<(), RemoteError> {
+    if !is_compared(partition) {
+        return Ok(());
+    }
+    require_thorough(remote, partition, piece.end).await?;
+
     let tier = Tiered::of(partition).state();
     let start = partition.local_start();
     // The rest of a piece takes a download to measure. It was compared when its first local segment was deleted.
     let was_compared = piece.start < start && piece.end <= tier.compared_end.load(Ordering::Relaxed);
-    if was_compared || !is_compared(partition) {
+    if was_compared {
         return Ok(());
     }
 
@@ -74,24 +82,61 @@ pub(super) async fn check_whole(
     Err(RemoteError::Hole(hole))
 }
 
-/// Whether a follower must keep its log for now, although its leader has only later records on its disk.
-pub(super) async fn may_have_only_copy(remote: &Arc<Remote>, partition: &Partition) -> bool {
+/// How a follower's log compares with the store.
+pub(super) enum Comparison {
+    /// The store needs nothing from this log.
+    Stored,
+    /// A remote segment may lack records, and [`fill`] has yet to examine it.
+    Differs,
+    /// The catalog or the store has not shown that it has the records from this offset on.
+    UnknownFrom(Offset),
+}
+
+/// Compares the whole log of a follower whose leader has only later records on its disk, and starts at `log_start`.
+pub(super) async fn compare(remote: &Arc<Remote>, partition: &Partition, log_start: Offset) -> Comparison {
     if !is_compared(partition) || remote.is_read_only() {
-        return false;
+        return Comparison::Stored;
     }
+    let needed = log_start.max(partition.local_start());
+    let mut unknown = needed;
     let differs = async {
         remote.catalog.loaded(partition.key()).await.ok()?;
+        require_thorough(remote, partition, partition.log_end()).await.ok()?;
         let chain = remote.chain(partition).ok()?;
+        // This broker's catalog can be older than the leader's.
+        let covered_end = chain.covered_from(needed);
         let compared_end = Tiered::of(partition).state().compared_end.load(Ordering::Relaxed);
         let start = compared_end.max(partition.local_start());
-        for piece in chain.from(start) {
-            if has_other_size(remote, partition, piece, piece.start.max(start)..piece.end).await.ok()? {
+        unknown = start.clamp(needed, covered_end);
+
+        for piece in chain.within(start..covered_end).iter().filter(|piece| piece.end > needed) {
+            if may_differ(remote, partition, piece, piece.start.max(start)..piece.end).await.ok()? {
                 return Some(true);
             }
+            unknown = piece.end;
         }
         Some(false)
     };
-    tasks::timeout(SKIP_TIMEOUT, differs).await.flatten().unwrap_or(false)
+
+    match tasks::timeout(COMPARE_TIMEOUT, differs).await.flatten() {
+        Some(true) => Comparison::Differs,
+        _ if unknown >= partition.log_end() => Comparison::Stored,
+        _ => Comparison::UnknownFrom(unknown),
+    }
+}
+
+/// Has the inherited offsets before `end` compared again. Reading them all at each start would take too long.
+async fn require_thorough(remote: &Remote, partition: &Partition, end: Offset) -> Result<(), RemoteError> {
+    let tier = Tiered::of(partition).state();
+    let limits = gaps::gap_limits(remote, partition).await?;
+    let end = end.min(limits.inherited);
+    if end > limits.known.max(partition.local_start()) {
+        let before = tier.thorough_end.fetch_max(end, Ordering::Relaxed);
+        if before < end {
+            tier.compared_end.fetch_min(before, Ordering::Relaxed);
+        }
+    }
+    Ok(())
 }
 
 /// Each copy of a compacted log has gaps of its own, and filling them could bring a deleted key back.
@@ -116,7 +161,7 @@ async fn find(
     start: Offset,
 ) -> Result<Option<Offset>, RemoteError> {
     let offsets = uncompacted_start(remote, partition, chain).await?.max(start).max(piece.start)..piece.end;
-    if offsets.is_empty() || !has_other_size(remote, partition, piece, offsets.clone()).await? {
+    if offsets.is_empty() || !may_differ(remote, partition, piece, offsets.clone()).await? {
         return Ok(None);
     }
 
@@ -141,7 +186,8 @@ async fn find(
     first_local_batch(remote, partition, expected..offsets.end).await
 }
 
-async fn has_other_size(
+/// False if the piece has every local batch at these offsets.
+async fn may_differ(
     remote: &Arc<Remote>,
     partition: &Partition,
     piece: &Piece,
@@ -150,9 +196,11 @@ async fn has_other_size(
     let id = Tiered::of(partition).id();
     let start = remote.bytes_before(&id, piece, offsets.start).await?;
     let end = remote.bytes_before(&id, piece, offsets.end).await?;
+    let thorough = offsets.start..offsets.end.min(Tiered::of(partition).state().thorough_end.load(Ordering::Relaxed));
     let log = partition.log().clone();
     match remote.blocking(move || log.bytes_between(offsets)).await {
-        Ok(local_bytes) => Ok(local_bytes != u64::from(end.saturating_sub(start))),
+        Ok(local_bytes) if local_bytes != u64::from(end.saturating_sub(start)) => Ok(true),
+        Ok(_) => gaps::has_gap(remote, partition, thorough).await,
         Err(RemoteError::Log(StorageError::Corrupt { .. })) => Ok(true),
         Err(error) => Err(error),
     }

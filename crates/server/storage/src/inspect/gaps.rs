@@ -1,4 +1,4 @@
-//! Finds the offsets that a log lacks, within its segments, between them and at its end.
+//! Finds the offsets that a log lacks: at its start, within its segments, between them and at its end.
 
 use std::io;
 use std::ops::Range;
@@ -8,7 +8,7 @@ use runtime::Disk;
 use types::{CLUSTER_METADATA, Offset, TopicPartition, canary};
 
 use super::{SegmentReport, relies_on_journal};
-use crate::format::offset_checkpoint;
+use crate::format::{clean_shutdown, logs_checkpoint, offset_checkpoint, run_file};
 use crate::log::{GapLimits, GapVerdict};
 use crate::names;
 
@@ -32,6 +32,8 @@ pub struct LogOutline {
     log_start: Offset,
     /// The segments reach at least this offset.
     committed_end: Offset,
+    /// The offsets of the first segments, if someone other than the broker has removed them.
+    missing_start: Option<Range<Offset>>,
 }
 
 impl LogOutline {
@@ -40,7 +42,7 @@ impl LogOutline {
     pub fn read(disk: &Disk, directory: &Path) -> io::Result<LogOutline> {
         let name = directory.file_name().and_then(|name| name.to_str());
         let partition = name.and_then(names::parse_partition);
-        let checkpoint = |file: &str| read_checkpoint(disk, directory, file, partition.as_ref());
+        let checkpoint = |file: &str| read_checkpoint(disk, directory, file, partition.as_ref()).unwrap_or(0);
 
         // A running broker only adds to the log, so the high watermark is read before the names.
         let committed_end = if relies_on_journal(disk, directory) { 0 } else { checkpoint(names::HIGH_WATERMARKS) };
@@ -57,10 +59,19 @@ impl LogOutline {
         } else if checkpoint(names::CLEANED_TO) > 0 || entries.iter().any(|entry| entry.name == names::PURGED) {
             limits = limits.after_compaction();
         }
-        Ok(LogOutline { base_offsets, limits, log_start, committed_end })
+
+        // Recovery completes an interrupted compaction, whose result may be the first segment.
+        let is_swapping = entries.iter().any(|entry| entry.name.ends_with(names::SWAP));
+        let has_records = entries.iter().any(|entry| segment_base(&entry.name).is_some() && entry.length > 0);
+        let first = base_offsets.first().copied().filter(|first| *first > log_start && has_records && !is_swapping);
+        let missing_start = first.zip(partition).and_then(|(first, partition)| {
+            Some(max_first_segment(disk, directory, &partition)?..first).filter(|offsets| !offsets.is_empty())
+        });
+        Ok(LogOutline { base_offsets, limits, log_start, committed_end, missing_start })
     }
 
-    /// The gaps in a segment and after it. A segment with corrupt batches has none, because those are reported already.
+    /// The gaps in a segment, after it, and before it if it is the first. A segment with corrupt batches has none,
+    /// because those are reported already.
     pub fn gaps(&self, segment: &Path, report: &SegmentReport) -> Vec<Gap> {
         let name = segment.file_name().and_then(|name| name.to_str());
         let Some(base_offset) = name.and_then(segment_base) else { return Vec::new() };
@@ -75,6 +86,10 @@ impl LogOutline {
                 gaps.push(Gap { position, offsets: offsets.start.max(self.log_start)..offsets.end, verdict });
             }
         };
+        // Not even compaction removes a first segment without a record of it.
+        if let Some(offsets) = self.missing_start.clone().filter(|offsets| offsets.end == base_offset) {
+            add(0, offsets, GapLimits::default());
+        }
         for (position, offsets) in &report.gaps {
             add(*position, offsets.clone(), self.limits);
         }
@@ -98,11 +113,32 @@ fn snapshot_end(name: &str) -> Option<Offset> {
     name.strip_suffix(".checkpoint")?.split_once('-')?.0.parse().ok()
 }
 
-/// A partition's offset in a checkpoint file. It is 0 if the file is absent or corrupt, which its own check reports.
-fn read_checkpoint(disk: &Disk, directory: &Path, file: &str, partition: Option<&TopicPartition>) -> Offset {
-    let read = || {
-        let content = disk.read(&directory.parent()?.join(file)).ok()?;
-        offset_checkpoint::decode(&content).ok()?.get(partition?).copied()
+/// The highest base offset that the first segment can have, by the files that the broker checks at its start. The
+/// broker raises it before it removes a segment, so it must be read after the names.
+fn max_first_segment(disk: &Disk, directory: &Path, partition: &TopicPartition) -> Option<Offset> {
+    if *partition.topic == *CLUSTER_METADATA {
+        return None;
+    }
+    let read = |file: &str| disk.read(&directory.parent()?.join(file)).ok();
+    let recorded = match read(names::CLEAN_SHUTDOWN).and_then(|content| clean_shutdown::decode(&content)) {
+        Some(broker_epoch) => read(names::LOGS).and_then(|content| {
+            let logs = logs_checkpoint::decode(&content, broker_epoch)?;
+            let closed = logs.iter().find(|closed| closed.partition == *partition)?;
+            closed.summary.segments.first().map(|(base_offset, _)| *base_offset)
+        }),
+        None => read(names::RUN).or_else(|| read(names::FAILED_RUN)).and_then(|content| {
+            let (_, logs) = run_file::decode(&content)?;
+            logs.max_first_segments.get(partition).copied()
+        }),
     };
-    read().unwrap_or(0)
+
+    // A start replaces those files, and lists what it has missed.
+    let missed = read_checkpoint(disk, directory, names::MISSING_SEGMENTS, Some(partition));
+    recorded.into_iter().chain(missed).min()
+}
+
+/// A partition's offset in a checkpoint file. `None` if the file is absent or corrupt, which its own check reports.
+fn read_checkpoint(disk: &Disk, directory: &Path, file: &str, partition: Option<&TopicPartition>) -> Option<Offset> {
+    let content = disk.read(&directory.parent()?.join(file)).ok()?;
+    offset_checkpoint::decode(&content).ok()?.get(partition?).copied()
 }

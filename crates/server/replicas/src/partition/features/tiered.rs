@@ -54,6 +54,8 @@ pub struct Tier {
     pub unreadable: Mutex<Option<Offset>>,
     /// Below this offset, the local segments have no batch that the store lacks.
     pub compared_end: AtomicI64,
+    /// The local segments below this offset are about to be deleted, so their comparison is thorough.
+    pub thorough_end: AtomicI64,
     /// The last check of the oldest local segment has not found it in the store, so eviction cannot pass it.
     pub blocks_eviction: AtomicBool,
     /// A replica's disk runs short, so the leader uploads the segments before this offset whatever the copy lag.

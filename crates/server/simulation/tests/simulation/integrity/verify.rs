@@ -91,9 +91,8 @@ fn run(seed: u64) {
     let disk = world.machine(A).simulated.disk();
     let all = segments(&world, A);
     let done = match below(5) {
-        // Without the topic's settings, a missing first segment looks like one that is only in the object store.
         0 | 1 if all.len() > 2 => {
-            let (path, _) = &all[1 + below(all.len() as u64 - 2) as usize];
+            let (path, _) = &all[below(all.len() as u64 - 1) as usize];
             disk.remove_file(path).unwrap();
             Some(format!("{} is removed", path.display()))
         }
@@ -120,6 +119,22 @@ fn run(seed: u64) {
 #[test]
 fn verify_and_the_broker_agree_on_whether_a_log_is_whole() {
     types::test_size::seeds(0..24).for_each(run);
+}
+
+#[test]
+fn verify_finds_that_the_first_segment_was_removed() {
+    for end in [World::stop, World::kill] {
+        let mut world = cluster(&busy_shape(), &[A], ROLLING);
+        for _ in 0..4 {
+            world.run_for(300);
+            put(&mut world, "key", Some("value"));
+        }
+        end(&mut world, A);
+        assert_eq!(verify(&world), [""; 0]);
+
+        world.machine(A).simulated.disk().remove_file(&segments(&world, A)[0].0).unwrap();
+        assert_eq!(verify(&world).len(), 1);
+    }
 }
 
 #[test]

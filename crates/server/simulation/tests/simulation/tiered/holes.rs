@@ -4,6 +4,7 @@
 //! version or lose segments. One broker, which the seed chooses, keeps its files, so no acknowledged record may be lost.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use batch::{BatchBuilder, Batches};
 use runtime::Random;
@@ -18,6 +19,7 @@ use crate::integrity::gaps::forget_gaps;
 use crate::integrity::verify::{directory, remove_batches};
 use crate::integrity::{bytes, segments};
 use crate::scenarios::{A, B, C, TOPIC, WAIT_MS};
+use crate::shape::LOG_DIR;
 use crate::world::World;
 
 const BROKERS: [NodeId; 3] = [A, B, C];
@@ -236,10 +238,14 @@ fn is_waiting(world: &World) -> bool {
 }
 
 /// All brokers return, and then `C` stops before anything is uploaded.
-fn tier_without_c(world: &mut World) {
+fn continue_without_c(world: &mut World) {
     BROKERS.into_iter().for_each(|broker| world.restart(broker));
     world.settle();
     world.stop(C);
+}
+
+fn tier_without_c(world: &mut World) {
+    continue_without_c(world);
     configure(world, Some(TOPIC), SHORT_RETENTION);
 }
 
@@ -273,6 +279,17 @@ fn gap_of_an_only_replica_waits_for_the_operator() {
     assert!(!is_waiting(&world));
 }
 
+/// `A` and `B` upload their hole and a later record, and delete their segments, while `C` is stopped.
+fn upload_hole_without_c(world: &mut World) {
+    [A, B].into_iter().for_each(|broker| trust_gaps(world, broker));
+    continue_without_c(world);
+    // The log of `C` then ends within the remote segment, so the catalog alone cannot show the hole.
+    put(world, "key", Some("later"));
+    configure(world, Some(TOPIC), SHORT_RETENTION);
+    drain(world);
+    assert!(committed(world).len() < 7);
+}
+
 #[test]
 fn follower_with_the_only_whole_copy_replaces_the_remote_segment_before_it_skips_ahead() {
     let mut world = with_hole(&BROKERS, &[A, B]);
@@ -286,4 +303,85 @@ fn follower_with_the_only_whole_copy_replaces_the_remote_segment_before_it_skips
     world.settle();
     drain(&mut world);
     assert_eq!(committed(&mut world).len(), 7);
+}
+
+/// The offsets in a broker's stray directories.
+fn stray_offsets(world: &World, broker: NodeId) -> BTreeSet<Offset> {
+    let disk = world.machine(broker).simulated.disk();
+    let mut offsets = BTreeSet::new();
+    for stray in disk.list(Path::new(LOG_DIR)).unwrap().iter().filter(|entry| entry.name.ends_with("-stray")) {
+        let path = Path::new(LOG_DIR).join(&stray.name);
+        for file in disk.list(&path).unwrap().iter().filter(|file| file.name.ends_with(".log")) {
+            offsets.extend(base_offsets(&disk.read(&path.join(&file.name)).unwrap()));
+        }
+    }
+    offsets
+}
+
+#[test]
+fn follower_that_cannot_compare_its_log_keeps_a_copy_before_it_skips_ahead() {
+    let mut world = with_hole(&BROKERS, &[A, B]);
+    upload_hole_without_c(&mut world);
+
+    world.bucket.set_reachable(C, false);
+    world.restart(C);
+    world.wait_for("the follower waits for the bucket", WAIT_MS, |world| world.registration().isr.contains(&C));
+    assert_eq!(stray_offsets(&world, C), (0..6).collect());
+}
+
+#[test]
+fn follower_replaces_the_remote_segment_after_a_short_outage_of_the_bucket() {
+    let mut world = with_hole(&BROKERS, &[A, B]);
+    upload_hole_without_c(&mut world);
+
+    world.bucket.set_reachable(C, false);
+    world.restart(C);
+    world.run_for(12_000);
+    world.bucket.set_reachable(C, true);
+    world.settle();
+    drain(&mut world);
+    assert_eq!(committed(&mut world).len(), 7);
+    assert_eq!(stray_offsets(&world, C), BTreeSet::new());
+}
+
+/// Takes the batch at one offset out of a stopped broker's first segment.
+fn remove_offset(world: &mut World, broker: NodeId, offset: Offset) {
+    world.invariants.corrupt_brokers().insert(broker);
+    let segment = &segments(world, broker)[0];
+    let remove = |seed| remove_batches(world, broker, segment, &Random::seeded(seed), |other| other == offset);
+    assert!((0..1_000).any(remove));
+    forget_gaps(world, broker);
+}
+
+/// The bucket lacks one of the first six offsets, and the returning `C` lacks another.
+fn with_different_holes(in_bucket: Offset, on_c: Offset) -> World {
+    let mut world = with_hole(&BROKERS, &[]);
+    for (broker, offset) in [(A, in_bucket), (B, in_bucket), (C, on_c)] {
+        remove_offset(&mut world, broker, offset);
+    }
+    upload_hole_without_c(&mut world);
+    world.restart(C);
+    world
+}
+
+#[test]
+fn upload_starts_after_a_gap_that_the_bucket_covers() {
+    let mut world = with_different_holes(3, 1);
+    world.settle();
+    drain(&mut world);
+
+    assert_eq!(committed(&mut world).len(), 7);
+    let objects = segment_objects(&world);
+    let mut uploaded = objects.iter().filter(|(name, _)| name.ends_with(LOG_SUFFIX));
+    assert!(uploaded.any(|(_, batches)| base_offsets(batches) == (2..6).collect()));
+}
+
+#[test]
+fn replacement_never_hides_a_record_of_the_bucket() {
+    let mut world = with_different_holes(1, 3);
+    world.run_for(15_000);
+
+    assert!(committed(&mut world).contains(&("key".to_owned(), Some("3".to_owned()))));
+    assert!(base_offsets(&bytes(&world, C)).contains(&1));
+    assert!(is_waiting(&world));
 }
