@@ -4,6 +4,7 @@ use metadata::MetadataVersion;
 use metadata::controller::Completeness::{Complete, Doubtful, Intact, JustStarted};
 use metadata::controller::*;
 use metadata::image::{ConfigResource, LeaderRecoveryState};
+use records::MetadataRecord;
 use types::NodeId;
 
 use crate::support::*;
@@ -14,7 +15,12 @@ fn cluster(min_in_sync: &str) -> Cluster {
 }
 
 fn cluster_with(replicas: &[NodeId], min_in_sync: &str) -> Cluster {
-    let mut cluster = Cluster::empty(MetadataVersion::LATEST);
+    let mut cluster = with_topic(Cluster::empty(MetadataVersion::LATEST), replicas);
+    set_min_in_sync(&mut cluster, min_in_sync);
+    cluster
+}
+
+fn with_topic(mut cluster: Cluster, replicas: &[NodeId]) -> Cluster {
     for broker in 1..=3 {
         let mut registration = cluster.registration(broker, 0);
         registration.features.push(LogReport::feature());
@@ -22,7 +28,6 @@ fn cluster_with(replicas: &[NodeId], min_in_sync: &str) -> Cluster {
         cluster.heartbeat(broker);
     }
     cluster.create_assigned("t", &[replicas]);
-    cluster.set_config(ConfigResource::topic("t"), "min.insync.replicas", Some(min_in_sync)).expect("a valid value");
     cluster
 }
 
@@ -258,14 +263,17 @@ fn leader_without_first_disk(mut cluster: Cluster) -> NodeId {
 /// Broker 1 leads alone. Broker 2 was the last to leave the ISR.
 fn with_lone_leader(min_in_sync: &str) -> Cluster {
     let mut cluster = cluster(min_in_sync);
-    // It has two directories, so the controller has assigned none.
+    assign_first_directory(&mut cluster);
+    [3, 2].into_iter().for_each(|broker| drop(cluster.fence(broker)));
+    cluster
+}
+
+/// Broker 1 has two directories, so the controller has assigned none.
+fn assign_first_directory(cluster: &mut Cluster) {
     let topics = vec![TopicAssignment { topic_id: cluster.image().topic_id("t").unwrap(), partitions: vec![0] }];
     let directories = vec![DirectoryAssignment { directory: directory(1, 0), topics }];
     let assignment = AssignReplicasToDirs { broker_id: 1, broker_epoch: cluster.epoch(1), directories };
     cluster.ask(Command::AssignReplicasToDirs(assignment));
-
-    [3, 2].into_iter().for_each(|broker| drop(cluster.fence(broker)));
-    cluster
 }
 
 #[test]
@@ -331,4 +339,116 @@ fn cancellation_without_a_leader_removes_no_holder() {
     cluster.alter_isr("t", 0, &[1, 2]).unwrap();
     (1..=2).for_each(|broker| drop(cluster.fence(broker)));
     assert_eq!(code(cluster.reassign("t", 0, None)), types::ErrorCode::InvalidReplicaAssignment);
+}
+
+/// All brokers have lost power at once, and leader 1 has returned without its disk.
+fn after_power_failure(min_in_sync: &str) -> Cluster {
+    let mut cluster = cluster(min_in_sync);
+    assign_first_directory(&mut cluster);
+    cluster.pass(10_000);
+    (1..=3).for_each(|broker| restart(&mut cluster, broker, broker == 1));
+    cluster
+}
+
+fn leader_after_reports(cluster: &mut Cluster) -> NodeId {
+    report(cluster, 1, Doubtful, [-1, 0, 0, 0], &[]);
+    (2..=3).for_each(|broker| report(cluster, broker, Doubtful, [0, 0, 5, 5], &[]));
+    cluster.partition("t", 0).leader
+}
+
+#[test]
+fn one_replaced_disk_needs_no_operator_if_writes_needed_two() {
+    assert_eq!(leader_after_reports(&mut after_power_failure("2")), 2);
+}
+
+#[test]
+fn raising_the_minimum_does_not_end_the_wait_for_the_last_leaders_disk() {
+    let mut cluster = after_power_failure("1");
+    assert_eq!(leader_after_reports(&mut cluster), -1);
+    set_min_in_sync(&mut cluster, "2");
+    cluster.fail_over();
+    assert_eq!(leader_after_reports(&mut cluster), -1);
+}
+
+#[test]
+fn disabling_elr_does_not_end_the_wait_for_the_last_leaders_disk() {
+    let mut cluster = after_power_failure("1");
+    assert_eq!(leader_after_reports(&mut cluster), -1);
+    set_elr_level(&mut cluster, 0);
+    assert_eq!(leader_after_reports(&mut cluster), -1);
+}
+
+#[test]
+fn lowering_the_minimum_does_not_end_the_wait_for_a_second_log() {
+    let mut cluster = after_outage();
+    set_min_in_sync(&mut cluster, "1");
+    report(&mut cluster, 3, Intact, [0, 0, 5, 5], &[]);
+    assert_eq!(cluster.partition("t", 0).leader, -1);
+}
+
+#[test]
+fn snapshot_keeps_the_minimum_of_an_outage() {
+    let cluster = after_outage();
+    let mut restored = metadata::ClusterImage::default();
+    for record in cluster.image().records() {
+        restored.apply(&record).unwrap();
+    }
+    assert_eq!(*restored.topic("t").unwrap().partitions.get(&0).unwrap().as_ref(), cluster.partition("t", 0));
+}
+
+#[test]
+fn without_elr_only_a_minimum_in_the_metadata_makes_a_follower_a_holder() {
+    for (cluster_config, leader) in [(None, -1), (Some("2"), 2)] {
+        let empty = Cluster::with_options(MetadataVersion::LATEST, |options| options.min_in_sync_replicas = 2);
+        let mut cluster = with_topic(empty, &[1, 2, 3]);
+        set_elr_level(&mut cluster, 0);
+        cluster.set_config(ConfigResource::cluster(), "min.insync.replicas", None).unwrap();
+        cluster.set_config(ConfigResource::cluster(), "min.insync.replicas", cluster_config).unwrap();
+        assign_first_directory(&mut cluster);
+
+        [3, 2, 1].into_iter().for_each(|broker| drop(cluster.fence(broker)));
+        assert_eq!(leader_without_first_disk(cluster), leader, "{cluster_config:?}");
+    }
+}
+
+#[test]
+fn no_prefix_of_a_change_of_the_minimum_shows_the_setting_without_its_partitions() {
+    for value in ["1", "3"] {
+        let mut cluster = with_lone_leader("2");
+        let mut image = cluster.image().clone();
+        let topic = ConfigResource::topic("t");
+        let state = |image: &metadata::ClusterImage| {
+            let partition = image.topic("t").unwrap().partitions.get(&0).cloned();
+            (image.config(&topic, "min.insync.replicas").cloned(), partition)
+        };
+        let before = state(&image);
+
+        let name = "min.insync.replicas".into();
+        let changes = vec![ConfigChange { name, operation: ConfigOperation::Set, value: Some(value.into()) }];
+        let resources = vec![ResourceChanges { resource: topic.clone(), changes }];
+        let command = IncrementalAlterConfigs { resources, validate_only: false };
+        let (_, records) = cluster.wrote(Command::IncrementalAlterConfigs(command));
+        let after = state(cluster.image());
+
+        for record in &records {
+            image.apply(record).unwrap();
+            // The next controller aborts an open transaction.
+            let mut inherited = image.clone();
+            if inherited.in_transaction() {
+                inherited.apply(&MetadataRecord::AbortTransaction(Default::default())).unwrap();
+            }
+            assert!([&before, &after].contains(&&state(&inherited)), "{value}: after {record:?}");
+        }
+    }
+}
+
+#[test]
+fn unclean_election_that_only_changes_the_holders_fails() {
+    let mut cluster = with_lone_leader("2");
+    cluster.fence(1);
+    restart(&mut cluster, 2, false);
+    // A broker that does not report its log ends the comparison, and so the list of holders.
+    cluster.register(3, 1).unwrap();
+    assert_eq!(cluster.partition("t", 0).ineligible_holders, [2]);
+    assert_eq!(code(cluster.elect(ElectionType::Unclean, "t", 0)), types::ErrorCode::EligibleLeadersNotAvailable);
 }

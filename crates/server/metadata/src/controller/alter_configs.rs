@@ -134,7 +134,7 @@ pub(super) fn change(
     if present.is_empty() || changes.iter().any(|(_, value)| value.is_some()) {
         check_existence(draft, resource)?;
     }
-    let before = changes.iter().any(|(name, _)| *name == MIN_IN_SYNC_REPLICAS).then(|| draft.image().clone());
+    let before = changes.iter().any(|(name, _)| *name == MIN_IN_SYNC_REPLICAS).then(|| draft.mark());
     for (name, value) in changes {
         if resource.kind != ResourceType::BROKER && present.get(&name) == value.as_ref() {
             continue;

@@ -14,6 +14,8 @@
 //! committed records (`image/holders.rs`) has a new disk or is unregistered. Or `min.insync.replicas` replicas have new
 //! disks, among them the last leader. Or two logs diverge, and either may be the committed one.
 //!
+//! These waits use the `min.insync.replicas` that applied when the partition lost its leader, not the present one.
+//!
 //! A winner that is not eligible is elected cleanly if its log continues that of an eligible replica, and neither can
 //! have lost records. After a power failure, the best log may lack what all replicas had only in their page caches, so
 //! that election is unclean.
@@ -247,6 +249,7 @@ pub(super) struct Comparison<'c> {
     unreadable_committed: Offset,
     /// The replicas that have reported the log which the metadata knows, and not one on a new disk.
     original: Vec<NodeId>,
+    /// The `min.insync.replicas` of the last leader.
     min_in_sync: usize,
 }
 

@@ -1,6 +1,6 @@
 //! `Draft`: the records of the current decision, and the image that results from them.
 
-use records::{ConfigRecord, MetadataRecord, PartitionChangeRecord};
+use records::{BeginTransactionRecord, ConfigRecord, EndTransactionRecord, MetadataRecord, PartitionChangeRecord};
 use types::{ErrorCode, NodeId, Offset, Str, Uuid};
 
 use super::best_log::Reports;
@@ -35,6 +35,13 @@ pub(super) struct Draft<'c> {
 pub(super) struct Mark {
     image: ClusterImage,
     length: usize,
+}
+
+impl Mark {
+    /// The image at this point.
+    pub fn image(&self) -> &ClusterImage {
+        &self.image
+    }
 }
 
 impl<'c> Draft<'c> {
@@ -83,6 +90,19 @@ impl<'c> Draft<'c> {
     pub fn roll_back(&mut self, mark: Mark) {
         self.image = mark.image;
         self.records.truncate(mark.length);
+    }
+
+    /// Makes the records since the mark one metadata transaction, if the metadata version has them. A large decision
+    /// takes several batches, and a failover can otherwise keep only the first ones.
+    pub fn make_atomic(&mut self, mark: &Mark, name: &'static str) {
+        if !mark.image.metadata_version().has_transactions() {
+            return;
+        }
+        assert!(!self.image.in_transaction(), "metadata transactions do not nest");
+        // A finished transaction leaves the same image as its records alone.
+        let begin = BeginTransactionRecord { name: Some(Str::from_static(name)), ..Default::default() };
+        self.records.insert(mark.length, MetadataRecord::BeginTransaction(begin));
+        self.records.push(MetadataRecord::EndTransaction(EndTransactionRecord::default()));
     }
 
     /// Fails if the pushed records grow the entries beyond their memory limit. Records that add no memory always pass.

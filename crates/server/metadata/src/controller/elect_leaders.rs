@@ -113,9 +113,10 @@ fn elect_one(draft: &mut Draft<'_>, election_type: ElectionType, name: &str, num
         ElectionType::Preferred => Election::Preferred,
         ElectionType::Unclean => Election::Forced,
     };
-    let mut record = change.into_record();
-    if election_type == ElectionType::Unclean && record.as_ref().is_none_or(|it| it.leader < 0) {
-        record = super::rebuilt::elect_on_new_disk(draft, topic, number, partition).or(record);
+    // A record can also change only the holders or the ELR.
+    let mut record = change.into_record().filter(|it| it.leader >= 0);
+    if election_type == ElectionType::Unclean && record.is_none() {
+        record = super::rebuilt::elect_on_new_disk(draft, topic, number, partition);
     }
     if draft.push_partition_change(record) {
         return Ok(());

@@ -7,10 +7,12 @@
 //! A leader applies a raised minimum some time after the controller. If it shrank its ISR meanwhile, it would commit
 //! without a replica that the controller keeps eligible. So a raise also increases the partition epoch, and the
 //! controller rejects AlterPartition from a leader that has not seen it. That also holds for Kafka's brokers.
+//!
+//! The setting is safe only together with these changes of the partitions, so all are one metadata transaction.
 
 use types::NodeId;
 
-use super::draft::{Draft, MIN_IN_SYNC_REPLICAS};
+use super::draft::{Draft, MIN_IN_SYNC_REPLICAS, Mark};
 use crate::image::{ClusterImage, ConfigResource, Partition, ResourceType, Topic};
 
 /// The size of the smallest ISR with which one of these replicas would commit records as the leader.
@@ -25,25 +27,30 @@ pub(super) fn smallest_committing_isr(image: &ClusterImage, topic: &Topic, repli
     configured.unwrap_or(1).min(replicas.len())
 }
 
-/// Updates the partitions after the setting of this resource has changed, or the feature has. `before` is the image
-/// without that change.
-pub(super) fn follow_change(draft: &mut Draft<'_>, before: &ClusterImage, resource: &ConfigResource) {
+/// Updates the partitions after the setting of this resource has changed, or the feature has. `before` marks the
+/// start of that change.
+pub(super) fn follow_change(draft: &mut Draft<'_>, before: &Mark, resource: &ConfigResource) {
     let topics: Vec<_> = match resource.kind {
         ResourceType::TOPIC => draft.image().topic(&resource.name).into_iter().cloned().collect(),
         ResourceType::BROKER => draft.image().topics().cloned().collect(),
         _ => Vec::new(),
     };
+    let mut has_changed_partitions = false;
     for topic in topics {
         for (number, partition) in topic.partitions.iter().filter(|(_, partition)| partition.has_leader()) {
             let minimum = |image| smallest_committing_isr(image, &topic, &partition.replicas);
-            let is_raised = minimum(draft.image()) > minimum(before) && !types::canary::planted("raise-not-announced");
+            let is_raised =
+                minimum(draft.image()) > minimum(before.image()) && !types::canary::planted("raise-not-announced");
             if is_raised || has_holders_outside_isr(partition) {
                 let mut change = draft.change(&topic, *number, partition);
                 change.bumps_partition_epoch = is_raised;
                 let record = change.into_record();
-                draft.push_partition_change(record);
+                has_changed_partitions |= draft.push_partition_change(record);
             }
         }
+    }
+    if has_changed_partitions {
+        draft.make_atomic(before, "Change of min.insync.replicas or of the ELR feature");
     }
 }
 

@@ -19,6 +19,7 @@ use super::draft::Draft;
 use super::elections::{self, Candidates, Election};
 use super::min_in_sync::smallest_committing_isr;
 use super::reassignment;
+use super::rebuilt::awaits_first_leader;
 use crate::image::{ClusterImage, LeaderRecoveryState, NO_LEADER_CHANGE, Partition, Topic, holders};
 
 /// A partition's next state, to be filled in and then turned into a record.
@@ -105,11 +106,13 @@ impl<'d> PartitionChange<'d> {
         self.write_assignment(&mut record);
         self.follow_holders(&record);
 
-        let has_same_holders = self.holders == self.partition.ineligible_holders;
-        if record == unchanged && has_same_holders && !self.bumps_partition_epoch {
+        let outage_min_in_sync = self.outage_min_in_sync(&record);
+        let has_same_field = self.holders == self.partition.ineligible_holders
+            && outage_min_in_sync == self.partition.outage_min_in_sync;
+        if record == unchanged && has_same_field && !self.bumps_partition_epoch {
             return None;
         }
-        if let Some(field) = holders::encode(&self.holders) {
+        if let Some(field) = holders::encode(&self.holders, outage_min_in_sync) {
             record.set_ineligible_holders(field);
         }
         Some(record)
@@ -165,7 +168,7 @@ impl<'d> PartitionChange<'d> {
                 &candidates,
                 self.reports,
                 (self.topic.id, self.number),
-                self.min_in_sync_replicas,
+                self.min_in_sync_of_last_leader(),
                 self.election,
             );
             let elected = comparison.elect(self.election);
@@ -200,10 +203,27 @@ impl<'d> PartitionChange<'d> {
         elected.unclean
     }
 
+    fn has_leader_after(&self, record: &PartitionChangeRecord) -> bool {
+        if record.leader == NO_LEADER_CHANGE { self.partition.has_leader() } else { record.leader != NO_NODE }
+    }
+
+    /// The value by which an election waits, so that no change of the setting during the outage ends a wait.
+    fn min_in_sync_of_last_leader(&self) -> usize {
+        self.partition.outage_min_in_sync.map_or(self.min_in_sync_replicas, usize::from)
+    }
+
+    /// The value to store with the record. Only the comparison of logs reads it.
+    fn outage_min_in_sync(&self, record: &PartitionChangeRecord) -> Option<u16> {
+        if self.has_leader_after(record) || awaits_first_leader(self.partition) {
+            return None;
+        }
+        let present = u16::try_from(self.min_in_sync_replicas).ok();
+        self.partition.outage_min_in_sync.or(present.filter(|_| are_compared(self.image, &self.replicas)))
+    }
+
     /// Leaves those holders that the record does not name in the ISR or the ELR.
     fn follow_holders(&mut self, record: &PartitionChangeRecord) {
         let isr = record.isr.as_ref().unwrap_or(&self.partition.isr);
-        let leader = if record.leader == NO_LEADER_CHANGE { self.partition.leader } else { record.leader };
         let mut holders = std::mem::take(&mut self.holders);
         holders.retain(|id| self.replicas.contains(id) && !isr.contains(id) && !self.eligible.contains(id));
         // Only the comparison of logs reads the list.
@@ -211,7 +231,7 @@ impl<'d> PartitionChange<'d> {
             return;
         }
 
-        if leader != NO_NODE {
+        if self.has_leader_after(record) {
             if isr.len() >= smallest_committing_isr(self.image, self.topic, &self.replicas) {
                 return;
             }
@@ -267,7 +287,8 @@ impl<'d> PartitionChange<'d> {
             _ => None,
         };
         if !self.keeps_eligible_replicas {
-            if !self.partition.last_known_elr.is_empty() {
+            // An outage that began with the feature still needs to know its last leader.
+            if !self.partition.last_known_elr.is_empty() && self.has_leader_after(record) {
                 record.last_known_elr = Some(Vec::new());
             }
         } else if let (Some(last), true) = (last_in_sync, self.partition.last_known_elr.is_empty()) {

@@ -195,6 +195,7 @@ pub(super) fn new_partition(image: &ClusterImage, replicas: Vec<NodeId>) -> Opti
         eligible_leader_replicas: Vec::new(),
         last_known_elr: Vec::new(),
         ineligible_holders: Vec::new(),
+        outage_min_in_sync: None,
         clean_since: 0,
         has_doubtful_election: false,
         balancer_reason: None,

@@ -82,7 +82,7 @@ fn update_all(draft: &mut Draft<'_>, updates: &[FeatureUpdate]) -> Result<(), Re
             check_needs(draft, update, metadata_level)?;
         }
     }
-    let before = draft.image().clone();
+    let before = draft.mark();
     for update in updates {
         let switches_on = update.level > 0 && draft.image().feature_level(&update.feature) == 0;
         draft.push(feature_record(&update.feature, update.level));

@@ -6,6 +6,9 @@
 //!
 //! A record without the field empties the list. A controller that does not keep it therefore leaves too few holders,
 //! never too many, and an election waits where it would not have had to.
+//!
+//! While a partition has no leader, the field ends with two more bytes: the `min.insync.replicas` of its last leader.
+//! A build that does not know them ignores them, because they make up no whole id.
 
 use bytes::Bytes;
 use types::NodeId;
@@ -27,9 +30,16 @@ pub(super) fn decode(field: Option<&Bytes>) -> Vec<NodeId> {
     ids.iter().copied().map(NodeId::from_be_bytes).collect()
 }
 
+pub(super) fn decode_min_in_sync(field: Option<&Bytes>) -> Option<u16> {
+    let (_, rest) = field?.as_chunks::<{ size_of::<NodeId>() }>();
+    rest.try_into().ok().map(u16::from_be_bytes)
+}
+
 /// `None` if the field is omitted.
-pub(crate) fn encode(holders: &[NodeId]) -> Option<Bytes> {
-    (!holders.is_empty()).then(|| holders.iter().flat_map(|id| id.to_be_bytes()).collect())
+pub(crate) fn encode(holders: &[NodeId], outage_min_in_sync: Option<u16>) -> Option<Bytes> {
+    let ids = holders.iter().flat_map(|id| id.to_be_bytes());
+    let field: Bytes = ids.chain(outage_min_in_sync.into_iter().flat_map(u16::to_be_bytes)).collect();
+    (!field.is_empty()).then_some(field)
 }
 
 #[cfg(test)]
@@ -38,9 +48,18 @@ mod tests {
 
     #[test]
     fn field_has_the_bytes_of_released_builds() {
-        let field = encode(&[1, 258]);
+        let field = encode(&[1, 258], None);
         assert_eq!(field.as_deref(), Some(&[0, 0, 0, 1, 0, 0, 1, 2][..]));
         assert_eq!(decode(field.as_ref()), [1, 258]);
-        assert_eq!(encode(&[]), None);
+        assert_eq!(decode_min_in_sync(field.as_ref()), None);
+        assert_eq!(encode(&[], None), None);
+    }
+
+    #[test]
+    fn minimum_follows_the_ids() {
+        let field = encode(&[1], Some(2));
+        assert_eq!(field.as_deref(), Some(&[0, 0, 0, 1, 0, 2][..]));
+        assert_eq!(decode(field.as_ref()), [1]);
+        assert_eq!(decode_min_in_sync(field.as_ref()), Some(2));
     }
 }

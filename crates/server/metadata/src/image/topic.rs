@@ -86,6 +86,8 @@ pub struct Partition {
     pub last_known_elr: Vec<NodeId>,
     /// Replicas outside the ISR and the ELR that were given every committed record, but may have lost some.
     pub ineligible_holders: Vec<NodeId>,
+    /// While there is no leader, the `min.insync.replicas` that applied when the last one was lost.
+    pub outage_min_in_sync: Option<u16>,
     /// Every leader after this leader epoch had all committed records.
     pub clean_since: LeaderEpoch,
     /// The leader of the epoch `clean_since` may have lacked committed records. Otherwise the earlier elections are
@@ -132,6 +134,7 @@ impl Partition {
             eligible_leader_replicas: record.eligible_leader_replicas.clone().unwrap_or_default(),
             last_known_elr: record.last_known_elr.clone().unwrap_or_default(),
             ineligible_holders: holders::decode(record.ineligible_holders()),
+            outage_min_in_sync: holders::decode_min_in_sync(record.ineligible_holders()),
             clean_since,
             has_doubtful_election,
             balancer_reason: record.balancer_reason(),
@@ -163,6 +166,7 @@ impl Partition {
             eligible_leader_replicas: or_else(&record.eligible_leader_replicas, &self.eligible_leader_replicas),
             last_known_elr: or_else(&record.last_known_elr, &self.last_known_elr),
             ineligible_holders: holders::decode(record.ineligible_holders()),
+            outage_min_in_sync: holders::decode_min_in_sync(record.ineligible_holders()),
             clean_since: self.clean_since,
             has_doubtful_election: self.has_doubtful_election,
             balancer_reason: None,
@@ -202,7 +206,7 @@ impl Partition {
             ..Default::default()
         };
         record.set_balancer_reason(self.balancer_reason);
-        if let Some(field) = holders::encode(&self.ineligible_holders) {
+        if let Some(field) = holders::encode(&self.ineligible_holders, self.outage_min_in_sync) {
             record.set_ineligible_holders(field);
         }
         record

@@ -364,7 +364,9 @@ fn check_step(before: &ClusterImage, after: &ClusterImage) {
         if change.event != TopicEvent::Changed {
             continue;
         }
-        let find = |image: &ClusterImage, number| image.topic_by_id(change.id)?.partitions.get(number).cloned();
+        // The changes of a metadata transaction appear at its end.
+        let find =
+            |image: &ClusterImage, number| image.published().topic_by_id(change.id)?.partitions.get(number).cloned();
         for number in &change.partitions {
             let (Some(old), Some(new)) = (find(before, number), find(after, number)) else { continue };
             let elr_cleared = new.eligible_leader_replicas.is_empty() && new.last_known_elr.is_empty();
