@@ -15,9 +15,12 @@ use metadata::image::ScramKey;
 use metadata::image::mirror::{MirroredTopic, TopicState, encode_offsets, key};
 use metadata::state::lineage::{LOSS_ID, Lineage};
 use security::sasl::ScramHash;
-use types::Str;
+use types::{ErrorCode, Str};
 use wire::mirror_response::{Mirror, Setting};
-use wire::{DescribeUserScramCredentialsRequest, MirrorRequest, MirrorUpdate, mirror_update};
+use wire::{
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, MirrorRequest, MirrorUpdate,
+    mirror_update,
+};
 
 use super::deleted_groups::hash;
 use super::patterns::Patterns;
@@ -116,10 +119,16 @@ pub(super) fn doubts(view: &View) -> Vec<Str> {
 /// `None` if the source responds, but does not list its users. An error means that it is unavailable.
 pub(super) async fn read(source: &mut Source) -> Result<Option<SourceUsers>> {
     let request = DescribeUserScramCredentialsRequest { users: None, ..Default::default() };
-    let Ok(response) = source.ask(&source.any.clone(), &request).await else {
-        // Some vendors lack this API. Only the list of a source that is lost stays valid.
-        source.metadata(Some(&[])).await?;
-        return Ok(None);
+    users_in(source.ask(&source.any.clone(), &request).await)
+}
+
+fn users_in(response: Result<DescribeUserScramCredentialsResponse>) -> Result<Option<SourceUsers>> {
+    let response = match response {
+        Ok(response) => response,
+        // Some vendors lack this API.
+        Err(error) if error.code == ErrorCode::UnsupportedVersion => return Ok(None),
+        // A timeout or a reset may be the start of the outage, after which the stored list is needed.
+        Err(error) => return Err(error),
     };
     let has_error = response.error_code != 0 || response.results.iter().any(|result| result.error_code != 0);
     if has_error || response.results.len() > MAX_USERS {
@@ -269,4 +278,24 @@ fn record_seen(view: &View, owners: &LocalTopic, at_source: Option<&SourceUsers>
     let mut entries = owners.replace_offsets(SEEN, &numbers);
     entries.push(entry(IS_LISTED, true));
     Some(owners.update(entries))
+}
+
+#[cfg(test)]
+mod tests {
+    use replicas::peers::{Address, PeerError};
+
+    use super::*;
+    use crate::source::failure;
+
+    #[test]
+    fn only_a_source_that_responds_counts_as_not_listing_its_users() {
+        let address = Address { host: "source".into(), port: 9092 };
+        let after = |error| users_in(Err(failure(&address, &error)));
+        assert!(after(PeerError::TimedOut).is_err());
+        assert!(after(PeerError::Closed).is_err());
+        assert_eq!(after(PeerError::Unsupported(wire::Api::DescribeUserScramCredentials)), Ok(None));
+
+        let error_code = ErrorCode::ClusterAuthorizationFailed.code();
+        assert_eq!(users_in(Ok(DescribeUserScramCredentialsResponse { error_code, ..Default::default() })), Ok(None));
+    }
 }
