@@ -452,3 +452,19 @@ fn unclean_election_that_only_changes_the_holders_fails() {
     assert_eq!(cluster.partition("t", 0).ineligible_holders, [2]);
     assert_eq!(code(cluster.elect(ElectionType::Unclean, "t", 0)), types::ErrorCode::EligibleLeadersNotAvailable);
 }
+
+/// Kafka's controller would elect one eligible replica and keep the other eligible, although the leader commits alone.
+#[test]
+fn lowering_the_minimum_to_one_leaves_a_kafka_controller_only_the_last_leader() {
+    for (features, expected) in [(vec![balancer_feature()], "elr [2, 3]"), (vec![], "elr [3]")] {
+        let mut cluster = after_outage();
+        let incarnation_id = types::Uuid::from_bytes([1; 16]);
+        let registration = RegisterController { controller_id: 7, incarnation_id, endpoints: vec![], features };
+        cluster.ask(Command::RegisterController(registration));
+
+        set_min_in_sync(&mut cluster, "1");
+        assert_eq!(cluster.told("t", 0), format!("leader -1 isr [] {expected}"));
+        let partition = cluster.partition("t", 0);
+        assert!(partition.eligible_leader_replicas.contains(&2) || partition.ineligible_holders == [2]);
+    }
+}

@@ -12,6 +12,7 @@
 
 use types::NodeId;
 
+use super::balance::has_balancer;
 use super::draft::{Draft, MIN_IN_SYNC_REPLICAS, Mark};
 use crate::image::{ClusterImage, ConfigResource, Partition, ResourceType, Topic};
 
@@ -35,8 +36,12 @@ pub(super) fn follow_change(draft: &mut Draft<'_>, before: &Mark, resource: &Con
         ResourceType::BROKER => draft.image().topics().cloned().collect(),
         _ => Vec::new(),
     };
+    let has_kafka_controller = draft.image().controllers().values().any(|node| !has_balancer(&node.features));
     let mut has_changed_partitions = false;
     for topic in topics {
+        if has_kafka_controller {
+            has_changed_partitions |= limit_eligible_replicas(draft, &topic);
+        }
         for (number, partition) in topic.partitions.iter().filter(|(_, partition)| partition.has_leader()) {
             let minimum = |image| smallest_committing_isr(image, &topic, &partition.replicas);
             let is_raised =
@@ -52,6 +57,24 @@ pub(super) fn follow_change(draft: &mut Draft<'_>, before: &Mark, resource: &Con
     if has_changed_partitions {
         draft.make_atomic(before, "Change of min.insync.replicas or of the ELR feature");
     }
+}
+
+/// Leaves one eligible replica in each partition without a leader whose next leader can commit alone. Returns true if it
+/// changed any.
+///
+/// Kafka's controller relies on its own clearing of the ELR. If it took over and elected one of several, it would keep
+/// the others eligible, although they would miss the records that this leader commits.
+fn limit_eligible_replicas(draft: &mut Draft<'_>, topic: &Topic) -> bool {
+    let mut has_changed = false;
+    for (number, partition) in topic.partitions.iter().filter(|(_, partition)| !partition.has_leader()) {
+        if partition.eligible_leader_replicas.len() > 1 && draft.min_in_sync_replicas(topic, partition) <= 1 {
+            let mut change = draft.change(topic, *number, partition);
+            change.keep_one_eligible_replica();
+            let record = change.into_record();
+            has_changed |= draft.push_partition_change(record);
+        }
+    }
+    has_changed
 }
 
 fn has_holders_outside_isr(partition: &Partition) -> bool {

@@ -86,6 +86,12 @@ impl<'d> PartitionChange<'d> {
         }
     }
 
+    /// Removes all but one replica from the ELR, and prefers the last leader. The others stay holders.
+    pub fn keep_one_eligible_replica(&mut self) {
+        let last_leader = self.partition.last_known_elr.iter().find(|id| self.eligible.contains(id));
+        self.eligible = last_leader.or(self.eligible.first()).copied().into_iter().collect();
+    }
+
     /// The record of the change; none if nothing changes.
     pub fn into_record(mut self) -> Option<PartitionChangeRecord> {
         let unchanged = PartitionChangeRecord {
