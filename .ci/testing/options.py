@@ -10,11 +10,17 @@ ROOT = Path(__file__).resolve().parents[2]
 TARGET = ROOT / "target"
 
 # The folders under `crates`.
-AREAS = ("base", "cli", "client", "connect", "data", "protocol", "server", "services", "streams")
+AREAS = ("admin", "base", "cli", "client", "connect", "data", "protocol", "rules", "server", "services", "streams")
 # The areas that have suites in `interop`.
 SUITE_AREAS = ("cli", "client", "connect", "server", "services", "streams")
-# Packages that also test an area from outside its folder. The binary's tests kill brokers and fill their disks.
-OTHER_FOLDERS = {"server": ("crates/testkit", "crates/cli/cli", "bench"), "streams": ("python",)}
+# The packages outside an area's folder that belong to its run: the rules and libraries that its crates apply, and their
+# tests. For example, the binary's tests kill brokers and fill their disks.
+OTHER_FOLDERS = {
+    "base": ("crates/rules/state-machine",),
+    "server": ("crates/rules", "crates/testkit", "crates/cli/cli", "bench"),
+    "services": ("crates/admin", "crates/data/record-filter", "crates/data/topic-sql", "crates/rules/balancing"),
+    "streams": ("crates/rules/streams-plan", "python"),
+}
 
 
 @dataclass(frozen=True)

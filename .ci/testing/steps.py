@@ -27,7 +27,8 @@ SKIPPED = 77
 CHECK_DEFAULT = ["cargo", "check", "--locked"]
 # With the services' packages selected too, the dependencies keep their features from CHECK_DEFAULT, and only the
 # crates of the command line are checked again.
-SERVICES = ("vltava-connect", "vltava-connectors", "registry", "console", "proxy", "query", "tables")
+SERVICES = ("vltava-connect", "vltava-connectors", "schema-registry", "console", "rest-proxy", "topic-sql",
+            "iceberg-tables")
 CHECK_PLAIN = [*CHECK_DEFAULT, "--no-default-features", *(f"--package={it}" for it in ("vltava", *SERVICES))]
 
 

@@ -11,9 +11,9 @@ from unittest import mock
 
 import rust
 from main import needs_cargo, run_steps
-from options import AREAS, ROOT, Options
+from options import AREAS, OTHER_FOLDERS, ROOT, Options
 from results import summarize
-from steps import STEPS, SUITE_PROGRAMS, Run, Step
+from steps import SERVICES, STEPS, SUITE_PROGRAMS, Run, Step
 from tools import TOOLS, Method
 
 PASSED = '<testcase classname="suite" name="good"/>'
@@ -118,10 +118,21 @@ class Selection(unittest.TestCase):
     def test_area_compiles_its_packages_and_what_its_suites_run(self):
         self.assertEqual(rust.compiled(Options(all=True)), ["--locked", "--workspace"])
         self.assertEqual(sorted(rust.compiled(Options(areas=("data",)))),
-                         ["--locked", "--package=iceberg", "--package=vltava-data", "--package=vltava-formats"])
+                         ["--locked", "--package=iceberg", "--package=record-filter", "--package=topic-sql",
+                          "--package=vltava-data", "--package=vltava-formats"])
         server = rust.compiled(Options(areas=("server",)))
         self.assertLessEqual({"--package=vltava", "--package=vltava-streams", "--package=storage"}, set(server))
         self.assertNotIn("--package=vltava-connectors", server)
+
+    def test_every_named_folder_and_package_exists(self):
+        for folder in (folder for folders in OTHER_FOLDERS.values() for folder in folders):
+            self.assertTrue((ROOT / folder).is_dir(), folder)
+        self.assertLessEqual(set(SERVICES), set(rust.packages().values()))
+
+    def test_area_includes_the_rules_and_libraries_that_it_applies(self):
+        for area, folder in [("server", "rules/quorum"), ("services", "admin/health"), ("services", "data/topic-sql"),
+                             ("streams", "rules/streams-plan")]:
+            self.assertTrue(Options(areas=(area,)).includes(ROOT / "crates" / folder), folder)
 
     def test_weekly_workflow_has_every_long_step(self):
         matrix = re.findall(r"(?m)^ {10}- ([a-z ]+)$", (ROOT / ".github/workflows/long.yml").read_text())

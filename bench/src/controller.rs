@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use balancing::plan::{self, Goal, Traffic};
 use bytes::Bytes;
 use clap::Args;
-use ledger::{Ledger, Now};
+use internal_records::MetadataRecord;
 use metadata::controller::{Activate, Bootstrap, BrokerHeartbeat, CreateTopics, FenceBroker, NewTopic, RegisterBroker};
 use metadata::image::Endpoint;
 use metadata::{Answer, ClusterImage, Command, Controller, ControllerOptions, MetadataVersion, Soft};
-use records::MetadataRecord;
+use state_machine::{Ledger, Now};
 use types::{NodeId, TopicPartition, Uuid};
 
 use crate::failure::{Failure, Within};
@@ -193,7 +193,7 @@ fn load_snapshot(image: &ClusterImage) -> Result<(usize, Duration), Failure> {
     let mut loaded = ClusterImage::new();
     let began = Instant::now();
     for record in encoded {
-        let (record, _) = records::metadata::decode(record).within("decoding the snapshot")?;
+        let (record, _) = internal_records::metadata::decode(record).within("decoding the snapshot")?;
         loaded.apply(&record).within("applying the snapshot")?;
     }
     let took = began.elapsed();
@@ -205,7 +205,7 @@ fn load_snapshot(image: &ClusterImage) -> Result<(usize, Duration), Failure> {
 
 fn encode(record: &MetadataRecord, image: &ClusterImage) -> Result<Bytes, Failure> {
     let version = record.highest_version(image.metadata_version().level());
-    records::metadata::encode(record, version).within("encoding a metadata record")
+    internal_records::metadata::encode(record, version).within("encoding a metadata record")
 }
 
 #[cfg(test)]

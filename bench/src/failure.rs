@@ -30,7 +30,7 @@ macro_rules! from_errors {
 }
 
 from_errors!(std::io::Error, wire::DecodeError, wire::EncodeError, batch::BatchError);
-from_errors!(records::RecordError, metadata::InvalidRecord);
+from_errors!(internal_records::RecordError, metadata::InvalidRecord);
 from_errors!(vltava_client::AdminError, vltava_client::ConfigError, vltava_client::ConsumerError);
 from_errors!(vltava_client::SendError, vltava_client::TransactionError, tokio::task::JoinError);
 from_errors!(storage::DirectoryError, storage::StorageError);

@@ -8,9 +8,9 @@ use groups::{
     Command, DeleteGroups, DescribeGroups, FetchGroup, FetchOffsets, GroupCoordinator, GroupOptions, GroupRecord,
     ListGroups, Producer,
 };
+use internal_records::{ShareRecordKey, ShareRecordValue, TransactionRecordKey, TransactionRecordValue};
 use libfuzzer_sys::fuzz_target;
-use machine::{Ledger, Now};
-use records::{ShareRecordKey, ShareRecordValue, TransactionRecordKey, TransactionRecordValue};
+use state_machine::{Ledger, Now};
 
 fuzz_target!(|data: &[u8]| {
     let mut input = Input(data);

@@ -5,11 +5,11 @@
 
 use bytes::Bytes;
 use fuzz::Input;
+use internal_records::control::ControlRecord;
+use internal_records::{metadata as framed, remote_log};
 use libfuzzer_sys::fuzz_target;
 use metadata::{Changes, ClusterImage};
 use quorum::{CheckpointName, QuorumState};
-use records::control::ControlRecord;
-use records::{metadata as framed, remote_log};
 
 /// An image is compared with its snapshot once in an input, its records are few.
 const MAX_RECORDS: usize = 64;

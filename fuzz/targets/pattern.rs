@@ -10,7 +10,7 @@ use groups::{
     Answer, Command, ConsumerHeartbeat, GroupCoordinator, GroupOptions, TopicFacts, TopicView, Topics, Viewer,
 };
 use libfuzzer_sys::fuzz_target;
-use machine::{Ledger, Now};
+use state_machine::{Ledger, Now};
 use tls::MappingRules;
 use types::{ErrorCode, Str, Uuid};
 

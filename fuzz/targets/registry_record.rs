@@ -3,4 +3,4 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|data: &[u8]| registry::fuzzing::load_topic(data));
+fuzz_target!(|data: &[u8]| schema_registry::fuzzing::load_topic(data));

@@ -10,7 +10,7 @@ use groups::{
     JoinGroup, Soft, SyncGroup,
 };
 use libfuzzer_sys::fuzz_target;
-use machine::{Ledger, Now};
+use state_machine::{Ledger, Now};
 use types::{Str, Uuid};
 
 const GROUP: &str = "g";

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use fuzz::Input;
 use libfuzzer_sys::fuzz_target;
-use machine::{DRIVER, Ledger, Now};
+use state_machine::{DRIVER, Ledger, Now};
 use transactions::{
     AddPartitions, Answer, Command, EndTransaction, InitProducerId, ListTransactions, MarkersWritten, Producer,
     TransactionCoordinator, TransactionOptions, TransactionRecord,

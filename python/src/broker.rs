@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use ::broker::{Server, ServerOptions};
 use ::config::{Settings, Warning};
-use ::registry::{Registry, RegistryConfig};
 use ::runtime::Disk;
 use parking_lot::Mutex;
 use pyo3::exceptions::{PyRuntimeError, PyTimeoutError, PyValueError};
 use pyo3::prelude::*;
+use schema_registry::{Registry, RegistryConfig};
 use tokio::runtime::{Builder, Runtime};
 use vltava_client::{
     Admin, AdminConfig, Consumer, ConsumerConfig, ConsumerRecord, ErrorCode, Execution, IsolationLevel, NewTopic,

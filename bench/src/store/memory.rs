@@ -61,7 +61,7 @@ fn add_segments(connection: &mut Connection, count: i64) -> Result<(), Failure> 
             let segment =
                 Segment { id, start, end, epochs, size: 1 << 30, max_timestamp: now_ms, ..Segment::default() };
             for event in [Event::CopyStarted, Event::CopyFinished] {
-                let value = records::remote_log::encode(&author.record(&partition, &segment, event))?;
+                let value = internal_records::remote_log::encode(&author.record(&partition, &segment, event))?;
                 batch.append(now_ms, None, Some(&value), &[]);
             }
         }

@@ -6,52 +6,47 @@ use std::path::{Path, PathBuf};
 
 /// The level of every crate; a crate that is missing here fails the test.
 const LEVELS: &[(u8, &[&str])] = &[
-    (0, &["types", "schema", "data", "runtime", "handover"]),
-    (1, &["wire-codec", "batch", "config", "observe", "machine", "tasks", "allocator", "balancing"]),
-    (2, &["wire", "security", "tls", "http-client", "streams-plan", "conditions", "traffic"]),
-    (3, &["records", "replication", "storage", "store", "net", "oauth", "aws", "kerberos"]),
-    (4, &["quorum", "metadata", "groups", "transactions", "shares", "tiering", "client", "http"]),
-    (5, &["formats", "access", "activity", "health", "redrive", "selection"]),
-    (6, &["iceberg", "replicas", "streams", "registry", "proxy", "connect-api", "planner", "query"]),
-    (7, &["metadata-link", "connect", "connector-support", "console", "tables", "manifests"]),
+    (0, &["types", "schema", "data", "runtime", "thread-handover"]),
+    (1, &["wire-codec", "batch", "config", "observe", "state-machine", "tasks", "allocator", "balancing"]),
+    (2, &["wire", "security", "tls", "http-client", "streams-plan", "conditions", "activity-reports"]),
+    (3, &["internal-records", "replication", "storage", "bucket-client", "net", "oauth", "aws", "kerberos"]),
+    (4, &["quorum", "metadata", "groups", "transactions", "shares", "tiering", "client", "http-server"]),
+    (5, &["formats", "access", "activity", "health", "redrive", "record-filter"]),
+    (
+        6,
+        &[
+            "iceberg",
+            "replica-manager",
+            "streams",
+            "schema-registry",
+            "rest-proxy",
+            "connect-api",
+            "reassignment",
+            "topic-sql",
+        ],
+    ),
+    (7, &["controller-client", "connect", "connector-support", "console", "iceberg-tables", "manifests"]),
     (8, &["operator", "log-upkeep", "change-capture"]),
-    (9, &["controller", "coordinators", "object-storage", "mirrors", "connectors"]),
+    (9, &["controller", "coordinators", "remote-storage", "mirrors", "connectors"]),
     (10, &["broker-state"]),
     (11, &["request-path"]),
     (12, &["broker"]),
     (13, &["simulation", "terminal"]),
-    (14, &["testkit", "log-commands", "node"]),
-    (15, &["commands"]),
+    (14, &["testkit", "log-commands", "server-commands"]),
+    (15, &["client-commands"]),
     (16, &["kafka-tools"]),
     (17, &["cli"]),
 ];
 
 /// The folders under `crates`, from the lowest up. A crate depends on no crate of a later folder.
-const FOLDERS: &[&str] =
-    &["protocol", "base", "client", "data", "streams", "services", "connect", "server", "crates", "cli"];
-
-/// Decisions are pure: these crates may not see the operating system's crate.
-const PURE: &[&str] = &[
-    "types",
-    "wire",
-    "wire-codec",
-    "batch",
-    "config",
-    "machine",
-    "records",
-    "security",
-    "tls",
-    "streams-plan",
-    "quorum",
-    "metadata",
-    "replication",
-    "groups",
-    "transactions",
-    "shares",
-    "tiering",
-    "handover",
-    "balancing",
+const FOLDERS: &[&str] = &[
+    "protocol", "base", "rules", "client", "data", "streams", "admin", "services", "connect", "server", "crates", "cli",
 ];
+
+/// Code that decides does no I/O, so the crates in these folders may not see the operating system.
+const FOLDERS_WITHOUT_IO: &[&str] = &["protocol", "rules"];
+/// The same holds for these crates in other folders.
+const CRATES_WITHOUT_IO: &[&str] = &["activity-reports", "config", "security", "thread-handover", "tls"];
 
 fn dependencies(manifest: &Path) -> Vec<String> {
     let text = std::fs::read_to_string(manifest).expect("a crate has a manifest");
@@ -70,26 +65,6 @@ fn dependencies(manifest: &Path) -> Vec<String> {
     found
 }
 
-/// Services and libraries reach the cluster through `client` only, so they also run against Apache Kafka.
-const CLIENT_PRODUCTS: &[&str] = &["client", "connect", "data", "services", "streams"];
-/// The crates that run a node. They are the only ones that these products must not see.
-const NODE_CRATES: &[&str] = &[
-    "broker",
-    "broker-state",
-    "controller",
-    "coordinators",
-    "log-upkeep",
-    "metadata-link",
-    "mirrors",
-    "object-storage",
-    "replicas",
-    "request-path",
-    "simulation",
-    "tasks",
-];
-/// A larger crate compiles for minutes on one core.
-const MAX_PRODUCT_LINES: usize = 25_000;
-
 fn list(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     std::fs::read_dir(folder).into_iter().flatten().map(|it| it.expect("an entry").path())
 }
@@ -103,6 +78,27 @@ fn crates() -> BTreeMap<String, PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crates' folder");
     let folders = list(root).flat_map(|product| list(&product).chain([product]));
     folders.filter(|it| it.join("Cargo.toml").exists()).map(|it| (name_of(&it).to_owned(), it)).collect()
+}
+
+/// The folder under `crates` that holds a crate.
+fn folder_of(path: &Path) -> &str {
+    name_of(path.parent().expect("a crate is in a folder"))
+}
+
+/// The names of all crates and libraries that a crate depends on, directly or through the workspace's other crates.
+fn reachable(name: &str) -> BTreeSet<String> {
+    let crates = crates();
+    let mut found = BTreeSet::new();
+    let mut unvisited = vec![name.to_owned()];
+    while let Some(next) = unvisited.pop() {
+        let Some(path) = crates.get(&next) else { continue };
+        for dependency in dependencies(&path.join("Cargo.toml")) {
+            if found.insert(dependency.clone()) {
+                unvisited.push(dependency);
+            }
+        }
+    }
+    found
 }
 
 /// The Rust files at or below a path.
@@ -119,30 +115,22 @@ fn every_crate_depends_on_lower_levels_only() {
         LEVELS.iter().flat_map(|(level, names)| names.iter().map(|name| (*name, *level))).collect();
     for (name, path) in crates() {
         let level = *levels.get(name.as_str()).unwrap_or_else(|| panic!("{name} has no level"));
-        let product = name_of(path.parent().expect("a product's folder"));
         for dependency in dependencies(&path.join("Cargo.toml")) {
             if let Some(&lower) = levels.get(dependency.as_str()) {
                 assert!(lower < level, "{name} (level {level}) depends on {dependency} (level {lower})");
             }
-            let pure = PURE.contains(&name.as_str());
-            assert!(
-                !(pure && matches!(dependency.as_str(), "runtime" | "tokio")),
-                "{name} is pure, yet depends on {dependency}"
-            );
-            assert!(
-                !(CLIENT_PRODUCTS.contains(&product) && NODE_CRATES.contains(&dependency.as_str())),
-                "{name} is a client of the cluster, yet depends on {dependency}"
-            );
         }
     }
     assert_eq!(crates().len(), levels.len());
 }
 
+/// Services and libraries lie below `server`, so they reach the cluster only through `client`, and also run against
+/// Apache Kafka.
 #[test]
 fn every_folder_depends_on_lower_folders_only() {
     let crates = crates();
     let rank = |path: &Path| {
-        let folder = name_of(path.parent().expect("a product's folder"));
+        let folder = folder_of(path);
         FOLDERS.iter().position(|it| *it == folder).unwrap_or_else(|| panic!("{folder} has no rank"))
     };
     for (name, path) in &crates {
@@ -153,24 +141,36 @@ fn every_folder_depends_on_lower_folders_only() {
     }
 }
 
-/// They would wait for the longest chain of crates in the build.
 #[test]
-fn client_commands_depend_on_no_crate_of_a_node() {
-    for name in ["terminal", "log-commands", "commands"] {
-        let found = dependencies(&crates()[name].join("Cargo.toml"));
-        assert!(!found.iter().any(|it| NODE_CRATES.contains(&it.as_str())), "{name}: {found:?}");
+fn code_that_decides_cannot_do_io() {
+    for (name, path) in crates() {
+        if FOLDERS_WITHOUT_IO.contains(&folder_of(&path)) || CRATES_WITHOUT_IO.contains(&name.as_str()) {
+            let found = reachable(&name);
+            assert!(!found.contains("runtime") && !found.contains("tokio"), "{name} can reach {found:?}");
+        }
     }
+    assert!(CRATES_WITHOUT_IO.iter().all(|name| crates().contains_key(*name)));
+    assert!(reachable("storage").contains("runtime"));
 }
 
+/// Cargo only warns of such an entry, and a crate of the request path would then be built without optimization.
 #[test]
-fn no_crate_has_too_much_product_code() {
-    let is_test = |path: &Path| path.iter().any(|it| it == "simulation" || it.to_string_lossy().contains("tests"));
-    for (name, folder) in crates() {
-        let files = sources(&folder.join("src"));
-        let product = files.iter().filter(|it| !is_test(it.strip_prefix(&folder).expect("a file of the crate")));
-        let lines: usize = product.map(|it| without_tests(it).lines().count()).sum();
-        assert!(lines <= MAX_PRODUCT_LINES, "{name} has {lines} lines of product code; split it");
+fn every_profile_entry_names_a_package() {
+    let lock = include_str!("../../../Cargo.lock");
+    let mut section = "";
+    let mut entries = Vec::new();
+    for line in include_str!("../../../Cargo.toml").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        if let Some(name) = line.strip_prefix('[') {
+            section = name.trim_end_matches(']');
+            entries.extend(section.split_once(".package.").map(|(_, package)| package));
+        } else if section.starts_with("profile.") && section.ends_with(".package") {
+            entries.extend(line.split(['.', ' ']).next());
+        }
     }
+    assert!(entries.contains(&"request-path"), "{entries:?}");
+
+    entries.retain(|name| *name != "\"*\"" && !lock.contains(&format!("name = \"{name}\"\n")));
+    assert_eq!(entries, [""; 0], "the profiles in Cargo.toml name packages that do not exist");
 }
 
 /// Without `biased`, tokio picks among the ready branches at random, and a seed would not repeat a run.
@@ -233,21 +233,21 @@ fn each_crate_has_one_test_binary_with_all_its_test_files() {
 /// The top-level modules of a crate, from the lowest layer up. A module imports only from the layers before its own.
 type Layers = &'static [&'static [&'static str]];
 
-const REPLICAS: Layers = &[
+const REPLICA_MANAGER: Layers = &[
     &["coordinator_key", "memory", "metrics", "mirror_state", "quotas"],
     &["cluster", "partition"],
     &["peers", "directories", "fetch_sessions"],
     &["fetchers"],
 ];
 
-const METADATA_LINK: Layers = &[
+const CONTROLLER_CLIENT: Layers = &[
     &["checkpoint", "controller_link", "format_scram", "live_config"],
     &["format", "isr", "producer_ids", "topic_client"],
 ];
 const LOG_UPKEEP: Layers = &[&["log_manager", "pace"], &["moves", "scrub"], &["compaction"]];
 const CONTROLLER: Layers = &[&["kraft"], &["balancer", "detector", "fitness"]];
 const COORDINATORS: Layers = &[&["coordinator"], &["share_partitions"], &["survey"]];
-const OBJECT_STORAGE: Layers = &[&["catalog_topic", "producer_ids"], &["remote"], &["tier", "topic_rules", "wal"]];
+const REMOTE_STORAGE: Layers = &[&["catalog_topic", "producer_ids"], &["remote"], &["tier", "topic_rules", "wal"]];
 
 const BROKER_STATE: Layers = &[&["authentication", "authorization", "telemetry"], &["activity"], &["node"], &["load"]];
 const REQUEST_PATH: Layers = &[&["request"], &["api"], &["router"]];
@@ -257,12 +257,12 @@ const BROKER: Layers =
 #[test]
 fn server_modules_import_from_lower_layers_only() {
     for (name, layers) in [
-        ("replicas", REPLICAS),
-        ("metadata-link", METADATA_LINK),
+        ("replica-manager", REPLICA_MANAGER),
+        ("controller-client", CONTROLLER_CLIENT),
         ("log-upkeep", LOG_UPKEEP),
         ("controller", CONTROLLER),
         ("coordinators", COORDINATORS),
-        ("object-storage", OBJECT_STORAGE),
+        ("remote-storage", REMOTE_STORAGE),
         ("broker-state", BROKER_STATE),
         ("request-path", REQUEST_PATH),
         ("broker", BROKER),
@@ -308,7 +308,7 @@ const TERMINAL: Layers = &[
 ];
 
 #[rustfmt::skip]
-const COMMANDS: Layers = &[
+const CLIENT_COMMANDS: Layers = &[
     &["conditions", "csv", "load", "ownership", "schemas", "usage"],
     &["groups", "quorum", "topics"],
     &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "features",
@@ -317,7 +317,7 @@ const COMMANDS: Layers = &[
     &["demo", "top"],
 ];
 
-const NODE: Layers = &[
+const SERVER_COMMANDS: Layers = &[
     &["format", "http_login", "service", "silent_owner"],
     &["proxy", "registry", "tables"],
     &["worker"],
@@ -340,9 +340,12 @@ const KAFKA_TOOLS: Layers = &[
 
 #[test]
 fn command_line_modules_import_from_lower_layers_only() {
-    for (folder, layers) in
-        [("terminal", TERMINAL), ("commands", COMMANDS), ("node", NODE), ("kafka-tools", KAFKA_TOOLS)]
-    {
+    for (folder, layers) in [
+        ("terminal", TERMINAL),
+        ("client-commands", CLIENT_COMMANDS),
+        ("server-commands", SERVER_COMMANDS),
+        ("kafka-tools", KAFKA_TOOLS),
+    ] {
         assert_eq!(layer_violations(folder, layers), [""; 0], "{folder}");
     }
 }

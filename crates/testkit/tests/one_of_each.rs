@@ -64,7 +64,8 @@ fn private_tags_are_read_and_written_only_by_generated_accessors() {
 /// `ApiKey` and `Request::API` classify a newer request as an older one.
 #[test]
 fn server_uses_the_complete_enum_of_apis() {
-    let found =
-        find("server", |line| ["ApiKey::", "R::API", "decode_request_header"].iter().any(|it| line.contains(it)));
+    let uses_the_older_enum =
+        |line: &str| ["ApiKey::", "R::API", "decode_request_header"].iter().any(|it| line.contains(it));
+    let found = [find("server", uses_the_older_enum), find("rules", uses_the_older_enum)].concat();
     assert_eq!(found, [""; 0], "use wire::Api");
 }

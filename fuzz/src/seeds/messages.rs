@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use config::{Scope, Settings, keys};
 use fuzz::put_piece;
-use records::{GroupRecordKey, GroupRecordValue, MetadataRecord, ShareRecordKey, TransactionRecordKey, metadata};
+use internal_records::{
+    GroupRecordKey, GroupRecordValue, MetadataRecord, ShareRecordKey, TransactionRecordKey, metadata,
+};
 use wire::{ApiKey, Message, RequestHeader, Sampler, probes};
 
 pub type Seed = (String, Vec<u8>);
@@ -76,7 +78,7 @@ pub fn metadata_records() -> Vec<Seed> {
 }
 
 fn cluster() -> Vec<u8> {
-    use records::*;
+    use internal_records::*;
     let topic_id = types::Uuid::from_bytes([5; 16]);
     let broker = |broker_id| RegisterBrokerRecord { broker_id, broker_epoch: 10, fenced: true, ..Default::default() };
     let partition = PartitionRecord {
@@ -155,8 +157,8 @@ pub fn group_records() -> Vec<Seed> {
 
 /// Each state of a transactional id alone, and one after the other.
 pub fn transaction_records() -> Vec<Seed> {
-    use records::transaction_log_value::TransactionPartition;
-    use records::*;
+    use internal_records::transaction_log_value::TransactionPartition;
+    use internal_records::*;
     let key = TransactionRecordKey::TransactionLog(TransactionLogKey { transactional_id: "x".into() });
     let key = key.to_bytes().expect("a key");
     let (mut seeds, mut all) = (Vec::new(), Vec::new());
@@ -179,7 +181,7 @@ pub fn transaction_records() -> Vec<Seed> {
             0 => TransactionLogValue { previous_producer_id: -1, client_transaction_version: 0, ..value },
             _ => value,
         };
-        let value = records::coordinator::encode_value(&value, version).expect("a value");
+        let value = internal_records::coordinator::encode_value(&value, version).expect("a value");
         let seed = entry(1, &key, Some(&value));
         all.extend_from_slice(&seed);
         seeds.push((format!("state-{status}"), seed));
@@ -199,8 +201,8 @@ fn entry(flags: u8, key: &[u8], value: Option<&[u8]>) -> Vec<u8> {
 }
 
 fn partition_of_groups() -> Vec<u8> {
-    use records::group_metadata_value::Member;
-    use records::*;
+    use internal_records::group_metadata_value::Member;
+    use internal_records::*;
     let member = Member {
         member_id: "m".into(),
         client_id: "c".into(),

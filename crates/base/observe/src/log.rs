@@ -16,7 +16,7 @@ use tracing_subscriber::util::TryInitError;
 use tracing_subscriber::{fmt, layer::SubscriberExt, reload, util::SubscriberInitExt};
 
 use crate::escape::visible;
-use crate::logger_names::{LoggerNames, targets_of};
+use crate::logger_names::{LoggerNames, renamed_modules, targets_of};
 
 /// The logger of everything that has no level of its own.
 pub const ROOT: &str = "root";
@@ -120,7 +120,9 @@ impl Levels {
     fn targets(&self) -> Targets {
         // A name comes before its extensions, so the longest one sets the level of a target last.
         let own = self.own.iter().flat_map(|(name, level)| targets_of(name).map(|target| (target, *level)));
-        Targets::new().with_default(self.root).with_targets(own)
+        // A filter matches by prefix, so the level of `iceberg` would otherwise apply to `iceberg_tables` too.
+        let renamed = renamed_modules().map(|module| (module, self.root));
+        Targets::new().with_default(self.root).with_targets(renamed).with_targets(own)
     }
 
     fn level(&self, name: &str) -> LevelFilter {
@@ -244,6 +246,30 @@ mod tests {
         assert_eq!(loggers.0.levels.lock().level("broker::cluster::log"), LevelFilter::TRACE);
         assert_eq!(loggers.0.levels.lock().level("broker::api"), LevelFilter::WARN);
         assert!(loggers.exists("broker::api") && loggers.exists(ROOT) && !loggers.exists("kafka.server.KafkaApis"));
+    }
+
+    #[test]
+    fn a_level_reaches_the_modules_of_its_logger_or_alias_and_no_others() {
+        let applies = |logger: &str, target: &str| {
+            let levels = Levels { root: LevelFilter::WARN, own: [(logger.to_owned(), LevelFilter::DEBUG)].into() };
+            levels.targets().would_enable(target, &tracing::Level::DEBUG)
+        };
+        for (logger, target) in [
+            ("broker", "controller_client::isr"),
+            ("metadata_link::isr", "controller_client::isr"),
+            ("node", "server_commands::serve"),
+            ("object_storage", "remote_storage::wal"),
+            ("proxy", "rest_proxy::consume"),
+            ("registry::store", "schema_registry::store::writer"),
+            ("replicas", "replica_manager::partition"),
+            ("store", "bucket_client"),
+            ("tables", "iceberg_tables::writer"),
+            ("vltava_http", "http_server::server"),
+        ] {
+            assert!(applies(logger, target), "{logger} and {target}");
+        }
+        assert!(!applies("iceberg", "iceberg_tables::writer"));
+        assert!(!applies("controller", "controller_client::isr"));
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! The broker's crates share the logger `broker`, and the built-in connectors' crates `vltava_connectors`.
+//! The names of the loggers, which stay the same when code moves to another crate.
 //!
-//! `tracing` names an event after its module, such as `replicas::partition`. Operators set levels and search logs by
-//! logger names, so those must not depend on the crate that holds a module: this one is `broker::partition`.
+//! `tracing` names an event after its module, such as `replica_manager::partition`. Operators set levels and search
+//! logs by logger names, so those must not depend on the crate that holds a module: this one is `broker::partition`.
 
 use std::fmt;
 
@@ -10,35 +10,52 @@ use tracing_subscriber::fmt::FmtContext;
 use tracing_subscriber::fmt::format::{Format, FormatEvent, FormatFields, Writer};
 use tracing_subscriber::registry::LookupSpan;
 
-/// Each crate that logs under another name, and that name.
-const CRATES: [(&str, &str); 12] = [
+/// Each module that logs under another name, and that name. A module comes before the crate that holds it.
+const LOGGERS: &[(&str, &str)] = &[
     ("broker_state", "broker"),
+    ("bucket_client", "store"),
     ("controller", "broker"),
+    ("controller_client", "broker"),
     ("coordinators", "broker"),
+    ("http_server", "vltava_http"),
+    ("iceberg_tables", "tables"),
     ("log_upkeep", "broker"),
-    ("metadata_link", "broker"),
     ("mirrors", "broker::mirrors"),
-    ("object_storage", "broker"),
-    ("replicas", "broker"),
+    ("remote_storage", "broker"),
+    ("replica_manager", "broker"),
     ("request_path", "broker"),
+    ("rest_proxy", "proxy"),
+    ("schema_registry", "registry"),
+    ("server_commands", "node"),
     ("tasks", "broker::tasks"),
     ("vltava_change_capture", "vltava_connectors"),
     ("vltava_connector_support", "vltava_connectors"),
 ];
 
+/// Further names that set the level of a module. No line shows them, but a `--log` option may use them.
+const ALIASES: &[(&str, &str)] =
+    &[("controller_client", "metadata_link"), ("remote_storage", "object_storage"), ("replica_manager", "replicas")];
+
 /// The logger of an event's target, if it has another name.
 fn logger_of(target: &str) -> Option<String> {
-    let (root, path) = target.split_at(target.find("::").unwrap_or(target.len()));
-    CRATES.iter().find(|(name, _)| *name == root).map(|(_, logger)| format!("{logger}{path}"))
+    LOGGERS.iter().find_map(|(module, logger)| {
+        let path = target.strip_prefix(module).filter(|path| path.is_empty() || path.starts_with("::"))?;
+        Some(format!("{logger}{path}"))
+    })
+}
+
+/// The modules that log under another name.
+pub(crate) fn renamed_modules() -> impl Iterator<Item = &'static str> {
+    LOGGERS.iter().map(|(module, _)| *module)
 }
 
 /// The prefixes of the targets that a logger's level applies to. A logger's name is a prefix too.
 pub(crate) fn targets_of(logger: &str) -> impl Iterator<Item = String> {
-    let in_crates = CRATES.iter().filter_map(move |(name, own)| match logger.strip_prefix(own) {
-        Some(path) => Some(format!("{name}{path}")),
-        None => own.starts_with(logger).then(|| (*name).to_owned()),
+    let in_modules = LOGGERS.iter().chain(ALIASES).filter_map(move |(module, name)| match logger.strip_prefix(name) {
+        Some(path) => Some(format!("{module}{path}")),
+        None => name.starts_with(logger).then(|| (*module).to_owned()),
     });
-    in_crates.chain([logger.to_owned()])
+    in_modules.chain([logger.to_owned()])
 }
 
 /// The default line format, with the logger's name in place of the target.
@@ -72,7 +89,7 @@ mod tests {
     #[test]
     fn a_level_applies_to_a_target_exactly_if_it_applies_to_its_logger() {
         let targets =
-            ["replicas::partition::read", "controller::kraft", "mirrors", "mirrors::copy", "broker::api", "net"];
+            ["replica_manager::partition::read", "controller::kraft", "mirrors", "mirrors::copy", "broker::api", "net"];
         let loggers =
             ["broker", "broker::partition", "broker::kraft", "broker::mirrors", "broker::mirrors::copy", "net"];
         for target in targets {
@@ -82,7 +99,9 @@ mod tests {
                 assert_eq!(applies, name.starts_with(logger), "{logger} and {target}");
             }
         }
-        assert_eq!(logger_of("object_storage::wal::uploader").as_deref(), Some("broker::wal::uploader"));
+        assert_eq!(logger_of("remote_storage::wal::uploader").as_deref(), Some("broker::wal::uploader"));
+        assert_eq!(logger_of("controller_client::isr").as_deref(), Some("broker::isr"));
+        assert_eq!(logger_of("schema_registry::store").as_deref(), Some("registry::store"));
         assert_eq!(logger_of("replication"), None);
     }
 }

@@ -14,9 +14,9 @@ pub(crate) struct Dev {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    Cluster(node::dev::Cluster),
+    Cluster(server_commands::dev::Cluster),
     #[cfg(feature = "registry")]
-    Demo(commands::demo::Demo),
+    Demo(client_commands::demo::Demo),
 }
 
 impl Dev {

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use commands::manifests::{ConnectFlags, open};
+use client_commands::manifests::{ConnectFlags, open};
 use operator::{ApiServer, Listener, Settings};
 use terminal::connect::{Connect, block_on};
 use terminal::exit::Failure;

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::Command;
 use clap::error::{ContextKind, ContextValue};
-use commands::topics::{copy_through_file, copy_to_other_cluster};
+use client_commands::topics::{copy_through_file, copy_to_other_cluster};
 
 /// Words of other programs, and the command that does the same.
 const SYNONYMS: [(&[&str], &str); 11] = [

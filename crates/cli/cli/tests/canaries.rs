@@ -36,7 +36,7 @@ fn proof(&(_, package, target, tests): &Canary) -> Option<&'static str> {
         | ("storage", "lib", "log::tests::journal")
         | ("coordinators", "lib", COORDINATORS) => Some("power cuts"),
         ("testkit", "testkit", _) if tests.starts_with("power_cuts::") => Some("power cuts"),
-        ("tables", "lib", _) if tests.starts_with("tests::histories::") => Some("simulation"),
+        ("iceberg-tables", "lib", _) if tests.starts_with("tests::histories::") => Some("simulation"),
         ("quorum", "quorum", "simulation::") => Some("simulation"),
         ("simulation", "simulation", _) => Some("simulation"),
         // This bug needs a thread switch inside the publisher's step, which the simulation does not make.
@@ -44,7 +44,7 @@ fn proof(&(_, package, target, tests): &Canary) -> Option<&'static str> {
         // In the simulation, the comparison of logs also prevents this election.
         ("metadata", "metadata", "brokers::hint_delays") => Some("a directed test"),
         ("vltava", "cli", "histories::") => Some("histories"),
-        ("proxy", "proxy", _) => Some("a service's own runs"),
+        ("rest-proxy", "proxy", _) => Some("a service's own runs"),
         _ => None,
     }
 }
@@ -142,9 +142,9 @@ const CANARIES: &[Canary] = &[
     ("old-image-published", "simulation", "simulation", CLUSTER),
     ("follower-skips-fsync", "simulation", "simulation", CLUSTER),
     // Iceberg tables, with two writers and a store that fails.
-    ("table-ignores-other-writer", "tables", "lib", "tests::histories::append_table"),
-    ("table-forgets-earlier-deletes", "tables", "lib", "tests::histories::upsert_table"),
-    ("table-copies-deleted-value", "tables", "lib", "tests::histories::table_of_change_events"),
+    ("table-ignores-other-writer", "iceberg-tables", "lib", "tests::histories::append_table"),
+    ("table-forgets-earlier-deletes", "iceberg-tables", "lib", "tests::histories::upsert_table"),
+    ("table-copies-deleted-value", "iceberg-tables", "lib", "tests::histories::table_of_change_events"),
     // The node: power cuts in the test's process, and what clients see of a real one.
     // With this bug, another test of the module does not end.
     ("acknowledged-before-sync", "testkit", "testkit", "power_cuts::request_to_many_partitions"),
@@ -154,9 +154,9 @@ const CANARIES: &[Canary] = &[
     ("aborted-entry-skipped", "vltava", "cli", "histories::"),
     ("last-stable-offset-one-ahead", "vltava", "cli", "histories::"),
     // The REST proxy.
-    ("proxy-commits-unconfirmed", "proxy", "proxy", "consume::no_sequence_of_requests"),
-    ("proxy-repeats-after-reset", "proxy", "proxy", "consume::load_balancer_that_resets"),
-    ("proxy-keeps-first-token", "proxy", "proxy", "security::instance_and_jobs_outlive"),
+    ("proxy-commits-unconfirmed", "rest-proxy", "proxy", "consume::no_sequence_of_requests"),
+    ("proxy-repeats-after-reset", "rest-proxy", "proxy", "consume::load_balancer_that_resets"),
+    ("proxy-keeps-first-token", "rest-proxy", "proxy", "security::instance_and_jobs_outlive"),
 ];
 
 /// A check that takes longer counts as hung.

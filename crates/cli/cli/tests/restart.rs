@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use records::MetadataRecord;
+use internal_records::MetadataRecord;
 use testkit::{BrokerProcess, Client, produce_request, records_of, wait_until};
 use wire::{CreateTopicsRequest, DeleteRecordsRequest, ListOffsetsRequest};
 
@@ -38,7 +38,7 @@ fn metadata_records(data: &Path) -> Vec<MetadataRecord> {
     let log = data.join("__cluster_metadata-0/00000000000000000000.log");
     let batches = std::fs::read(log).expect("the metadata log has one segment").into();
     let values = records_of(&batches).into_iter().filter_map(|record| record.value);
-    values.filter_map(|value| records::metadata::decode(value).ok()).map(|(record, _)| record).collect()
+    values.filter_map(|value| internal_records::metadata::decode(value).ok()).map(|(record, _)| record).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

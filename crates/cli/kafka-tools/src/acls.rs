@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use clap::{ArgAction, Parser, ValueEnum};
-use commands::acls::{CLUSTER, operation, operation_name};
+use client_commands::acls::{CLUSTER, operation, operation_name};
 use terminal::exit::Failure;
 use vltava_client::{
     Acl, AclFilter, AclOperation, AclPermission, AclResourceType, Admin, Granted, PatternFilter, PatternType,

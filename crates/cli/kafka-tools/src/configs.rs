@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{ArgAction, Parser};
-use commands::ownership;
+use client_commands::ownership;
 use terminal::exit::Failure;
 use terminal::pairs::properties;
 use vltava_client::{

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
-use node::worker::mirror;
-use node::worker::serve::Serve;
+use server_commands::worker::mirror;
+use server_commands::worker::serve::Serve;
 use terminal::exit::Failure;
 
 use super::{Tool, arguments, server};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
-use node::worker::serve::distributed_config;
+use server_commands::worker::serve::distributed_config;
 use terminal::exit::Failure;
 use types::ErrorCode;
 use vltava_client::{Admin, AdminConfig, Execution};

@@ -8,7 +8,7 @@ pub(super) mod offsets;
 use std::path::PathBuf;
 
 use clap::{ArgAction, Parser};
-use commands::groups::reset_offsets::Target;
+use client_commands::groups::reset_offsets::Target;
 use regex::Regex;
 use terminal::exit::Failure;
 use terminal::parse;

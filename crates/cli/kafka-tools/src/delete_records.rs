@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Parser;
-use commands::topics::delete_records::from_json;
+use client_commands::topics::delete_records::from_json;
 use terminal::exit::Failure;
 use terminal::input;
 

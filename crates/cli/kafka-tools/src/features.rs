@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgAction, Args, Parser, Subcommand};
-use commands::features::level_text;
+use client_commands::features::level_text;
 use metadata::MetadataVersion;
 use metadata::features::{FEATURES, Feature, METADATA_VERSION};
 use terminal::exit::Failure;

@@ -1,7 +1,7 @@
 //! How `kafka-console-consumer` prints a record: Kafka's formatters, by the names of their classes.
 
-use commands::log::described::document;
-use records::describe::CoordinatorLog;
+use client_commands::log::described::document;
+use internal_records::describe::CoordinatorLog;
 use terminal::output::time::type_name;
 use vltava_client::ConsumerRecord;
 

@@ -27,7 +27,7 @@ pub(crate) struct Groups {
     streams: bool,
     /// Only groups of this type.
     #[arg(long, value_name = "TYPE", ignore_case = true)]
-    group_type: Option<commands::groups::list::Kind>,
+    group_type: Option<client_commands::groups::list::Kind>,
     /// Only groups of this protocol.
     #[arg(long, value_name = "PROTOCOL")]
     protocol: Option<String>,
@@ -65,7 +65,7 @@ impl Groups {
         let is_consumers = group.kind == GroupKind::Consumer || group.protocol_type == "consumer";
         // A group that has only offsets was made by a consumer without members.
         let is_simple = group.kind == GroupKind::Classic && group.protocol_type.is_empty();
-        let kind = self.group_type.map(commands::groups::list::Kind::of_client);
+        let kind = self.group_type.map(client_commands::groups::list::Kind::of_client);
         (!self.consumer || is_consumers || is_simple)
             && (!self.share || group.kind == GroupKind::Share)
             && (!self.streams || group.kind == GroupKind::Streams)

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Parser, ValueEnum};
-use commands::partitions::elect::partitions_of_json;
+use client_commands::partitions::elect::partitions_of_json;
 use terminal::exit::Failure;
 use terminal::input;
 use types::{ErrorCode, TopicPartition};

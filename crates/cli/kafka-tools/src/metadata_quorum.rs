@@ -1,8 +1,8 @@
 //! `kafka-metadata-quorum`.
 
 use clap::{Args, Parser, Subcommand};
-use commands::quorum::leader_end;
-use commands::quorum::voters::controller;
+use client_commands::quorum::leader_end;
+use client_commands::quorum::voters::controller;
 use runtime::Clock;
 use terminal::config_file::client_properties;
 use terminal::exit::Failure;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Parser;
-use commands::partitions::reassign::{Plan, PlanFile, plan_of_json};
+use client_commands::partitions::reassign::{Plan, PlanFile, plan_of_json};
 use runtime::Random;
 use serde_json::{Value, json};
 use terminal::exit::Failure;

@@ -31,7 +31,7 @@ impl RestStart {
     #[cfg(feature = "proxy")]
     fn run(self) -> Result<ExitCode, Failure> {
         if !self.daemon {
-            return node::proxy::Serve::of(self.file).run();
+            return server_commands::proxy::Serve::of(self.file).run();
         }
         let mut arguments = vec!["proxy".as_ref(), "serve".as_ref()];
         arguments.extend(self.file.as_ref().map(|file| file.as_os_str()));

@@ -6,8 +6,8 @@ use std::process::{Command as Process, ExitCode, Stdio};
 
 use clap::{Parser, ValueEnum};
 use config::Properties;
-use node::serve::Serve;
 use runtime::Disk;
+use server_commands::serve::Serve;
 use terminal::exit::Failure;
 
 use super::{Tool, arguments};

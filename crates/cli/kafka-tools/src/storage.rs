@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use broker::{DirectoryUse, Formatted};
 use clap::{Parser, Subcommand};
+use internal_records::MetadataRecord;
 use metadata::controller::Bootstrap;
 use metadata::features::METADATA_VERSION;
-use node::format::How;
-use records::MetadataRecord;
 use runtime::Random;
+use server_commands::format::How;
 use terminal::config_file;
 use terminal::exit::Failure;
 use terminal::meta_properties::{MetaProperties, NAME};
@@ -161,8 +161,8 @@ fn info(config: &Path, printed: &mut Printed) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use internal_records::UserScramCredentialRecord;
     use metadata::MetadataVersion;
-    use records::UserScramCredentialRecord;
 
     #[test]
     fn bootstrap_records_are_printed_as_in_java_and_without_keys() {

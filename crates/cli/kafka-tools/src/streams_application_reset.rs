@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Parser};
-use commands::groups::offsets_file::OffsetsFile;
-use commands::groups::reset_offsets::committed;
+use client_commands::groups::offsets_file::OffsetsFile;
+use client_commands::groups::reset_offsets::committed;
 use runtime::Clock;
 use terminal::exit::Failure;
 use terminal::parse;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Parser;
-use commands::ownership;
-use commands::topics::describe::{DescribedTopic, Unwell, gather, gather_by_id};
+use client_commands::ownership;
+use client_commands::topics::describe::{DescribedTopic, Unwell, gather, gather_by_id};
 use regex::Regex;
 use terminal::exit::Failure;
 use terminal::output::list;

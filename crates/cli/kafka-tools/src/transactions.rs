@@ -1,7 +1,7 @@
 //! `kafka-transactions`.
 
 use clap::{Args, Parser, Subcommand};
-use commands::transactions::beginning_at;
+use client_commands::transactions::beginning_at;
 use runtime::Clock;
 use terminal::exit::Failure;
 use types::TopicPartition;
@@ -315,7 +315,7 @@ impl FindHanging {
         if let (Some(topic), Some(partition)) = (&self.topic, self.partition) {
             return Ok(vec![TopicPartition::new(topic.as_str(), partition)]);
         }
-        let topics = commands::topics::named_or_all(admin, self.topic.as_slice(), true).await?;
+        let topics = client_commands::topics::named_or_all(admin, self.topic.as_slice(), true).await?;
         let mut keys = Vec::new();
         for (name, outcome) in admin.describe_topics(topics).await {
             let described = outcome.map_err(|error| failed("Failed to describe topics", &error))?;

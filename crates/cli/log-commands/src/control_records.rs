@@ -1,7 +1,7 @@
 //! Formats control records as Kafka's dump tool does: transaction markers, and the quorum's own records.
 
 use batch::EndTransactionMarker;
-use records::control::ControlRecord;
+use internal_records::control::ControlRecord;
 use serde_json::json;
 use types::Uuid;
 use wire::DecodeError;
@@ -119,7 +119,7 @@ fn voter(voter: &wire::voters_record::Voter) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use records::control::{ControlRecordType, LeaderChangeMessage};
+    use internal_records::control::{ControlRecordType, LeaderChangeMessage};
     use wire::leader_change_message::{GrantingVoter, Voter};
 
     #[test]

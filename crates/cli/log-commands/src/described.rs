@@ -3,11 +3,11 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use metadata::image::mirror;
-use records::RecordError;
-use records::describe::{
+use internal_records::RecordError;
+use internal_records::describe::{
     CoordinatorLog, Described, DescribedRecord, describe_key, describe_metadata, describe_remote_log, describe_value,
 };
+use metadata::image::mirror;
 use types::{CLUSTER_METADATA, CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 
 use super::member::with_members;
@@ -216,13 +216,13 @@ mod tests {
     #[test]
     fn passwords_are_hidden_except_from_kafkas_tool() {
         let shown = |decoder: Decoder, name: &str| {
-            let record = records::ConfigRecord {
+            let record = internal_records::ConfigRecord {
                 resource_type: 4,
                 name: name.into(),
                 value: Some("s3cret".into()),
                 ..Default::default()
             };
-            let value = records::metadata::encode_one(&record, 0).unwrap();
+            let value = internal_records::metadata::encode_one(&record, 0).unwrap();
             decoder.texts(None, Some(&value)).1.unwrap().contains("s3cret")
         };
         assert!(!shown(Decoder::ClusterMetadata, "listener.name.external.ssl.keystore.password"));
@@ -233,14 +233,14 @@ mod tests {
     #[test]
     fn settings_of_a_mirror_are_hidden_by_every_decoder() {
         for name in ["sasl.jaas.config", "sasl.password", "sasl.oauthbearer.token.endpoint.url"] {
-            let record = records::ConfigRecord {
+            let record = internal_records::ConfigRecord {
                 resource_type: mirror::RESOURCE_TYPE.0,
                 resource_name: mirror::settings_resource("old").name,
                 name: name.into(),
                 value: Some("s3cret".into()),
                 ..Default::default()
             };
-            let value = records::metadata::encode_one(&record, 0).unwrap();
+            let value = internal_records::metadata::encode_one(&record, 0).unwrap();
             for decoder in [Decoder::Text, Decoder::ClusterMetadata, Decoder::ClusterMetadataWithSecrets] {
                 let text = decoder.texts(None, Some(&value)).1.unwrap();
                 assert!(text.contains(name) && !text.contains("s3cret"), "{text}");

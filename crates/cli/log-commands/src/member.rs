@@ -3,7 +3,7 @@
 //! Each starts with its version. One that cannot be decoded stays bytes.
 
 use bytes::Bytes;
-use records::describe::Described;
+use internal_records::describe::Described;
 use types::Str;
 use wire::consumer_protocol_assignment::ConsumerProtocolAssignment;
 use wire::consumer_protocol_subscription::ConsumerProtocolSubscription;

@@ -269,7 +269,7 @@ fn undecodable(disk: &Disk, path: &Path) -> std::io::Result<Vec<(PathBuf, Corrup
                 Err(error) => Some(error.to_string()),
                 Ok(record) => {
                     let value = record.value.unwrap_or_default();
-                    let decoded = records::metadata::decode(value);
+                    let decoded = internal_records::metadata::decode(value);
                     decoded.err().map(|error| format!("the record at offset {} cannot be read: {error}", record.offset))
                 }
             };

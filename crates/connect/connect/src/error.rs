@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use connect_api::ConfigError;
-use vltava_http::HttpError;
+use http_server::HttpError;
 
 /// A rejected request, with the status code of Apache's worker.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use http_server::{Listener, Server};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
-use vltava_http::{Listener, Server};
 
 use crate::catalog::Catalog;
 use crate::herder::{Existing, Health, Internal, Setup};

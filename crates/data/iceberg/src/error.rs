@@ -8,7 +8,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 pub enum Error {
     /// A request to the object store has failed.
     #[error(transparent)]
-    Store(#[from] store::StoreError),
+    Store(#[from] bucket_client::StoreError),
     /// The table has changed since it was loaded, and the commit has not taken effect.
     #[error("another writer has changed the table: {0}")]
     Conflict(String),

@@ -7,9 +7,9 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use bucket_client::{ErrorKind, Store, StoreError};
 use bytes::Bytes;
 use runtime::{Clock, Random};
-use store::{ErrorKind, Store, StoreError};
 
 use crate::{Error, Result};
 
@@ -68,7 +68,7 @@ impl Warehouse {
         let invalid = || Error::Invalid(format!("the location {url} is not supported"));
         let (scheme, rest) = url.split_once("://").ok_or_else(invalid)?;
         let skipped = usize::from(rest.starts_with('/'));
-        if !store::is_valid_name(&rest[skipped..]) {
+        if !bucket_client::is_valid_name(&rest[skipped..]) {
             return Err(invalid());
         }
         // One client serves a whole bucket. For a directory, the first segment takes the place of the bucket.
@@ -142,7 +142,7 @@ impl Files {
     pub(crate) fn name(&self, path: &str) -> Result<String> {
         let url = normalize(path);
         let relative = url.strip_prefix(&self.url).and_then(|rest| rest.strip_prefix('/'));
-        let name = relative.filter(|it| store::is_valid_name(it)).map(|it| format!("{}{it}", self.directory));
+        let name = relative.filter(|it| bucket_client::is_valid_name(it)).map(|it| format!("{}{it}", self.directory));
         name.ok_or_else(|| Error::Invalid(format!("the file {path} is outside the table's location {}", self.location)))
     }
 

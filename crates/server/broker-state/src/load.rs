@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use activity_reports::balancer::{Call, Status};
+use activity_reports::load::{Directory, Load, ReplicaLoad};
 use config::key;
-use metadata_link::controller_link::Routed;
-use metadata_link::live_config::cluster_long;
-use traffic::balancer::{Call, Status};
-use traffic::load::{Directory, Load, ReplicaLoad};
+use controller_client::controller_link::Routed;
+use controller_client::live_config::cluster_long;
 use types::ErrorCode;
 use wire::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
 

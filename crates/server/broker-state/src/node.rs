@@ -12,31 +12,31 @@ use controller::balancer::Balancer;
 use controller::detector::FailureDetector;
 use controller::fitness::Fitness;
 use controller::kraft::{Kraft, Liveness};
+use controller_client::controller_link::ControllerLink;
+use controller_client::isr::IsrManager;
+use controller_client::live_config;
+use controller_client::producer_ids::ProducerIds;
 use coordinators::coordinator::{GroupCoordinators, MarkerWriter, Persister, TransactionCoordinators};
 use coordinators::share_partitions::SharePartitions;
 use log_upkeep::compaction::Compaction;
 use log_upkeep::moves::Moves;
 use log_upkeep::scrub::Scrubber;
-use machine::limits::Rejections;
-use metadata_link::controller_link::ControllerLink;
-use metadata_link::isr::IsrManager;
-use metadata_link::live_config;
-use metadata_link::producer_ids::ProducerIds;
 use mirrors::Mirrors;
-use object_storage::remote::Remote;
-use object_storage::wal::Wal;
 use observe::Loggers;
 use parking_lot::Mutex;
-use replicas::cluster::Cluster;
-use replicas::directories::Directories;
-use replicas::fetch_sessions::FetchSessions;
-use replicas::fetchers::Fetchers;
-use replicas::memory::Memory;
-use replicas::metrics::Metrics;
-use replicas::partition::{Partition, Partitions};
-use replicas::peers::{BrokerClient, LostBrokers, Peers};
-use replicas::quotas::{Connections, Quotas, Throttles};
+use remote_storage::remote::Remote;
+use remote_storage::wal::Wal;
+use replica_manager::cluster::Cluster;
+use replica_manager::directories::Directories;
+use replica_manager::fetch_sessions::FetchSessions;
+use replica_manager::fetchers::Fetchers;
+use replica_manager::memory::Memory;
+use replica_manager::metrics::Metrics;
+use replica_manager::partition::{Partition, Partitions};
+use replica_manager::peers::{BrokerClient, LostBrokers, Peers};
+use replica_manager::quotas::{Connections, Quotas, Throttles};
 use runtime::{Clock, Random};
+use state_machine::limits::Rejections;
 use storage::StorageError;
 use tasks::Watched;
 use tokio::time::Instant;
@@ -93,7 +93,7 @@ pub struct Node {
     pub peers: Peers,
     pub directories: Arc<Directories>,
     /// The object store, if one is configured.
-    pub store: Option<store::Store>,
+    pub store: Option<bucket_client::Store>,
     /// Absent on a node that is only a controller.
     pub broker: Option<Broker>,
     pub full_disk_warned_ms: AtomicI64,
@@ -212,7 +212,7 @@ impl Node {
     }
 
     /// Takes what all parts of the node have rejected at a limit since the last call.
-    pub fn take_rejections(&self) -> Vec<machine::limits::Rejection> {
+    pub fn take_rejections(&self) -> Vec<state_machine::limits::Rejection> {
         let mut sources = vec![&self.surveyed.rejections, self.memory.connections.rejections()];
         if let Some(broker) = &self.broker {
             sources.extend([

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use broker_state::telemetry::Subscription;
 use config::{BrokerLayers, ConfigError, Scope, Settings};
+use controller_client::live_config::{LiveConfig, in_file};
 use metadata::controller::{ConfigRules, EffectiveConfig};
 use metadata::image::{Configs, ResourceType};
 use metadata::state::all_topics;
 use metadata::{ClusterImage, ConfigResource, Refusal};
-use metadata_link::live_config::{LiveConfig, in_file};
-use object_storage::catalog_topic::{self, CATALOG_TOPIC};
-use object_storage::topic_rules;
+use remote_storage::catalog_topic::{self, CATALOG_TOPIC};
+use remote_storage::topic_rules;
 use security::jaas::LoginModule;
 use security::sasl::Mechanism;
 use types::{CHANGE_HISTORY, ErrorCode, SharedSort, Str};

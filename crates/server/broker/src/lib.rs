@@ -17,14 +17,14 @@ mod metric_names;
 mod publish;
 mod survey;
 
-pub use lifecycle::{DirectoryPreview, Preview, Server, ServerOptions, StartError, preview, preview_beside};
-pub use metadata_link::format::{
+pub use controller_client::format::{
     DirectoryUse, Format, FormatError, Formatted, controller_host, names_other_controllers,
 };
-pub use metadata_link::format_scram::scram_user;
-pub use object_storage::wal::{Claim, ClaimError, Claimed, Orphan, dismiss_loss, orphans, owning_cluster};
-pub use object_storage::wal::{LostOffsets, SilentOwner, reported_losses, silent_owner};
-pub use object_storage::wal::{Restore, RestoreError, Restored, RestoredPartition};
+pub use controller_client::format_scram::scram_user;
+pub use lifecycle::{DirectoryPreview, Preview, Server, ServerOptions, StartError, preview, preview_beside};
+pub use remote_storage::wal::{Claim, ClaimError, Claimed, Orphan, dismiss_loss, orphans, owning_cluster};
+pub use remote_storage::wal::{LostOffsets, SilentOwner, reported_losses, silent_owner};
+pub use remote_storage::wal::{Restore, RestoreError, Restored, RestoredPartition};
 
 /// What the crate `simulation` needs to run a node without sockets and threads.
 #[doc(hidden)]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use conditions::Condition;
 use conditions::table::queues::GROUP_UNASSIGNED;
 use config::Settings;
-use replicas::peers::BrokerClient;
+use replica_manager::peers::BrokerClient;
 
 use crate::coordinator::{GroupCoordinators, MarkerWriter, TransactionCoordinators};
 use crate::share_partitions::SharePartitions;

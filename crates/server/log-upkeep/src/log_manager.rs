@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use conditions::Conditions;
 use config::{Settings, key};
+use controller_client::live_config::{self, LiveConfig};
 use metadata::image::Partition as Registration;
-use metadata_link::live_config::{self, LiveConfig};
-use replicas::cluster::Cluster;
-use replicas::directories::Directories;
-use replicas::partition::{Durability, Partition, Partitions};
+use replica_manager::cluster::Cluster;
+use replica_manager::directories::Directories;
+use replica_manager::partition::{Durability, Partition, Partitions};
 use runtime::{Clock, Random};
 use types::NodeId;
 

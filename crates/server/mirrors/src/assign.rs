@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use metadata::image::mirror::TopicState;
 use parking_lot::Mutex;
-use replicas::peers::Address;
+use replica_manager::peers::Address;
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use types::{Backoff, ErrorCode, NO_EPOCH, SharedSort, Str};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use metadata::image::Configs;
 use metadata::image::mirror::{TopicState, key};
 use metadata::{ClusterImage, ConfigResource};
-use replicas::partition::Mirrored;
+use replica_manager::partition::Mirrored;
 use storage::LogOptions;
 use types::Str;
 use wire::mirror_update::Topic as TopicUpdate;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use batch::{BatchError, BatchView, Batches, DecompressionLimit, UnpackedRecords, walk_keys};
 use metadata::image::mirror::{TopicState, key, settings_resource};
-use replicas::partition::{Isolation, ReadRequest};
-use replicas::peers::Address;
+use replica_manager::partition::{Isolation, ReadRequest};
+use replica_manager::peers::Address;
 use tasks::Alarm;
 use tokio::time::Instant;
 use types::{LeaderEpoch, NO_EPOCH, Offset, SharedSort};

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use replicas::peers::{Address, Role};
+use replica_manager::peers::{Address, Role};
 
 use super::view::View;
 use super::{Mirrors, Result, invalid};

@@ -150,8 +150,8 @@ impl Mirrors {
 
     fn options_of(&self, view: &View, topic: &str) -> config::TopicOptions {
         let (logs, set) =
-            (&self.parts.logs, metadata_link::live_config::set_for(&view.image, &ConfigResource::topic(topic)));
-        let live = metadata_link::live_config::LiveConfig::of(&view.image, logs.node);
+            (&self.parts.logs, controller_client::live_config::set_for(&view.image, &ConfigResource::topic(topic)));
+        let live = controller_client::live_config::LiveConfig::of(&view.image, logs.node);
         config::TopicOptions::resolve(&set, |name| live.layers(&logs.settings).value(name))
     }
 
@@ -191,7 +191,7 @@ impl Mirrors {
         let options = self.options_of(view, &update.name);
         // An earlier version would upload the mirrored batches to WAL objects.
         if status.lacks_conditions
-            && metadata_link::live_config::is_enabled(&view.image, &update.name, "diskless.enable")
+            && controller_client::live_config::is_enabled(&view.image, &update.name, "diskless.enable")
         {
             return Err("it exists here as a diskless topic: upgrade all nodes to this Vltava".to_owned());
         }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use foldhash::HashMap;
-use replicas::peers::{Address, Connection, PeerError};
+use replica_manager::peers::{Address, Connection, PeerError};
 use replication::{FetchSession, SessionFetch};
 use tasks::Alarm;
 use tokio::sync::Notify;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use metadata::Refusal;
-use replicas::peers::{Address, PeerError};
+use replica_manager::peers::{Address, PeerError};
 use tasks::BoxFuture;
 use types::{ErrorCode, NodeId, Offset, Str};
 use wire::mirror_report::Replica;

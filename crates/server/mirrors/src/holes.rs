@@ -11,7 +11,7 @@ use std::time::Duration;
 use batch::{BatchBuilder, Batches, EndTransactionMarker};
 use metadata::image::mirror::MirroredTopic;
 use parking_lot::Mutex;
-use replicas::partition::Mirrored;
+use replica_manager::partition::Mirrored;
 use storage::RESET_PRODUCER_ID;
 use tokio::sync::Notify;
 use types::{NO_EPOCH, Offset, Str, Uuid};

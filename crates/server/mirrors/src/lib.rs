@@ -66,13 +66,13 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use conditions::Raiser;
+use controller_client::controller_link::ControllerLink;
 use log_upkeep::log_manager::LogManager;
 use log_upkeep::pace::Pace;
 use metadata::image::Configs;
 use metadata::{Answer, ClusterImage, Command, Refusal};
-use metadata_link::controller_link::ControllerLink;
 use parking_lot::Mutex;
-use replicas::peers::{Peers, Pool, Role};
+use replica_manager::peers::{Peers, Pool, Role};
 use runtime::Random;
 use tasks::{BoxFuture, Group};
 use tokio_util::sync::{CancellationToken, DropGuard};

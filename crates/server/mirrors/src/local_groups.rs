@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use groups::{Answer, Command, GroupCoordinator, ShareGroup};
-use machine::Ledger;
+use state_machine::Ledger;
 use tasks::BoxFuture;
 use types::{ErrorCode, Offset, Str, Uuid};
 

@@ -9,7 +9,7 @@ use groups::{
 };
 use metadata::ClusterImage;
 use metadata::image::mirror::key::COMMON_ENDS;
-use replicas::coordinator_key::partition_of;
+use replica_manager::coordinator_key::partition_of;
 use tasks::BoxFuture;
 use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset, Str};
 use wire::mirror_task::{Commit, Group, Range};

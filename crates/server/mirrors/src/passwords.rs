@@ -203,7 +203,7 @@ impl Mirrors {
 
         lineage.iter().any(|(name, _)| *name == LOSS_ID)
             && topic.partitions.values().any(|partition| partition.leader_epoch > restored_epoch)
-            && !metadata_link::live_config::is_enabled(image, &topic.name, "diskless.enable")
+            && !controller_client::live_config::is_enabled(image, &topic.name, "diskless.enable")
     }
 }
 
@@ -282,7 +282,7 @@ fn record_seen(view: &View, owners: &LocalTopic, at_source: Option<&SourceUsers>
 
 #[cfg(test)]
 mod tests {
-    use replicas::peers::{Address, PeerError};
+    use replica_manager::peers::{Address, PeerError};
 
     use super::*;
     use crate::source::failure;

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use replicas::mirror_state::{Rewind, StoreStep};
-use replicas::partition::{Mirrored, Partition};
+use replica_manager::mirror_state::{Rewind, StoreStep};
+use replica_manager::partition::{Mirrored, Partition};
 use storage::{LogDirectory, SavedCopy, StorageError, Truncation};
 use types::{NO_NODE, Offset};
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use groups::{CarriedOffsets, Command, DeleteGroups, ShareCommand, ShareGroup};
 use metadata::ClusterImage;
-use replicas::peers::Address;
+use replica_manager::peers::Address;
 use types::{ErrorCode, Offset, SHARE_GROUP_STATE, SharedSort, Str, Uuid};
 use wire::describe_share_group_offsets_response::Group as Described;
 use wire::mirror_task::{Commit, Group};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::Refusal;
-use replicas::peers::{Address, Connection, PeerError, Peers, Role};
+use replica_manager::peers::{Address, Connection, PeerError, Peers, Role};
 use types::{ErrorCode, LeaderEpoch, NO_NODE, NodeId, Offset, Str};
 use wire::metadata_response::Topic;
 use wire::{ListOffsetsRequest, MetadataRequest, Request, list_offsets_request, metadata_request};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use replicas::peers::{Address, Connection, PeerError};
+use replica_manager::peers::{Address, Connection, PeerError};
 use types::{ErrorCode, Offset, SharedSort, Str};
 use wire::mirror_task::{Commit, Group};
 use wire::{Api, FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest, OffsetFetchResponse};

@@ -150,7 +150,7 @@ fn absent((topic, number): &Key, node: NodeId) -> String {
 fn rewound(view: &View, topic: &LocalTopic, reports: &Gathered, now_ms: i64) -> Step {
     let is_tiered = ["remote.storage.enable", "diskless.enable"]
         .iter()
-        .any(|name| metadata_link::live_config::is_enabled(&view.image, &topic.image.name, name));
+        .any(|name| controller_client::live_config::is_enabled(&view.image, &topic.image.name, name));
     let (ends, removes, mut ranges) =
         (topic.stored.offsets(key::COMMON_ENDS), topic.stored.text(key::REMOVES), Vec::new());
     for (key, registration) in topic.keys().into_iter().zip(topic.image.partitions.values()) {

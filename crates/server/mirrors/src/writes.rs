@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use replicas::partition::{AppendError, Mirrored, Partition, Precedence};
+use replica_manager::partition::{AppendError, Mirrored, Partition, Precedence};
 use storage::{LogDirectory, StorageError};
 use types::{LeaderEpoch, Offset, TimestampMs};
 

@@ -7,9 +7,9 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use machine::limits;
 use observe::RateLimitedLog;
 use runtime::{Account, BufferedReads, Descriptors, Interruptible, Port, socket};
+use state_machine::limits;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::time::Instant;

@@ -19,9 +19,9 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use machine::limits::{self, Rejections};
 use parking_lot::Mutex;
 use runtime::{Account, Charge, File, Interrupter};
+use state_machine::limits::{self, Rejections};
 use tokio_util::sync::CancellationToken;
 
 /// Memory is counted in steps of this size, and released two steps at a time, so an ordinary request writes no shared

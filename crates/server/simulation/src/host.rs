@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use broker::parts::{assemble, listener_security, register_gauges};
 use broker::{Server, ServerOptions, StartError};
-use replicas::memory::Memory;
+use replica_manager::memory::Memory;
 use runtime::Random;
 use tasks::executor::Owner;
 use tokio::sync::oneshot;

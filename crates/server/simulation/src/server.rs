@@ -12,7 +12,7 @@ use broker::parts::Listeners;
 use broker_state::node::Node;
 use bytes::BytesMut;
 use net::{Answer, ConnectionInfo, Reply, Segment, Service};
-use replicas::peers::Role;
+use replica_manager::peers::Role;
 use request_path::router::Router;
 use tasks::BoxFuture;
 use tasks::executor::Owner;

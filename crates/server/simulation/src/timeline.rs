@@ -29,7 +29,7 @@ pub struct Simulation {
     pub(crate) executor: Executor,
     pub(crate) clock: Clock,
     pub(crate) random: Random,
-    pub(crate) bucket: store::Simulated,
+    pub(crate) bucket: bucket_client::Simulated,
     /// The number of hosts so far.
     hosts: Arc<AtomicI32>,
     has_panicked: Arc<AtomicBool>,
@@ -49,7 +49,7 @@ impl Simulation {
             executor,
             clock,
             random: Random::seeded(seed ^ 0x4057),
-            bucket: store::Simulated::new(seed, tasks::sleep),
+            bucket: bucket_client::Simulated::new(seed, tasks::sleep),
             hosts: Arc::default(),
             has_panicked: Arc::default(),
         };

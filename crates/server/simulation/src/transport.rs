@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use config::Settings;
-use replicas::peers::foreign::FOREIGN_SOFTWARE_NAME;
-use replicas::peers::{Address, Dialed, Link, PeerError, Role, SOFTWARE_NAME, Transport};
+use replica_manager::peers::foreign::FOREIGN_SOFTWARE_NAME;
+use replica_manager::peers::{Address, Dialed, Link, PeerError, Role, SOFTWARE_NAME, Transport};
 use tasks::BoxFuture;
 use types::NodeId;
 use wire::{Api, ApiVersionsRequest, Encoded, frame};

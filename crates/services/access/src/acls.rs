@@ -4,11 +4,11 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http_server::HttpError;
 use parking_lot::Mutex;
 use runtime::Clock;
 use security::{AclIndex, Authorizer, Principal, StandardAuthorizer};
 use vltava_client::{AclFilter, Admin, AdminError, ConfigResource, DescribeConfigs, ErrorCode};
-use vltava_http::HttpError;
 
 const DEFAULT_SUBJECT_CLAIM: &str = "sub";
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);

@@ -29,7 +29,7 @@ mod verifier;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use vltava_http::{Access, Credentials, Grant, HttpError};
+use http_server::{Access, Credentials, Grant, HttpError};
 
 pub use check::LoginCheck;
 pub use login::log_in;

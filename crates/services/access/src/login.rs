@@ -6,13 +6,13 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::BytesMut;
+use http_server::{Credentials, HttpError};
 use security::Principal;
 use security::sasl::{Mechanism, bearer_token};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use types::ErrorCode;
 use vltava_client::raw::{RawConnection, RawDialer, Stream};
 use vltava_client::{ClientConfig, ConnectError, ConnectFailure, SecurityProtocol};
-use vltava_http::{Credentials, HttpError};
 use wire::frame::{LENGTH_SIZE, decode_response, frame_length, request_frame};
 use wire::{Api, Request, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
 

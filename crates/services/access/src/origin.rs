@@ -2,9 +2,9 @@
 //!
 //! Any caller can send that header, so the receiver also keeps what it has verified itself.
 
+use activity_reports::changes::Change;
 use axum::http::{HeaderMap, HeaderValue, header};
-use traffic::changes::Change;
-use vltava_http::{Caller, Operation, Principal, Resource};
+use http_server::{Caller, Operation, Principal, Resource};
 
 const HEADER: &str = "x-vltava-origin";
 const MAX_USER_AGENT_BYTES: usize = 512;

@@ -3,7 +3,7 @@
 //! Each either works or stops the start, because a service that ignored one would serve callers whom its file excludes.
 //! The originals accept many keys under a prefix too, so a key counts under any prefix.
 
-use vltava_http::{ConfigError, Properties};
+use http_server::{ConfigError, Properties};
 
 use crate::Service;
 use crate::settings::get;

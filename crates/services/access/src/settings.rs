@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::service::http::KEYS;
+use http_server::{Access, ConfigError, Credentials, Listener, OpenAccess, Properties, ServerConfig};
 use security::sasl::Mechanism;
 use vltava_client::{Admin, AdminConfig, ClientConfig, SecurityProtocol};
-use vltava_http::{Access, ConfigError, Credentials, Listener, OpenAccess, Properties, ServerConfig};
 
 use crate::acls::{Acls, BrokerSettings};
 use crate::login::Login;
@@ -176,7 +176,7 @@ impl HttpSettings {
 
     /// Like [`HttpSettings::peer_client`], with another limit on the time to connect.
     pub fn peer_client_within(&self, connect_timeout: Duration) -> Result<reqwest::Client, ConfigError> {
-        let tls = self.server.tls.as_ref().map(|_| vltava_http::peer_tls(&self.tls_keys, http_client::system_roots));
+        let tls = self.server.tls.as_ref().map(|_| http_server::peer_tls(&self.tls_keys, http_client::system_roots));
         let builder = http_client::Builder::new(tls.transpose()?).connect_timeout(connect_timeout);
         builder.build().map_err(|error| ConfigError(format!("cannot create the client for peers: {error}")))
     }

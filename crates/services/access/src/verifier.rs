@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
+use http_server::HttpError;
 use parking_lot::Mutex;
 use runtime::Clock;
 use security::Principal;
 use tokio::sync::Semaphore;
-use vltava_http::HttpError;
 
 use crate::login::Login;
 

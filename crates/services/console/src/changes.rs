@@ -1,11 +1,11 @@
 //! The history of administrative changes, of the whole cluster or of one topic.
 
 use activity::history::{self, Change, ChangeQuery, export, kind, outcome};
+use activity_reports::changes::HIDDEN;
 use askama::Template;
 use axum::http::header;
 use axum::response::IntoResponse;
 use serde::Serialize;
-use traffic::changes::HIDDEN;
 
 use crate::findings::capitalized;
 use crate::frame::{Context, Error, Link, Outcome, Route, fmt};
@@ -90,7 +90,7 @@ async fn download(context: &Context, query: ChangeQuery) -> Outcome {
     let mut csv = export::COLUMNS.join(",") + "\n";
     for change in &export::take_entries(&mut history, &too_many, context.now_ms()) {
         let time = jiff::Timestamp::from_millisecond(change.at_ms).map(|time| format!("{time:.3}"));
-        let cells = export::row(change, time.unwrap_or_default()).map(|text| selection::csv::cell(&text).0);
+        let cells = export::row(change, time.unwrap_or_default()).map(|text| record_filter::csv::cell(&text).0);
         csv += &(cells.join(",") + "\n");
     }
     let disposition = "attachment; filename=\"history.csv\"";
@@ -120,7 +120,7 @@ fn query(context: &Context, topic: Option<&str>) -> Result<ChangeQuery, Error> {
         before_offset: before_offset.map_err(no_page)?,
         limit: PAGE_SIZE,
         since_ms: day_ms(context, "from")?,
-        until_ms: day_ms(context, "to")?.map(|start_ms| start_ms + traffic::DAY_MS),
+        until_ms: day_ms(context, "to")?.map(|start_ms| start_ms + activity_reports::DAY_MS),
     })
 }
 

@@ -1,10 +1,10 @@
 //! Reads the brokers' history of rates and lag, and draws it. The brokers record it whether or not a page is open, and
 //! apply the user's ACLs to it.
 
+use activity_reports::{Axis, DAY_MS, GraphQuery, GroupLag, Query, Report, Selection, Subject, Values};
 use askama::Template;
 use health::finding::named;
 use serde::Serialize;
-use traffic::{Axis, DAY_MS, GraphQuery, GroupLag, Query, Report, Selection, Subject, Values};
 use types::SharedSort;
 use vltava_client::{AdminError, DescribeActivityRequest, Each};
 

@@ -59,7 +59,7 @@ mod topics;
 
 use std::sync::Arc;
 
-use vltava_http::{BindError, OpenAccess, Server};
+use http_server::{BindError, OpenAccess, Server};
 
 pub use frame::config::ConsoleConfig;
 use frame::router::Shared;

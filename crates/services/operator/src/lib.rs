@@ -26,10 +26,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+pub use http_server::Listener;
+use http_server::{BindError, Server};
 use manifests::{Cluster, Kind};
 use tokio::sync::Notify;
-pub use vltava_http::Listener;
-use vltava_http::{BindError, Server};
 
 use crate::inventory::{Inventory, Lane};
 use crate::kubernetes::Api;

@@ -8,9 +8,9 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::routing::get;
+use http_server::{BindError, Listener, OpenAccess, Server, ServerConfig};
 use manifests::Kind;
 use observe::Registry;
-use vltava_http::{BindError, Listener, OpenAccess, Server, ServerConfig};
 
 /// Prometheus' text format.
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use activity::history::ChangeQuery;
-use traffic::Query;
-use traffic::changes::Heartbeat;
+use activity_reports::Query;
+use activity_reports::changes::Heartbeat;
 use types::{CHANGE_HISTORY, ErrorCode};
 use vltava_client::{ConfigChange, ConfigResource, Execution};
 

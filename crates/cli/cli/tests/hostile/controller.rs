@@ -2,7 +2,7 @@
 
 use batch::{Batches, Records};
 use bytes::Bytes;
-use records::{MetadataRecord, RegisterBrokerRecord};
+use internal_records::{MetadataRecord, RegisterBrokerRecord};
 use testkit::Client;
 use types::Uuid;
 use wire::{
@@ -177,7 +177,7 @@ async fn own_registration(it: &Stage) -> RegisterBrokerRecord {
     let log = fetched.as_ref().and_then(wire::Records::as_bytes).expect("records");
     let batches = Batches::new(log).map_while(Result::ok).filter(|batch| !batch.is_control());
     let records = batches.flat_map(|batch| Records::new(&log.slice_ref(batch.bytes())).expect("a readable batch"));
-    let mut records = records.filter_map(|record| records::metadata::decode(record.ok()?.value?).ok());
+    let mut records = records.filter_map(|record| internal_records::metadata::decode(record.ok()?.value?).ok());
     let found = records.find_map(|(it, _)| if let MetadataRecord::RegisterBroker(it) = it { Some(it) } else { None });
     found.expect("the broker has registered")
 }

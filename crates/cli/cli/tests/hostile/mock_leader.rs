@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use batch::BatchBuilder;
 use bytes::Bytes;
-use records::{
+use internal_records::{
     FeatureLevelRecord, MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord, register_broker_record,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -97,7 +97,7 @@ pub fn batch(base_offset: i64, values: &[Bytes]) -> Bytes {
 }
 
 pub fn encode(record: &MetadataRecord) -> Bytes {
-    records::metadata::encode(record, record.highest_version(METADATA_VERSION)).expect("a valid record")
+    internal_records::metadata::encode(record, record.highest_version(METADATA_VERSION)).expect("a valid record")
 }
 
 /// The records that create a topic with one partition on these replicas. Its id is derived from its name.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use commands::groups::offsets_file::OffsetsFile;
-use commands::groups::reset_offsets::committed;
-use commands::groups::{csv, partitions_of};
+use client_commands::groups::offsets_file::OffsetsFile;
+use client_commands::groups::reset_offsets::committed;
+use client_commands::groups::{csv, partitions_of};
 use runtime::Clock;
 use terminal::parse;
 use types::{ErrorCode, TopicPartition};

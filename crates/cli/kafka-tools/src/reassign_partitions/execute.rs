@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use commands::partitions::reassign::Plan;
+use client_commands::partitions::reassign::Plan;
 use terminal::exit::Failure;
 use tokio::time::{Instant, sleep};
 use types::TopicPartition;

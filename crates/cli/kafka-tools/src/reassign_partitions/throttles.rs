@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use commands::partitions::reassign::Plan;
+use client_commands::partitions::reassign::Plan;
 use terminal::exit::Failure;
 use terminal::output::list;
 use types::TopicPartition;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use commands::groups::offsets_file::OffsetsFile;
+use client_commands::groups::offsets_file::OffsetsFile;
 use runtime::Clock;
 use terminal::exit::Failure;
 use types::{ErrorCode, TopicPartition};

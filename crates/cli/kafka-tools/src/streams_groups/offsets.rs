@@ -1,7 +1,7 @@
 //! `--reset-offsets` and `--delete-offsets` for the input topics of an empty streams group.
 
-use commands::groups::csv;
-use commands::groups::offsets_file::OffsetsFile;
+use client_commands::groups::csv;
+use client_commands::groups::offsets_file::OffsetsFile;
 use runtime::Clock;
 use terminal::exit::Failure;
 use types::TopicPartition;

@@ -23,7 +23,7 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// The path of a connector in the REST API.
 pub(crate) fn connector_path(name: &str) -> String {
-    format!("/connectors/{}", vltava_http::encode_segment(name))
+    format!("/connectors/{}", http_server::encode_segment(name))
 }
 
 /// What a worker requests from the leader for a connector.

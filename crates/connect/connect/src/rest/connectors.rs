@@ -3,8 +3,8 @@
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use connect_api::{ErrorKind, Properties};
+use http_server::{Operation, json_response};
 use serde_json::{Map, Value, json};
-use vltava_http::{Operation, json_response};
 
 use super::routes::Permission;
 use super::{Call, Reply, empty, ok, plugins, status};

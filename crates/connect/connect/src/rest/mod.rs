@@ -17,10 +17,10 @@ use axum::Router;
 use axum::extract::{FromRequest, FromRequestParts, Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use http_server::{Body, Caller, HttpError, Query, json_response};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::timeout;
-use vltava_http::{Body, Caller, HttpError, Query, json_response};
 
 use crate::WorkerConfig;
 use crate::catalog::Catalog;
@@ -195,7 +195,7 @@ impl Call {
         let parameters = self.uri.query().unwrap_or_default().split('&');
         let kept = parameters.filter(|parameter| !parameter.is_empty() && !parameter.starts_with("forward="));
         // The segments are encoded again, because the client's URL parser reads a backslash as a slash.
-        let path: Vec<String> = segments.iter().map(|segment| vltava_http::encode_segment(segment)).collect();
+        let path: Vec<String> = segments.iter().map(|segment| http_server::encode_segment(segment)).collect();
         let target = format!("/{}?{}", path.join("/"), kept.chain([forward]).collect::<Vec<_>>().join("&"));
         let mut headers = copied(&self.headers, &[header::CONTENT_TYPE]);
         headers.extend(self.caller.authorization().map(|value| (header::AUTHORIZATION, value.clone())));

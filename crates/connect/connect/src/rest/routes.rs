@@ -6,8 +6,8 @@ use axum::http::header;
 use axum::response::IntoResponse;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use http_server::{Caller, HttpError, Operation, Resource};
 use serde_json::json;
-use vltava_http::{Caller, HttpError, Operation, Resource};
 
 use super::{Call, Reply, connectors, loggers, ok, plugins, status};
 use crate::herder::VERSION;

@@ -2,8 +2,8 @@
 
 use axum::http::StatusCode;
 use conditions::Active;
+use http_server::json_response;
 use serde_json::{Value, json};
-use vltava_http::json_response;
 
 use super::{Call, Reply, empty, ok};
 use crate::error::{ApiError, ApiResult};

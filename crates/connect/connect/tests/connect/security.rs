@@ -1,9 +1,9 @@
 //! Permissions, secrets and config providers.
 
+use http_server::{Operation, Resource};
 use serde_json::{Value, json};
 use testkit::{TestBroker, eventually_eq};
 use vltava_connect::Mode;
-use vltava_http::{Operation, Resource};
 
 use crate::harness::{Api, QUICK_GROUPS, broker, config, counter};
 

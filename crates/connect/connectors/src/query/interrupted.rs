@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use query::Run;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
+use topic_sql::Run;
 
 /// How long a run continues without a poll.
 const MAX_INTERRUPTION: Duration = Duration::from_secs(3);

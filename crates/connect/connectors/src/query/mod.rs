@@ -11,7 +11,7 @@ use connect_api::{
     Result, SourceOffset, SourcePartition, Task, TaskContext, async_trait,
 };
 use formats::client::{Client, ClientOptions};
-use query::Schedule;
+use topic_sql::Schedule;
 
 const REGISTRY_URL: &str = "schema.registry.url";
 
@@ -21,7 +21,7 @@ pub(crate) struct SqlQuery;
 impl Connector for SqlQuery {
     fn description(&self) -> Description {
         // A worker calls this when it registers its plug-ins, before a SQLite connector can open a database.
-        query::prepare_heap_limits();
+        topic_sql::prepare_heap_limits();
 
         let millis =
             |name, doc| Key::new(name, KeyType::Long, doc).within(Schedule::MIN_EVERY_MS..=Schedule::MAX_WINDOW_MS);
@@ -53,7 +53,7 @@ impl Connector for SqlQuery {
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
         let config = &context.config;
         let topic = types::validate_topic_name(config.text("topic")).map_err(|error| ConfigError::new("topic", error));
-        let syntax = query::check_syntax(config.text("query").to_owned())
+        let syntax = topic_sql::check_syntax(config.text("query").to_owned())
             .await
             .map_err(|error| ConfigError::new("query", error));
         [topic.err(), syntax.err(), schedule(config).err(), registry(context).err()].into_iter().flatten().collect()
@@ -85,7 +85,7 @@ fn schedule(config: &Config) -> Result<Schedule, ConfigError> {
     let from_ms = match config.text("from") {
         "" => None,
         "earliest" => Some(0),
-        text => Some(selection::time::parse(text).ok_or_else(invalid)?),
+        text => Some(record_filter::time::parse(text).ok_or_else(invalid)?),
     };
     let window_ms = config.integer("window.ms").unwrap_or(every_ms);
     let delay_ms = config.integer("delay.ms").unwrap_or(Schedule::DEFAULT_DELAY_MS);

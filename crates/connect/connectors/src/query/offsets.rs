@@ -10,8 +10,8 @@
 //! that ended 2000 ms before `end_ms`, with its first offset. With only `end_ms`, the query continues at that time.
 
 use connect_api::{Error, Result, SourceOffset, SourcePartition};
-use query::{Position, Type, Window};
 use serde_json::{Value, json};
+use topic_sql::{Position, Type, Window};
 
 const VERSION: i64 = 1;
 

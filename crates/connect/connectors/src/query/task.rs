@@ -10,8 +10,8 @@ use connect_api::{
     async_trait, json,
 };
 use formats::client::Client;
-use query::{Cluster, ErrorKind, Event, Limits, Options, Output, Run, Schedule, Step, Task, Value};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
+use topic_sql::{Cluster, ErrorKind, Event, Limits, Options, Output, Run, Schedule, Step, Task, Value};
 use vltava_client::Admin;
 use vltava_client::environment::clock;
 
@@ -171,7 +171,7 @@ impl QueryTask {
         }
         self.row_bytes = 0;
 
-        self.host.set_detail("last_step", selection::time::format(step.position.end_ms).into());
+        self.host.set_detail("last_step", record_filter::time::format(step.position.end_ms).into());
         let is_on_schedule = step.window_ms.is_some() || step.is_held_back;
         // A query that waits for a topic's first record is not too slow.
         self.due_ms = (!step.lacks_input).then(|| self.schedule.next_due_ms(step.position.end_ms));
@@ -280,7 +280,7 @@ impl SourceTask for QueryTask {
 }
 
 /// The user who has created the connector may well read the topic, so the error says who may not.
-async fn explain_denial(error: query::Error, admin: &Admin) -> Error {
+async fn explain_denial(error: topic_sql::Error, admin: &Admin) -> Error {
     let principal = activity::principal(admin).await;
     let principal = principal.as_deref().unwrap_or("the worker's principal");
     Error::failed(format!(
@@ -289,7 +289,7 @@ async fn explain_denial(error: query::Error, admin: &Admin) -> Error {
 }
 
 /// Decides whether the worker tries again, and adds the keys that help.
-fn explain(error: query::Error, schedule: &Schedule) -> Error {
+fn explain(error: topic_sql::Error, schedule: &Schedule) -> Error {
     match error.kind {
         _ if error.lacks_registry() => Error::fatal(format!("{error}; set `{}`", super::REGISTRY_URL)),
         _ if error.is_denied_by_registry() => Error::failed(format!(

@@ -190,7 +190,7 @@ fn check_locale(format: &str, config: &Config) -> Result<(), ConfigError> {
 fn checked_path(key: &str, path: &str) -> Result<String, ConfigError> {
     let path = path.strip_prefix('/').unwrap_or(path);
     let name = path.strip_suffix('/').unwrap_or(path);
-    if path.is_empty() || store::is_valid_name(name) {
+    if path.is_empty() || bucket_client::is_valid_name(name) {
         return Ok(name.to_owned());
     }
     Err(ConfigError::new(key, "use a path without `//`, `.`, `..` and control characters"))

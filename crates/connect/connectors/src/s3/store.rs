@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use bucket_client::{ErrorKind, StoreConfig, StoreError, StoreProvider};
 use bytes::Bytes;
 use connect_api::{Config, ConfigError, Error, Result};
 use reqwest::Url;
-use store::{ErrorKind, StoreConfig, StoreError, StoreProvider};
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
@@ -34,7 +34,7 @@ pub(super) enum Existing {
 }
 
 pub(super) struct Store {
-    client: store::Store,
+    client: bucket_client::Store,
     writes_tags: bool,
     /// The empty object with which [`Store::has_conditional_writes`] tests the store. `None` for AWS.
     probe: Option<String>,
@@ -144,7 +144,7 @@ fn failure(error: StoreError) -> Error {
     }
 }
 
-fn client(config: &Config, retries: usize, timeout: Duration) -> Result<store::Store, ConfigError> {
+fn client(config: &Config, retries: usize, timeout: Duration) -> Result<bucket_client::Store, ConfigError> {
     let mut store = StoreConfig::new(StoreProvider::S3, host_part(config, "s3.bucket.name")?, "");
     (store.retries, store.timeout) = (retries, timeout);
     set_credentials(&mut store, config)?;
@@ -172,7 +172,8 @@ fn client(config: &Config, retries: usize, timeout: Duration) -> Result<store::S
     ];
     store.options.extend(options.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))));
     // On the worker's threads, so that large objects do not delay the uploads of a broker in the same process.
-    store::Store::open_on(&store, Handle::current()).map_err(|it| ConfigError::new("s3.bucket.name", it.problem()))
+    bucket_client::Store::open_on(&store, Handle::current())
+        .map_err(|it| ConfigError::new("s3.bucket.name", it.problem()))
 }
 
 /// The worker's own cloud credentials are used only for AWS, and never for a store that a configuration names.

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use bucket_client::ErrorKind;
 use bytes::Bytes;
 use serde_json::json;
-use store::ErrorKind;
 
 use crate::files::MAX_METADATA_BYTES;
 use crate::metadata::{Commit, Metadata, NewTable};
@@ -29,7 +29,7 @@ impl BuiltIn {
     }
 
     fn files(&self, name: &str) -> Result<Files> {
-        if name.contains('/') || !store::is_valid_name(name) {
+        if name.contains('/') || !bucket_client::is_valid_name(name) {
             return Err(Error::invalid("the table's name is invalid"));
         }
         self.warehouse.files(&format!("{}/{name}", self.location))

@@ -1,9 +1,9 @@
 //! AWS Signature Version 4 for the REST catalogs of Glue and S3 Tables.
 
+use bucket_client::StoreConfig;
 use object_store::ClientOptions;
 use object_store::aws::{AmazonS3Builder, AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::HttpRequest;
-use store::StoreConfig;
 
 use crate::{Error, Result};
 

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use bucket_client::Upload;
 use foldhash::{HashSet, HashSetExt};
 use parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical, ZstdLevel};
 use parquet::column::writer::ColumnCloseResult;
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::schema::types::{SchemaDescriptor, Type, TypePtr};
-use store::Upload;
 
 use super::parquet_writer::without_bounds_of_nans;
 use super::{DataReader, ParquetWriter, statistics};

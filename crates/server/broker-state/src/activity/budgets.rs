@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use traffic::DAY_MS;
-use traffic::changes::{Change, action, kind, outcome};
+use activity_reports::DAY_MS;
+use activity_reports::changes::{Change, action, kind, outcome};
 use types::TimestampMs;
 
 /// For each [`Class`] but the gaps.

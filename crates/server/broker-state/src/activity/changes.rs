@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicBool;
 
+use activity_reports::changes::{Change, Heartbeat, action};
 use parking_lot::Mutex;
 use runtime::Clock;
 use tokio::sync::Notify;
-use traffic::changes::{Change, Heartbeat, action};
 use types::{CHANGE_HISTORY, NodeId, TimestampMs, Uuid};
 
 use super::budgets::Budgets;
@@ -255,8 +255,8 @@ impl Changes {
 
 #[cfg(test)]
 mod tests {
-    use traffic::DAY_MS;
-    use traffic::changes::outcome;
+    use activity_reports::DAY_MS;
+    use activity_reports::changes::outcome;
 
     use super::super::budgets::{SERVICE_BYTES_PER_DAY, USER_BYTES_PER_DAY};
     use super::*;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use activity_reports::Values;
 use parking_lot::Mutex;
-use traffic::Values;
 use types::{Str, TimestampMs, Uuid};
 
 /// The connections in one interval, and the topics of each. Further ones are not counted.

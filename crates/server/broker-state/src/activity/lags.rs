@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use activity_reports::{GroupLag, History, Key};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use traffic::{GroupLag, History, Key};
 use types::{REDRIVE_GROUP_PREFIX, SharedSort, TimestampMs};
 
 const HISTORY_BYTES: usize = 16 << 20;

@@ -34,15 +34,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use activity_reports::usage::{LastUse, Ledger};
+use activity_reports::{History, Key, Values};
 pub use observe::escape::shortened;
 use parking_lot::{Mutex, MutexGuard};
-use replicas::cluster::Cluster;
-use replicas::metrics::Requests;
-use replicas::partition::Partitions;
+use replica_manager::cluster::Cluster;
+use replica_manager::metrics::Requests;
+use replica_manager::partition::Partitions;
 use runtime::Clock;
 use storage::LogDirectory;
-use traffic::usage::{LastUse, Ledger};
-use traffic::{History, Key, Values};
 use types::{NodeId, Str, TimestampMs, Uuid};
 
 /// With the history of the lag, a broker's graphs take at most 32 MiB.
@@ -100,7 +100,7 @@ impl RecentActivity {
         self.topic_history.lock().record(interval.start_ms, topics);
         let mut connectors: BTreeMap<Key, Values> = BTreeMap::new();
         self.client_rates.for_each(|client, topic, pair| {
-            if let Some(name) = traffic::source_connector(&client.client_id).filter(|_| pair.rates[0] > 0.0) {
+            if let Some(name) = activity_reports::source_connector(&client.client_id).filter(|_| pair.rates[0] > 0.0) {
                 let sums = connectors.entry((name.into(), topic)).or_default();
                 sums.iter_mut().zip(pair.rates).for_each(|(sum, rate)| *sum += rate);
             }

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use activity_reports::Values;
 use observe::Summary;
 use parking_lot::Mutex;
-use replicas::metrics::{Requests, TopicCounts};
-use replicas::partition::Partitions;
+use replica_manager::metrics::{Requests, TopicCounts};
+use replica_manager::partition::Partitions;
 use runtime::Clock;
-use traffic::Values;
 use types::{TimestampMs, Uuid};
 use wire::describe_activity_response::Sample;
 
@@ -18,7 +18,7 @@ pub const SAMPLE_INTERVAL_MS: TimestampMs = 10_000;
 const MAX_SAMPLES: usize = 360;
 /// Older samples are averaged over this time.
 const MEAN_INTERVAL_MS: TimestampMs = 300_000;
-const MAX_MEANS: usize = (traffic::DAY_MS / MEAN_INTERVAL_MS) as usize;
+const MAX_MEANS: usize = (activity_reports::DAY_MS / MEAN_INTERVAL_MS) as usize;
 /// A rate is never computed for a shorter time, so that a single request does not look like a peak.
 const MIN_WINDOW: Duration = Duration::from_secs(1);
 
@@ -207,7 +207,7 @@ mod tests {
     use wire::Api;
 
     use super::*;
-    use replicas::metrics::Answered;
+    use replica_manager::metrics::Answered;
 
     const INTERVAL: Duration = Duration::from_millis(SAMPLE_INTERVAL_MS as u64);
 

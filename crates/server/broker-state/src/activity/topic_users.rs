@@ -9,13 +9,13 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
+use activity_reports::usage::{Ledger, Save};
 use metadata::ClusterImage;
 use parking_lot::{Mutex, MutexGuard};
-use replicas::cluster::Cluster;
-use replicas::partition::{Partitions, Topic};
+use replica_manager::cluster::Cluster;
+use replica_manager::partition::{Partitions, Topic};
 use runtime::{Disk, Open};
 use storage::LogDirectory;
-use traffic::usage::{Ledger, Save};
 use types::{NodeId, TimestampMs, Uuid};
 
 use super::SAMPLE_INTERVAL_MS;

@@ -91,7 +91,7 @@ impl Tokens {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use records::{DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord};
+    use internal_records::{DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord};
 
     #[test]
     fn token_is_found_by_its_secret_until_it_is_removed() {

@@ -15,10 +15,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use batch::Codec;
-use machine::limits::{self, Rejections};
 use metadata::ClusterImage;
 use observe::Page;
 use parking_lot::Mutex;
+use state_machine::limits::{self, Rejections};
 use types::{ErrorCode, TimestampMs, Uuid};
 use wire::{GetTelemetrySubscriptionsResponse, PushTelemetryRequest};
 

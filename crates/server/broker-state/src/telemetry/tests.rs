@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use internal_records::{ConfigRecord, MetadataRecord};
 use metadata::image::{Configs, ResourceType};
-use records::{ConfigRecord, MetadataRecord};
 use runtime::Random;
 use types::Str;
 

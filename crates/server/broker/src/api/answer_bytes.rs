@@ -6,7 +6,7 @@ use std::any::Any;
 
 use broker_state::node::Node;
 use metadata::ClusterImage;
-use replicas::memory::ELEMENT_BYTES;
+use replica_manager::memory::ELEMENT_BYTES;
 use wire::{Api, MetadataRequest, OffsetFetchRequest, metadata_request};
 
 use super::cluster::describe_activity;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use broker_state::node::Node;
 use log_upkeep::moves;
-use object_storage::tier::evict::Cached;
 use observe::Page;
-use replicas::partition::Partition;
+use remote_storage::tier::evict::Cached;
+use replica_manager::partition::Partition;
 
 pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
     let (image, mut offline, mut cordoned) = (node.cluster.image(), 0, 0);

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use broker_state::node::Node;
 use log_upkeep::compaction;
 use observe::Page;
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 
 pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
     let (counts, image) = (&node.broker().scrubber.counts, node.cluster.image());

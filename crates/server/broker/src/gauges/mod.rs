@@ -17,7 +17,7 @@ mod users;
 use std::sync::{Arc, Weak};
 
 use observe::{Page, Summary};
-use replicas::metrics::Delayed;
+use replica_manager::metrics::Delayed;
 use types::TimestampMs;
 
 use broker_state::node::Node;

@@ -1,7 +1,7 @@
 //! The node's requests to its object store.
 
+use bucket_client::Store;
 use observe::Page;
-use store::Store;
 
 pub(super) fn print(store: &Store, has_problem: bool, page: &mut Page) {
     let stats = store.stats();

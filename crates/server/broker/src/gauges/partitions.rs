@@ -7,8 +7,8 @@ use broker_state::node::Node;
 use metadata::ClusterImage;
 use metadata::image::Topic;
 use observe::Page;
-use replicas::metrics::TopicCounts;
-use replicas::partition::{Partition, Replicas};
+use replica_manager::metrics::TopicCounts;
+use replica_manager::partition::{Partition, Replicas};
 use types::TimestampMs;
 
 pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {

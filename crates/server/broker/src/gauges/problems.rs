@@ -11,7 +11,7 @@ use conditions::table::cluster::{
 };
 use conditions::{Clients, Kind, table};
 use metadata::ClusterImage;
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 use types::{NodeId, TopicPartition};
 use wire::fitness::{Cause, Stage};
 

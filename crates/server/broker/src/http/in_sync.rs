@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use broker_state::node::Node;
 use metadata::ClusterImage;
-use replicas::peers::{Address, PeerError, Role};
+use replica_manager::peers::{Address, PeerError, Role};
 use types::NodeId;
 use wire::{MetadataRequest, MetadataResponse};
 

@@ -11,7 +11,7 @@ use broker_state::activity::{Bounds, PartitionId, Unread};
 use broker_state::node::Node;
 use bytes::{Buf, BufMut, Bytes};
 use coordinators::share_partitions::LogEnd;
-use replicas::partition::{Isolation, Partition};
+use replica_manager::partition::{Isolation, Partition};
 use tasks::Group;
 use types::{NO_EPOCH, NO_TIMESTAMP, Offset, TimestampMs};
 

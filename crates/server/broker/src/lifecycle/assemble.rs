@@ -15,6 +15,12 @@ use controller::balancer::Balancer;
 use controller::detector::FailureDetector;
 use controller::fitness::Fitness;
 use controller::kraft::{Driver, DriverParts, Kraft, Liveness};
+use controller_client::controller_link::ControllerLink;
+use controller_client::format::controller_endpoints;
+use controller_client::isr::IsrManager;
+use controller_client::live_config::LiveConfig;
+use controller_client::producer_ids::ProducerIds;
+use controller_client::topic_client::TopicClient;
 use coordinators::coordinator::{
     ClusterTopics, GroupCoordinators, MarkerWriter, Persister, ShareCoordinators, TransactionCoordinators,
 };
@@ -26,26 +32,20 @@ use log_upkeep::moves::Moves;
 use log_upkeep::scrub::Scrubber;
 use metadata::ClusterImage;
 use metadata::controller::ControllerOptions;
-use metadata_link::controller_link::ControllerLink;
-use metadata_link::format::controller_endpoints;
-use metadata_link::isr::IsrManager;
-use metadata_link::live_config::LiveConfig;
-use metadata_link::producer_ids::ProducerIds;
-use metadata_link::topic_client::TopicClient;
 use mirrors::{MirrorParts, Mirrors};
-use object_storage::remote::Remote;
-use object_storage::wal::Wal;
 use observe::Registry;
 use quorum::{QuorumOptions, ReplicaKey, VoterSet};
-use replicas::cluster::Cluster;
-use replicas::directories::Directories;
-use replicas::fetch_sessions::FetchSessions;
-use replicas::fetchers::{FetcherOptions, FetcherParts, Fetchers};
-use replicas::memory::Memory;
-use replicas::metrics::Metrics;
-use replicas::partition::{Durability, Partition, PartitionContext, Partitions, SyncTurns};
-use replicas::peers::{BrokerClient, LostBrokers, Peers, Transport};
-use replicas::quotas::{Connections, Quotas, Throttles};
+use remote_storage::remote::Remote;
+use remote_storage::wal::Wal;
+use replica_manager::cluster::Cluster;
+use replica_manager::directories::Directories;
+use replica_manager::fetch_sessions::FetchSessions;
+use replica_manager::fetchers::{FetcherOptions, FetcherParts, Fetchers};
+use replica_manager::memory::Memory;
+use replica_manager::metrics::Metrics;
+use replica_manager::partition::{Durability, Partition, PartitionContext, Partitions, SyncTurns};
+use replica_manager::peers::{BrokerClient, LostBrokers, Peers, Transport};
+use replica_manager::quotas::{Connections, Quotas, Throttles};
 use runtime::Random;
 use storage::LogDirectories;
 use tasks::{Group, Watched};
@@ -76,7 +76,7 @@ pub fn assemble(
     listener_security: Arc<[Arc<ListenerSecurity>]>,
     memory: Memory,
     transport: Arc<dyn Transport>,
-    store: Option<store::Store>,
+    store: Option<bucket_client::Store>,
 ) -> Result<Assembled, StartError> {
     let authorization = Authorization::of(&settings).map_err(StartError::Configuration)?;
     let identity = identity::establish(&options, &settings)?;
@@ -153,7 +153,7 @@ pub fn assemble(
         bootstrap,
         snapshot_bytes: node.settings.get_long(key!("metadata.log.max.record.bytes.between.snapshots")) as u64,
         keep_bytes: u64::try_from(node.settings.get_long(key!("metadata.max.retention.bytes"))).unwrap_or(u64::MAX),
-        names_other_controllers: metadata_link::format::names_other_controllers(&node.settings),
+        names_other_controllers: controller_client::format::names_other_controllers(&node.settings),
         failed: Box::new(move |reason| failed.set(Some(reason))),
         disk: options.disk,
         directory: opened.metadata_directory,

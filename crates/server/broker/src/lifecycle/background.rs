@@ -9,10 +9,10 @@ use broker_state::authentication::Bearer;
 use broker_state::node::Node;
 use conditions::Condition;
 use conditions::table::nodes::SLOW_METADATA_FSYNC;
+use controller_client::live_config::LiveConfig;
 use log_upkeep::compaction;
 use log_upkeep::moves;
-use metadata_link::live_config::LiveConfig;
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 use runtime::Descriptors;
 use storage::{Log, LogDirectory, StorageError};
 use tasks::Group;
@@ -54,7 +54,7 @@ pub(super) fn start_services(node: &Arc<Node>, group: &Group, isr_changes: Unbou
     group.spawn(async move { share_state.keep_time().await });
     group.spawn_to_end(broker.markers.clone().run(group.token().clone()));
     group.spawn(broker.isr.clone().send_changes(isr_changes));
-    broker.remote.iter().for_each(object_storage::tier::start);
+    broker.remote.iter().for_each(remote_storage::tier::start);
     group.spawn(broker.isr.clone().check_lag(tasks::millis(node.settings.get_long("replica.lag.time.max.ms"))));
 }
 

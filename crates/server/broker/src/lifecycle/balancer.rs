@@ -3,17 +3,17 @@
 
 use std::sync::Arc;
 
+use activity_reports::balancer::Call;
+use activity_reports::changes::{Change, REASON_KEY, kind, outcome};
 use balancing::directories::{self, Directory};
 use balancing::plan::{Move, Reason};
 use balancing::space::Disk;
 use broker_state::node::Node;
 use config::key;
+use controller_client::live_config::is_enabled;
 use log_upkeep::moves;
-use metadata_link::live_config::is_enabled;
 use request_path::request::partition_key;
 use tasks::Group;
-use traffic::balancer::Call;
-use traffic::changes::{Change, REASON_KEY, kind, outcome};
 use types::{ErrorCode, NodeId, TopicPartition};
 
 /// The user of the balancer's entries in the history.

@@ -1,9 +1,9 @@
 //! Creates `__vltava_history`, and gives one of an earlier version today's configuration.
 
 use broker_state::node::Node;
+use controller_client::controller_link::Routed;
 use metadata::controller::{ConfigChange, ConfigOperation, IncrementalAlterConfigs, PROTECTION, ResourceChanges};
 use metadata::{Answer, Command, ConfigResource};
-use metadata_link::controller_link::Routed;
 use types::{CHANGE_HISTORY, ErrorCode, Str};
 use wire::incremental_alter_configs_request::{Config, Resource};
 use wire::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use activity_reports::{GroupLag, Key};
 use broker_state::activity::{Backlogs, PartitionId, Progress};
 use broker_state::node::Node;
 use parking_lot::Mutex;
 use shares::coordinator::ShareKey;
 use tasks::Group;
-use traffic::{GroupLag, Key};
 use types::{CONSUMER_OFFSETS, Offset, TimestampMs, Uuid};
 
 use crate::lag::{logs, share_offsets};

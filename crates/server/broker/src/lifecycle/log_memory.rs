@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use broker_state::node::Node;
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 use storage::{Log, LogAccounts, ProducerPressure, StorageError};
 
 /// By default, clients give up on a batch after two to five minutes. A batch that is retried after more than this time

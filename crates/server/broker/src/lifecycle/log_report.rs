@@ -4,8 +4,8 @@
 use broker_state::node::Node;
 use metadata::ClusterImage;
 use metadata::controller::{Completeness, LogReport, ReportedLog};
-use replicas::directories::leaderless::Key;
-use replicas::directories::{IncompleteEnd, Remains, is_electable};
+use replica_manager::directories::leaderless::Key;
+use replica_manager::directories::{IncompleteEnd, Remains, is_electable};
 use types::{LeaderEpoch, NO_EPOCH, NO_NODE, Uuid};
 
 /// The report for a heartbeat; `None` if every replica has a leader.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use broker_state::authentication::ListenerSecurity;
 use config::{Settings, key};
 use net::{Limits, Listener, ListenerError, UnauthenticatedLimits};
-use replicas::memory::Memory;
+use replica_manager::memory::Memory;
 use runtime::{Disk, Port};
 use types::TimestampMs;
 

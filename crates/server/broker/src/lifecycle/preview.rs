@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use broker_state::authentication::ListenerSecurity;
 use controller::kraft;
-use metadata_link::format::directories;
-use metadata_link::live_config::LiveConfig;
-use replicas::peers::{Role, client_config};
+use controller_client::format::directories;
+use controller_client::live_config::LiveConfig;
+use replica_manager::peers::{Role, client_config};
 use runtime::Space;
 use storage::{DirectoryError, LogDirectory};
 use vltava_client::ClientConfig;

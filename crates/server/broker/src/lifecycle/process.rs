@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use broker_state::node::{Broker, Node};
 use log_upkeep::moves;
-use replicas::partition::Diskless;
-use replicas::peers::Role;
+use replica_manager::partition::Diskless;
+use replica_manager::peers::Role;
 use tasks::{BoxFuture, Group};
 use tokio::sync::oneshot;
 

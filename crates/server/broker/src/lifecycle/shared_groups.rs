@@ -6,7 +6,7 @@ use std::sync::Arc;
 use coordinators::coordinator::{GroupCoordinators, Persister};
 use groups::{Answer, Command, GroupRecord, ShareGroup};
 use mirrors::{GroupReader, LocalGroups};
-use object_storage::wal::CommittedOffsets;
+use remote_storage::wal::CommittedOffsets;
 use shares::coordinator::ShareKey;
 use tasks::BoxFuture;
 use types::{ErrorCode, Offset, Str, Uuid};

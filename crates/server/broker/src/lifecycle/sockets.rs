@@ -6,7 +6,7 @@ use std::time::Duration;
 use broker_state::authentication::{Encryption, ListenerSecurity};
 use broker_state::node::Node;
 use net::{Listener, Stops};
-use replicas::peers::Role;
+use replica_manager::peers::Role;
 use tasks::BoxFuture;
 use tokio_util::task::TaskTracker;
 

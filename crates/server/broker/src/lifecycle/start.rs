@@ -7,12 +7,12 @@ use std::sync::Arc;
 use broker_state::authorization::Authorization;
 use broker_state::node::Node;
 use config::Settings;
-use metadata_link::format::{Format, FormatError};
-use metadata_link::live_config::LiveConfig;
+use controller_client::format::{Format, FormatError};
+use controller_client::live_config::LiveConfig;
 use net::ListenerError;
 use observe::Loggers;
-use replicas::memory::Memory;
-use replicas::peers::Tcp;
+use replica_manager::memory::Memory;
+use replica_manager::peers::Tcp;
 use runtime::{Clock, Disk, Random};
 use storage::DirectoryError;
 
@@ -154,7 +154,7 @@ impl Server {
         // Served from here on, so that /live responds during log recovery and while the node waits for its quorum.
         let endpoint = http::Endpoint::start(metrics_port);
         let probes = endpoint.probes();
-        let store = settings.store().map(|config| store::Store::open(&config)).transpose();
+        let store = settings.store().map(|config| bucket_client::Store::open(&config)).transpose();
         let store = store.map_err(|error| StartError::Configuration(error.to_string()))?;
         let assembled =
             tasks::block_in_place(|| assemble(options, settings, listener_security, memory, transport, store))?;
@@ -194,7 +194,7 @@ impl Server {
     }
 
     /// The client of its object store.
-    pub fn store(&self) -> Option<&store::Store> {
+    pub fn store(&self) -> Option<&bucket_client::Store> {
         self.node.store.as_ref()
     }
 

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use activity_reports::Query;
 use broker_state::node::Node;
-use replicas::peers::{Address, PeerError, Pool, Role};
-use traffic::Query;
+use replica_manager::peers::{Address, PeerError, Pool, Role};
 use types::NodeId;
 use wire::DescribeActivityRequest;
 

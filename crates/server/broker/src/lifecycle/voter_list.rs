@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use broker_state::node::Node;
-use metadata_link::controller_link::Routed;
+use controller_client::controller_link::Routed;
 use types::{CLUSTER_METADATA, ErrorCode, NodeId};
 use wire::describe_quorum_request::{Partition, Topic};
 use wire::{DescribeQuorumRequest, DescribeQuorumResponse};

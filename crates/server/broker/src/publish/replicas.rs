@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use config::{Settings, key};
+use controller_client::live_config::LiveConfig;
 use coordinators::coordinator::{
     GroupCoordinators, ShareCoordinators, TransactionCoordinators, group_options, share_coordinator_options,
     transaction_options,
@@ -16,12 +17,11 @@ use metadata::features::TRANSACTION_VERSION;
 use metadata::image::{LeaderRecoveryState, Partition as PartitionImage, ResourceType, Topic as TopicImage};
 use metadata::image::{TopicChange, TopicEvent};
 use metadata::{Changes, ClusterImage};
-use metadata_link::live_config::LiveConfig;
-use object_storage::wal::Wal;
-use replicas::directories::{Directories, Place, is_electable};
-use replicas::fetchers::Fetchers;
-use replicas::partition::{Diskless, Mirrored, Partition, PartitionContext, Partitions, Tiered};
-use replicas::quotas::Throttles;
+use remote_storage::wal::Wal;
+use replica_manager::directories::{Directories, Place, is_electable};
+use replica_manager::fetchers::Fetchers;
+use replica_manager::partition::{Diskless, Mirrored, Partition, PartitionContext, Partitions, Tiered};
+use replica_manager::quotas::Throttles;
 use replication::LeaderView;
 use storage::LogAccounts;
 use types::{
@@ -327,7 +327,7 @@ impl ReplicaPublisher {
         };
         match &self.wal {
             Some(wal) => wal.lead_after_rebuild(partition, registration, image, Box::new(lead)),
-            None if object_storage::wal::needs_rebuild(partition, registration, image) => {
+            None if remote_storage::wal::needs_rebuild(partition, registration, image) => {
                 partition.become_follower(NO_NODE, registration.leader_epoch);
             }
             None => lead(),

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use batch::ProduceRules;
 use config::{Settings, TimestampType, TopicOptions, key};
+use controller_client::live_config::{LiveConfig, set_for};
 use metadata::state::StateTopic;
 use metadata::{ClusterImage, ConfigResource};
-use metadata_link::live_config::{LiveConfig, set_for};
-use object_storage::catalog_topic::{self, CATALOG_TOPIC};
-use replicas::partition::{Mirrored, Partition, TierRules, TopicRules};
+use remote_storage::catalog_topic::{self, CATALOG_TOPIC};
+use replica_manager::partition::{Mirrored, Partition, TierRules, TopicRules};
 use storage::{LogAccounts, LogOptions};
 use types::NodeId;
 

@@ -11,8 +11,8 @@ use std::time::Duration;
 use broker_state::node::Node;
 use conditions::table::cluster::DISK_LOW;
 use conditions::{Condition, DiskUse, Eviction};
-use metadata_link::live_config::is_enabled;
-use object_storage::tier::evict::Cached;
+use controller_client::live_config::is_enabled;
+use remote_storage::tier::evict::Cached;
 use types::TopicPartition;
 
 const MINUTE: Duration = Duration::from_secs(60);

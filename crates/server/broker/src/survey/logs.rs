@@ -8,8 +8,8 @@ use conditions::table::logs::*;
 use conditions::table::store::STORE_FAILING;
 use conditions::{Condition, Kind};
 use metadata::ClusterImage;
-use replicas::directories::Remains;
-use replicas::partition::LaterStart;
+use replica_manager::directories::Remains;
+use replica_manager::partition::LaterStart;
 use storage::{Log, LogDirectory, StorageError, Stray, Truncation};
 use types::TopicPartition;
 
@@ -174,7 +174,7 @@ fn awaits_restored_offsets(node: &Node) -> bool {
     let Some(topic) = image.topic(types::CONSUMER_OFFSETS) else { return false };
     let Some(replicas) = node.broker().partitions.topic(types::CONSUMER_OFFSETS) else { return false };
     topic.partitions.iter().filter(|it| it.1.leader == node.id).any(|(number, registration)| {
-        replicas.partition(*number).is_some_and(|it| object_storage::wal::needs_rebuild(&it, registration, &image))
+        replicas.partition(*number).is_some_and(|it| remote_storage::wal::needs_rebuild(&it, registration, &image))
     })
 }
 
@@ -190,7 +190,7 @@ fn store(node: &Node, has_tiered: bool) -> Vec<Condition> {
         None if has_tiered || awaits_restored_offsets(node) => {
             let cause = if has_tiered { NO_STORE } else { NO_OFFSETS };
             let claim = node.cluster.image().store_claim();
-            let wrong_url = claim.map(|it| object_storage::remote::wrong_url(&it, cause));
+            let wrong_url = claim.map(|it| remote_storage::remote::wrong_url(&it, cause));
             wrong_url.into_iter().chain([STORE_FAILING.because(cause)]).collect()
         }
         None => Vec::new(),

@@ -1,4 +1,4 @@
-//! Turns what the node has rejected at its limits (`machine::limits`) into conditions that name the key.
+//! Turns what the node has rejected at its limits (`state_machine::limits`) into conditions that name the key.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,9 +8,9 @@ use conditions::Condition;
 use conditions::table::nodes::{BATCH_TOO_LARGE, FIXED_LIMIT_REACHED, LIMIT_REACHED, OPEN_FILES_LOW};
 use conditions::table::queues::STATE_TOO_LARGE;
 use config::Scope;
-use machine::limits::{BATCH_KEYS, Bound, Limit, MAX_SUBJECTS, Rejection};
+use controller_client::live_config::{LiveConfig, set_for};
 use metadata::ConfigResource;
-use metadata_link::live_config::{LiveConfig, set_for};
+use state_machine::limits::{BATCH_KEYS, Bound, Limit, MAX_SUBJECTS, Rejection};
 
 use super::limits::{higher_value, restart_flags};
 
@@ -111,7 +111,7 @@ fn too_low(node: &Node, topic: &str, keys: &[&'static str], needed: i64) -> Opti
 
 #[cfg(test)]
 mod tests {
-    use machine::limits;
+    use state_machine::limits;
 
     use super::*;
 

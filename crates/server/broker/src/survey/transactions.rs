@@ -8,7 +8,7 @@ use std::time::Duration;
 use broker_state::node::Node;
 use conditions::Condition;
 use conditions::table::logs::TRANSACTION_HANGING;
-use replicas::partition::Mirrored;
+use replica_manager::partition::Mirrored;
 use types::{Offset, TRANSACTION_STATE, TopicPartition};
 
 /// Since when each led partition has had its last stable offset below the high watermark.

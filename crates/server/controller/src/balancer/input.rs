@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use activity_reports::load::{Mean, ReplicaLoad};
 use balancing::balancer::{BrokerState, Cluster, DiskReport, PartitionState};
 use balancing::plan::{Reason, Traffic};
 use balancing::space::{Disk, Disks};
 use config::key;
+use controller_client::live_config::{cluster_long, is_enabled};
 use metadata::controller::has_balancer;
 use metadata::image::Partition;
 use metadata::{ClusterImage, ConfigResource};
-use metadata_link::live_config::{cluster_long, is_enabled};
-use traffic::load::{Mean, ReplicaLoad};
 use types::{NodeId, TopicPartition};
 use wire::fitness::{Cause, Reports};
 

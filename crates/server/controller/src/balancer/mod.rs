@@ -13,17 +13,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use activity_reports::balancer::{Call, Moving, Status, Wait};
+use activity_reports::load::Load;
 use balancing::balancer::{Round, Settings};
 use balancing::plan::{Move, Reason};
 use config::key;
+use controller_client::live_config;
 use metadata::controller::{BALANCER_DRAIN, BALANCER_ENABLE, Balance, BalanceStep, drained_ids, has_balancer};
 use metadata::{Answer, ClusterImage, Command};
-use metadata_link::live_config;
 use parking_lot::Mutex;
-use replicas::cluster::Cluster;
+use replica_manager::cluster::Cluster;
 use runtime::Clock;
-use traffic::balancer::{Call, Moving, Status, Wait};
-use traffic::load::Load;
 use types::{NodeId, TopicPartition};
 use wire::fitness::Reports;
 

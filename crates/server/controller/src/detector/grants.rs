@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use metadata::controller::MAX_BROKERS;
-use replicas::peers::Role;
+use replica_manager::peers::Role;
 use types::{LeaderEpoch, NO_OFFSET, NodeId, Offset};
 use wire::ProbeResponse;
 

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use machine::{Machine, Now};
 use metadata::controller::{BrokenLinks, FenceBroker, MAX_BROKERS};
-use replicas::peers::Role;
+use replica_manager::peers::Role;
+use state_machine::{Machine, Now};
 use tasks::until_multiple;
 use types::{LeaderEpoch, NO_OFFSET, NodeId, Offset};
 use wire::probe_request::SilentBroker;

@@ -1,6 +1,6 @@
 //! Sends the probes for one target, on a connection that carries nothing else.
 
-use replicas::peers::{Address, Connection, PeerError, Role, SOFTWARE_NAME};
+use replica_manager::peers::{Address, Connection, PeerError, Role, SOFTWARE_NAME};
 use types::ErrorCode;
 use wire::{Api, ApiVersionsRequest, ProbeRequest, ProbeResponse};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ::machine::{Machine, Now};
 use runtime::Random;
+use state_machine::{Machine, Now};
 use types::NodeId;
 
 use super::machine::{Detector, Input, Output, View};

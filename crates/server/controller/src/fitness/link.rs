@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replicas::peers::{Address, Connection, PeerError, Role, SOFTWARE_NAME};
+use replica_manager::peers::{Address, Connection, PeerError, Role, SOFTWARE_NAME};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use types::{Backoff, ErrorCode, NodeId};
 use wire::{Api, ApiVersionsRequest, FitnessData};

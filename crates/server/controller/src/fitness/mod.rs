@@ -21,8 +21,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use config::Settings;
-use replicas::cluster::Cluster;
-use replicas::peers::Peers;
+use replica_manager::cluster::Cluster;
+use replica_manager::peers::Peers;
 use runtime::Clock;
 use tokio::sync::Notify;
 use types::{LeaderEpoch, NO_OFFSET, NodeId, Offset, Str};

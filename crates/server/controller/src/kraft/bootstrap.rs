@@ -6,12 +6,12 @@
 
 use std::path::Path;
 
+use controller_client::checkpoint::{BOOTSTRAP, Checkpoint};
+use internal_records::MetadataRecord;
 use metadata::MetadataVersion;
 use metadata::controller::Bootstrap;
 use metadata::features::METADATA_VERSION;
-use metadata_link::checkpoint::{BOOTSTRAP, Checkpoint};
 use quorum::{ControlRecord, SnapshotId};
-use records::MetadataRecord;
 use runtime::Disk;
 use types::CLUSTER_METADATA;
 

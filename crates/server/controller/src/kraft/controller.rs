@@ -4,9 +4,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use machine::{Decision, Ledger, Now};
+use internal_records::MetadataRecord;
 use metadata::{Answer, ClusterImage, Command, Controller, ControllerOptions, Soft};
-use records::MetadataRecord;
+use state_machine::{Decision, Ledger, Now};
 use tokio::sync::oneshot;
 use types::{ErrorCode, LeaderEpoch, Offset};
 

@@ -6,9 +6,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use metadata_link::checkpoint::Checkpoint;
+use controller_client::checkpoint::Checkpoint;
+use internal_records::{MetadataRecord, TopicRecord};
 use quorum::{QuorumState, ReplicaKey, SnapshotId};
-use records::{MetadataRecord, TopicRecord};
 use runtime::{Clock, Random, SimulatedDisk};
 use storage::{Log, LogDirectory, LogOptions};
 use tasks::power_cuts::{self, Crashing};

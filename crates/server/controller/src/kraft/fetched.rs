@@ -39,7 +39,7 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Fetched, String> {
                 let key = record.key.unwrap_or_default();
                 facts.control.extend(ControlRecord::read(&key, value).map_err(|error| invalid(&error))?);
             } else {
-                records::metadata::decode(value).map_err(|error| invalid(&error))?;
+                internal_records::metadata::decode(value).map_err(|error| invalid(&error))?;
                 fetched.records += 1;
             }
         }

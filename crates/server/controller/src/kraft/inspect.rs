@@ -5,12 +5,12 @@ use std::io;
 use std::path::Path;
 
 use batch::BatchView;
+use internal_records::{FeatureLevelRecord, MetadataRecord};
 use metadata::ClusterImage;
 use metadata::controller::Bootstrap;
 use metadata::features::{METADATA_VERSION, supported_levels};
 use metadata::image::ResourceType;
 use quorum::{CheckpointName, Stage};
-use records::{FeatureLevelRecord, MetadataRecord};
 use runtime::Disk;
 use storage::inspect::{BatchFile, Corruption, FileKind, Found, SmallFile, base_offset, read_small, trusted_end};
 use types::{CLUSTER_METADATA, Offset, TopicPartition};

@@ -12,8 +12,8 @@ use metadata::Command;
 use metadata::controller::FenceBroker;
 use parking_lot::Mutex;
 use quorum::Input;
-use replicas::cluster::Cluster;
-use replicas::peers::LostBrokers;
+use replica_manager::cluster::Cluster;
+use replica_manager::peers::LostBrokers;
 use types::{LeaderEpoch, NodeId};
 
 use super::{ActiveController, Kraft, QuorumMessage};

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use batch::{BatchBuilder, Batches, Records};
 use bytes::Bytes;
-use metadata_link::checkpoint::{Checkpoint, Visitor, control_batch, decode_record};
+use controller_client::checkpoint::{Checkpoint, Visitor, control_batch, decode_record};
+use internal_records::MetadataRecord;
 use quorum::{
     CheckpointName, ControlRecord, EpochStart, QUORUM_STATE_FILE, QuorumState, RecoveredLog, SnapshotId, SnapshotInfo,
     Stage,
 };
-use records::MetadataRecord;
 use runtime::{Disk, Open};
 use storage::inspect::{Corruption, first_corruption};
 use storage::{Log, LogDirectory, StorageError};
@@ -164,7 +164,7 @@ impl MetadataLog {
     ) -> Result<Offset, AppendFailure> {
         let mut builder = BatchBuilder::new(self.end()).leader_epoch(epoch);
         for draft in drafts {
-            let values = draft.iter().map(|(record, version)| records::metadata::encode(record, *version));
+            let values = draft.iter().map(|(record, version)| internal_records::metadata::encode(record, *version));
             let values = values.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
             // A batch commits as a whole, so a decision that fits in one batch is never split.
             let mut needed: usize = values.iter().map(|value| value.len() + RECORD_OVERHEAD).sum();
@@ -484,7 +484,7 @@ fn note_control(record: ControlRecord, offset: Offset, facts: &mut RecoveredLog)
 
 #[cfg(test)]
 mod tests {
-    use records::NoOpRecord;
+    use internal_records::NoOpRecord;
     use runtime::Clock;
     use storage::LogOptions;
     use types::{CLUSTER_METADATA, TopicPartition, Uuid};

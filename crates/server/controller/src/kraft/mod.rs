@@ -42,8 +42,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_client::controller_link::LocalQuorum;
 use metadata::{ClusterImage, Command};
-use metadata_link::controller_link::LocalQuorum;
 use parking_lot::Mutex;
 use quorum::Input;
 use quorum::message::{LogSummary, Request, Response};
@@ -52,8 +52,8 @@ use tasks::{BoxFuture, Wakeup, Watched};
 use tokio::sync::oneshot;
 use types::{ErrorCode, NodeId, Offset, Str, Uuid};
 
-pub use metadata_link::controller_link::ActiveController;
-pub(crate) use metadata_link::controller_link::Decided;
+pub use controller_client::controller_link::ActiveController;
+pub(crate) use controller_client::controller_link::Decided;
 use slow_fsyncs::SlowFsyncs;
 use status::Status;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorum::message::{self, FetchedRecords, LogSummary, Request, Response};
 use quorum::{Destination, Input};
-use replicas::peers::{Address, LostBrokers, PeerError, Peers, Pool, Role, SOFTWARE_NAME};
+use replica_manager::peers::{Address, LostBrokers, PeerError, Peers, Pool, Role, SOFTWARE_NAME};
 use types::{ErrorCode, NodeId};
 use wire::{Api, Records};
 

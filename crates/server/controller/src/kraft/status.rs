@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use machine::Now;
 use metadata::{Changes, ClusterImage};
 use observe::{Counter, Summary};
 use parking_lot::Mutex;
 use quorum::{Quorum, RoleName, SnapshotInfo};
+use state_machine::Now;
 use types::{LeaderEpoch, NodeId, Offset, TimestampMs};
 
 use super::history::History;

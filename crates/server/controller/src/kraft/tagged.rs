@@ -1,7 +1,7 @@
 //! Adds this node's `LogSummary` to the quorum's requests, and reads the peer's from the responses.
 
 use quorum::message::LogSummary;
-use replicas::peers::{Connection, PeerError};
+use replica_manager::peers::{Connection, PeerError};
 use wire::{Api, Request};
 
 /// A message that can carry a summary.

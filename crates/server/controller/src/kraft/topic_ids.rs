@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use records::MetadataRecord;
+use internal_records::MetadataRecord;
 use storage::{Log, LogDirectory};
 use types::{NodeId, Uuid};
 

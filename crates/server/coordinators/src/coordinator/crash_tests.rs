@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use groups::{CommitOffsets, CommitPartition, CommitTopic, GroupOptions};
 use parking_lot::Mutex;
-use replicas::partition::{Durability, Partitions};
+use replica_manager::partition::{Durability, Partitions};
 use runtime::{Clock, SimulatedDisk};
 use storage::{LogDirectory, LogOptions};
 use tasks::executor::{Executor, Owner};

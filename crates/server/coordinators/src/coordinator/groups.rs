@@ -11,9 +11,9 @@ use groups::{
     Answer, Command, GroupCoordinator, GroupOptions, GroupRecord, Producer, ShareAnswer, ShareCommand, Soft, Tally,
     Topics,
 };
-use machine::limits::{self, Limit, Rejections};
-use machine::{Now, Ticket};
 use observe::Counter;
+use state_machine::limits::{self, Limit, Rejections};
+use state_machine::{Now, Ticket};
 use storage::Origin;
 use types::ErrorCode;
 

@@ -17,10 +17,10 @@ use std::time::Duration;
 use batch::{Batches, Compression};
 use conditions::Condition;
 use conditions::table::queues::COORDINATOR_FAILING;
-use machine::{DRIVER, Decision, Now, Ticket, limits};
 use parking_lot::{Mutex, MutexGuard};
-use replicas::partition::{Partition, Term, Unacknowledged};
+use replica_manager::partition::{Partition, Term, Unacknowledged};
 use runtime::Clock;
+use state_machine::{DRIVER, Decision, Now, Ticket, limits};
 use tokio::sync::{Notify, oneshot};
 use types::{Backoff, ErrorCode, LeaderEpoch, Offset};
 

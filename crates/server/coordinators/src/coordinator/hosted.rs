@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use batch::{BatchError, Compression};
 use bytes::Bytes;
-use machine::limits::{Limit, Rejections};
-use machine::{Ledger, Now, Ticket};
 use observe::Summary;
+use state_machine::limits::{Limit, Rejections};
+use state_machine::{Ledger, Now, Ticket};
 use storage::{Origin, VerificationGuard};
 use types::{ErrorCode, Offset};
 
@@ -99,7 +99,7 @@ pub trait Hosted:
     fn log_events(_soft: &mut Self::Soft, _counts: &Self::Counts, _now: Duration) {}
 
     /// Carries out an order: a side effect that the ledger requests once its records are committed. See
-    /// `machine::DRIVER`.
+    /// `state_machine::DRIVER`.
     fn carry_out(host: &Arc<Host<Self>>, order: Self::Answer);
 }
 

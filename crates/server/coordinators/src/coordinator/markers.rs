@@ -19,14 +19,14 @@ use std::time::Duration;
 use batch::{BatchBuilder, EndTransactionMarker};
 use conditions::Condition;
 use conditions::table::queues::TRANSACTION_MARKERS_FAILING;
+use controller_client::live_config::is_enabled;
 use groups::{Answer as GroupAnswer, Command as GroupCommand};
-use machine::Total;
-use metadata_link::live_config::is_enabled;
 use parking_lot::Mutex;
-use replicas::cluster::Cluster;
-use replicas::partition::{Partition, Partitions, Unacknowledged};
-use replicas::peers::BrokerClient;
+use replica_manager::cluster::Cluster;
+use replica_manager::partition::{Partition, Partitions, Unacknowledged};
+use replica_manager::peers::BrokerClient;
 use runtime::Clock;
+use state_machine::Total;
 use storage::Origin;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
@@ -390,7 +390,7 @@ impl MarkerWriter {
                     Written::Appended(partition, records)
                 }
                 // The partition has rejected the transaction's records too, so there is nothing to end.
-                Err(replicas::partition::AppendError::Mirrored(_)) => Written::Refused(ErrorCode::None),
+                Err(replica_manager::partition::AppendError::Mirrored(_)) => Written::Refused(ErrorCode::None),
                 Err(error) => Written::Refused(error.code()),
             }
         };

@@ -32,7 +32,7 @@ pub use hosted::Terms;
 pub use markers::{Marker, MarkerWriter, Written};
 pub use options::{group_options, share_coordinator_options, transaction_options};
 pub use persister::Persister;
-pub use replicas::coordinator_key::partition_of;
+pub use replica_manager::coordinator_key::partition_of;
 pub use topics::ClusterTopics;
 
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ use ::transactions::{TransactionCoordinator, TransactionState};
 use conditions::Condition;
 use metadata::ClusterImage;
 use parking_lot::RwLock;
-use replicas::partition::{Partition, Term};
+use replica_manager::partition::{Partition, Term};
 use runtime::Clock;
 use tokio::sync::Notify;
 use types::ErrorCode;
@@ -195,7 +195,7 @@ impl GroupCoordinators {
         &self,
         names: &[Str],
         settings: &config::Settings,
-        live: &metadata_link::live_config::LiveConfig,
+        live: &controller_client::live_config::LiveConfig,
         image: &ClusterImage,
     ) {
         let mut updated = self.options.read().clone();

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use batch::Codec;
 use config::Settings;
+use controller_client::live_config::{LiveConfig, set_for};
 use groups::{Assignor, ConsumerOptions, GroupOptions, MigrationPolicy, ShareOptions, StreamsOptions};
 use metadata::{ClusterImage, ConfigResource};
-use metadata_link::live_config::{LiveConfig, set_for};
 use shares::coordinator::CoordinatorOptions;
 use transactions::TransactionOptions;
 use types::Str;

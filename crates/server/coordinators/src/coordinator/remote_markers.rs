@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use replicas::peers::BrokerClient;
+use replica_manager::peers::BrokerClient;
 use types::{ErrorCode, NodeId};
 use wire::WriteTxnMarkersRequest;
 use wire::write_txn_markers_request::{Marker as WireMarker, Topic};

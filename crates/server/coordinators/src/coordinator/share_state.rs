@@ -5,12 +5,12 @@ use std::sync::Arc;
 use batch::{BatchBuilder, BatchError, Codec, Compression, Records};
 use bytes::Bytes;
 use groups::DeletedTopic;
-use machine::limits::{self, Limit, Rejections};
-use machine::{Now, Ticket};
 use observe::Counter;
 use shares::coordinator::{
     Answer, Command, CoordinatorOptions, Operation, ShareCoordinator, ShareKey, ShareState, ShareStateRecord, Soft,
 };
+use state_machine::limits::{self, Limit, Rejections};
+use state_machine::{Now, Ticket};
 use storage::Origin;
 use types::{ErrorCode, Offset};
 

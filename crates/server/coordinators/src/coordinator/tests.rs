@@ -6,9 +6,9 @@ use std::sync::{Arc, LazyLock};
 use batch::ProduceRules;
 use config::Settings;
 use groups::{DeletedTopic, GroupOptions};
-use replicas::cluster::Cluster;
-use replicas::partition::{Durability, Partition, PartitionContext, Partitions, SyncTurns, Term, TopicRules};
-use replicas::peers::{BrokerClient, Peers, Tcp};
+use replica_manager::cluster::Cluster;
+use replica_manager::partition::{Durability, Partition, PartitionContext, Partitions, SyncTurns, Term, TopicRules};
+use replica_manager::peers::{BrokerClient, Peers, Tcp};
 use replication::LeaderView;
 use runtime::{Clock, Disk, SimulatedDisk};
 use storage::{Log, LogDirectory, LogOptions};
@@ -400,7 +400,7 @@ async fn group_follows_the_limit_of_its_topic_after_compression_and_loads_again(
 
         assert_eq!(commit_within(70).await, ErrorCode::InvalidCommitOffsetSize, "{codec}");
         let noted = world.groups.counted().rejections.take().remove(0);
-        assert_eq!((noted.limit, &noted.subject), (&machine::limits::GROUP_RECORDS, &group));
+        assert_eq!((noted.limit, &noted.subject), (&state_machine::limits::GROUP_RECORDS, &group));
 
         assert_eq!(commit_within(1_000).await.is_none(), codec != batch::Codec::None, "{codec}");
         assert_eq!(commit_within(noted.needed).await, ErrorCode::None, "{codec}");
@@ -426,6 +426,6 @@ async fn transaction_follows_the_limit_of_its_topic() {
 
     assert_eq!(add_within(2_000).await, Answer::Done(ErrorCode::PolicyViolation));
     let noted = world.transactions.counted().rejections.take().remove(0);
-    assert_eq!(noted.limit, &machine::limits::TRANSACTION_RECORDS);
+    assert_eq!(noted.limit, &state_machine::limits::TRANSACTION_RECORDS);
     assert_eq!(add_within(noted.needed).await, Answer::Done(ErrorCode::None));
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use batch::{BatchBuilder, BatchError, BatchView, Compression, Records};
 use bytes::Bytes;
-use machine::limits::{self, Limit, Rejections};
-use machine::{Now, Ticket};
+use state_machine::limits::{self, Limit, Rejections};
+use state_machine::{Now, Ticket};
 use storage::Origin;
 use transactions::{Answer, Command, Soft, TransactionCoordinator, TransactionOptions, TransactionRecord};
 use types::ErrorCode;

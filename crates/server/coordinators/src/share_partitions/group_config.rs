@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use config::{IsolationLevel, OffsetReset};
+use controller_client::live_config::{LiveConfig, set_for};
 use metadata::features::SHARE_VERSION;
 use metadata::{ClusterImage, ConfigResource};
-use metadata_link::live_config::{LiveConfig, set_for};
-use replicas::partition::Isolation;
+use replica_manager::partition::Isolation;
 use shares::partition::Options;
 use types::{Offset, Str, TimestampMs};
 

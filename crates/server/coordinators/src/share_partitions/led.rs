@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use machine::{Now, Share};
 use parking_lot::{Mutex, MutexGuard};
-use replicas::partition::{Isolation, Partition, ReadData, Waiters};
+use replica_manager::partition::{Isolation, Partition, ReadData, Waiters};
 use shares::coordinator::{DeletedRecords, ShareKey};
 use shares::partition::{AcknowledgeError, Acknowledgements, Acquire, Acquired, Owner, SharePartition};
+use state_machine::{Now, Share};
 use tasks::Watched;
 use tokio::sync::Notify;
 use types::{ErrorCode, LeaderEpoch, Offset};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use replicas::partition::Isolation;
-use replicas::peers::BrokerClient;
+use replica_manager::partition::Isolation;
+use replica_manager::peers::BrokerClient;
 use types::{NO_EPOCH, NodeId, Offset, Str, Uuid};
 use wire::ListOffsetsRequest;
 use wire::list_offsets_request::{Partition, Topic};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use observe::{Counter, Page, SmallSummary, Summary};
 use parking_lot::Mutex;
-use replicas::metrics::{Delayed, ShareCounts};
+use replica_manager::metrics::{Delayed, ShareCounts};
 use shares::partition::{AcknowledgeType, Acknowledgements, Acquired};
 use types::{Str, Uuid};
 

@@ -31,14 +31,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use config::Settings;
-use machine::{Now, Share, Total};
-use metadata_link::topic_client::TopicClient;
+use controller_client::topic_client::TopicClient;
 use parking_lot::Mutex;
-use replicas::cluster::Cluster;
-use replicas::memory::WorkScheduler;
-use replicas::partition::{Partition, Partitions};
+use replica_manager::cluster::Cluster;
+use replica_manager::memory::WorkScheduler;
+use replica_manager::partition::{Partition, Partitions};
 use runtime::Clock;
 use shares::coordinator::ShareKey;
+use state_machine::{Now, Share, Total};
 use tasks::Group;
 use tokio::sync::Semaphore;
 use types::{ErrorCode, Str};
@@ -117,10 +117,10 @@ impl SharePartitions {
     /// Takes memory for a session or a partition.
     fn reserve(&self, bytes: usize) -> Option<Share> {
         let reserved = self.fixed_bytes.share(bytes);
-        if self.fixed_bytes.get() <= machine::for_newcomers(self.max_bytes) {
+        if self.fixed_bytes.get() <= state_machine::for_newcomers(self.max_bytes) {
             return Some(reserved);
         }
-        self.parts.persister.coordinators.counted().rejections.note(&machine::limits::SHARE_MEMORY);
+        self.parts.persister.coordinators.counted().rejections.note(&state_machine::limits::SHARE_MEMORY);
         None
     }
 

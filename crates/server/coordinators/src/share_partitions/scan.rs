@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use batch::{BatchView, HEADER_LENGTH, Header};
 use bytes::Bytes;
-use replicas::partition::{Isolation, Partition, Read, ReadData, ReadError, ReadRequest};
+use replica_manager::partition::{Isolation, Partition, Read, ReadData, ReadError, ReadRequest};
 use runtime::FileSlice;
 use shares::partition::{Acquired, LogBatch, LogRead};
 use storage::{Gaps, Verified};
@@ -283,7 +283,7 @@ mod tests {
     use std::time::Duration;
 
     use batch::BatchBuilder;
-    use replicas::partition::Durability;
+    use replica_manager::partition::Durability;
     use replication::LeaderView;
     use runtime::{Clock, Disk};
     use storage::{LogDirectory, LogOptions, Origin};

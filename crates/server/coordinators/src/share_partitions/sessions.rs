@@ -6,10 +6,10 @@ use std::collections::btree_map::Entry;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
-use machine::Share;
 use parking_lot::Mutex;
-use replicas::partition::{Partition, Waiters};
+use replica_manager::partition::{Partition, Waiters};
 use shares::partition::Owner;
+use state_machine::Share;
 use types::{ErrorCode, Str, Uuid};
 
 use super::group_config::GroupConfig;

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use batch::Header;
-use replicas::partition::{Isolation, Partition};
+use replica_manager::partition::{Isolation, Partition};
 use shares::coordinator::{LogEpoch, ShareState};
 use storage::EpochStart;
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, Offset};

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use replicas::peers::BrokerClient;
+use replica_manager::peers::BrokerClient;
 use shares::DeliveryState;
 use shares::coordinator::ShareKey;
 use types::{NodeId, Str};

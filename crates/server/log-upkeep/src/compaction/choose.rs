@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use conditions::Raiser;
 use conditions::table::logs::COMPACTION_FAILED;
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 use storage::{Cleanable, Log, LogDirectory};
 use types::{Backoff, SharedSort, TopicPartition};
 

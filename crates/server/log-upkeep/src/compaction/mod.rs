@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use metadata::ClusterImage;
 use parking_lot::Mutex;
-use replicas::partition::Partition;
-use replicas::peers::BrokerClient;
+use replica_manager::partition::Partition;
+use replica_manager::peers::BrokerClient;
 use storage::{Cleaned, StorageError};
 use tasks::Group;
 use tokio::sync::mpsc;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use replicas::partition::Durability;
+use replica_manager::partition::Durability;
 use storage::CleanerOptions;
 
 use super::Compaction;

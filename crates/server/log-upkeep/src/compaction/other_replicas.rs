@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use replicas::partition::{Awaited, Partition};
-use replicas::peers::PeerError;
+use replica_manager::partition::{Awaited, Partition};
+use replica_manager::peers::PeerError;
 use types::{NodeId, Offset, canary};
 use wire::ReplicaQuery;
 

@@ -19,9 +19,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use config::key;
-use metadata_link::controller_link::ControllerLink;
+use controller_client::controller_link::ControllerLink;
 use parking_lot::Mutex;
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 use storage::{Move, MoveProgress, StorageError};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;

@@ -9,8 +9,8 @@ use conditions::table::nodes::CONTROLLER_FAILING;
 use metadata::controller::{AssignReplicasToDirs, DirectoryAssignment, MAX_ASSIGNMENTS, TopicAssignment};
 use metadata::image::Partition as Registration;
 use metadata::{Answer, Command};
-use replicas::directories::Directories;
-use replicas::partition::Partition;
+use replica_manager::directories::Directories;
+use replica_manager::partition::Partition;
 use types::{Backoff, NodeId, Uuid};
 
 use super::Moves;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use batch::{BatchView, Batches};
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 use storage::{Gaps, Verified};
 use types::{NodeId, Offset};
 

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use replicas::partition::{LaterStart, LogStart, Partition};
-use replicas::peers::PeerError;
+use replica_manager::partition::{LaterStart, LogStart, Partition};
+use replica_manager::peers::PeerError;
 use storage::Gaps;
 use tokio::sync::Notify;
 use types::Backoff;

@@ -12,8 +12,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use replicas::partition::{Partition, gaps};
-use replicas::peers::BrokerClient;
+use replica_manager::partition::{Partition, gaps};
+use replica_manager::peers::BrokerClient;
 use storage::{GapLimits, Gaps, Log, LogDirectory, ScanFile, StorageError, Verified};
 use tasks::Group;
 use types::{Offset, TopicPartition};

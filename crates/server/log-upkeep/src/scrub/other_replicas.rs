@@ -3,8 +3,8 @@
 
 use std::ops::Range;
 
-use replicas::partition::Partition;
-use replicas::peers::{BrokerClient, PeerError};
+use replica_manager::partition::Partition;
+use replica_manager::peers::{BrokerClient, PeerError};
 use storage::{GapLimits, GapVerdict, Gaps};
 use types::{ErrorCode, NodeId, Offset};
 use wire::{ReplicaQuery, ReplicaReport};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 use storage::{Gaps, Log, Patches, ScanFile, StorageError, Verified};
 use types::{Backoff, NodeId, Offset, Uuid, canary};
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 use storage::{Checked, GapLimits, GapVerdict, Gaps, ScanFile};
 use types::{Offset, SharedSort};
 

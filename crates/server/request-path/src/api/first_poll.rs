@@ -15,7 +15,7 @@ use std::task::Poll;
 
 use net::Reply;
 use pin_project_lite::pin_project;
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 
 use super::serve::{NotStarted, Undecoded};
 use crate::request::{Context, Outcome, Session};

@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use broker_state::node::Node;
-use machine::limits;
 use net::{Answer, Reply};
 use observe::RateLimitedLog;
 use pin_project_lite::pin_project;
-use replicas::memory::ELEMENT_BYTES;
+use replica_manager::memory::ELEMENT_BYTES;
+use state_machine::limits;
 use wire::{Api, DecodeError, Message, Reader};
 
 use crate::request::{Context, Finish, Outcome, Session};

@@ -18,8 +18,8 @@ use broker_state::authorization::Audit;
 use broker_state::node::Node;
 use foldhash::HashMap;
 use metadata::image::QuotaKey;
-use replicas::partition::Topic;
-use replicas::quotas::{Quota, client};
+use replica_manager::partition::Topic;
+use replica_manager::quotas::{Quota, client};
 use security::Operation;
 use types::{Str, Uuid};
 

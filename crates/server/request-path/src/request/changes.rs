@@ -8,11 +8,11 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use activity_reports::changes::{Change, kind, outcome};
 use broker_state::node::Node;
 use config::key;
 use parking_lot::Mutex;
 use security::{Operation, Resource};
-use traffic::changes::{Change, kind, outcome};
 use types::{CHANGE_HISTORY, ErrorCode};
 use wire::Api;
 

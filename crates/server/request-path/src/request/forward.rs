@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use metadata_link::controller_link::Routed;
+use controller_client::controller_link::Routed;
 use observe::RateLimitedLog;
 use security::Principal;
 use types::{ErrorCode, NO_OFFSET, Offset};

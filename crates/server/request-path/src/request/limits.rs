@@ -2,9 +2,9 @@
 
 use batch::{BatchError, DecompressionLimit};
 use broker_state::node::Node;
-use machine::limits::{self, Bound};
 use metadata::{Answer, Refusal};
-use replicas::partition::AppendError;
+use replica_manager::partition::AppendError;
+use state_machine::limits::{self, Bound};
 use storage::StorageError;
 use types::ErrorCode;
 

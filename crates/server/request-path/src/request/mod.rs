@@ -116,7 +116,8 @@ impl Context {
 
     /// Whether a Vltava node has sent the request on its own behalf. Without an authorizer, this trusts the client.
     pub fn is_from_node(&self) -> bool {
-        let claims_to_be_node = self.session.software() == Some(replicas::peers::SOFTWARE_NAME) && !self.is_forwarded();
+        let claims_to_be_node =
+            self.session.software() == Some(replica_manager::peers::SOFTWARE_NAME) && !self.is_forwarded();
         let inter_broker = &self.node.settings.listeners().inter_broker_name;
         let is_listener_of_nodes = self.session.is_for_controllers() || self.session.listener() == inter_broker;
         claims_to_be_node && is_listener_of_nodes && self.would_allow(Operation::ClusterAction, Resource::CLUSTER)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use metadata::image::QuotaKey;
-use replicas::quotas::{Client, client};
+use replica_manager::quotas::{Client, client};
 use types::ErrorCode;
 use wire::Message;
 

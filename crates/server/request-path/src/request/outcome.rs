@@ -6,7 +6,7 @@ use std::time::Duration;
 use metadata::image::QuotaKey;
 use net::{Answer, Segment, Segments};
 use observe::RateLimitedLog;
-use replicas::metrics::Answered;
+use replica_manager::metrics::Answered;
 use runtime::FileSlice;
 use wire::{Api, EncodeError, Message, Piece, Writer};
 
@@ -199,7 +199,7 @@ impl Finish {
     #[cold]
     fn close_unencodable(&self, error: &EncodeError, version: i16) -> Answer {
         if matches!(error, EncodeError::OverLimit(_)) {
-            self.node.surveyed.rejections.note(&machine::limits::RESPONSE_SIZE);
+            self.node.surveyed.rejections.note(&state_machine::limits::RESPONSE_SIZE);
         }
 
         static LINE: RateLimitedLog = RateLimitedLog::new();

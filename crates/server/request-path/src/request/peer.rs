@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use controller::kraft::Presence;
 use parking_lot::Mutex;
-use replicas::fetch_sessions::ReplicaSession;
+use replica_manager::fetch_sessions::ReplicaSession;
 use types::NodeId;
 
 /// The state of a connection that has sent a request with ClusterAction.

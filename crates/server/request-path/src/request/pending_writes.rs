@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use foldhash::HashSet;
-use replicas::partition::{Partition, Precedence};
+use replica_manager::partition::{Partition, Precedence};
 
 /// An idle connection keeps the list's memory for this many partitions.
 const KEPT_CAPACITY: usize = 128;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use activity_reports::changes::Caller;
 use arc_swap::ArcSwapOption;
 use broker_state::activity::{ClientUsage, Connected, Registration, shortened};
 use broker_state::authentication::{Authentication, ListenerSecurity};
@@ -12,14 +13,13 @@ use broker_state::node::Node;
 use coordinators::share_partitions::ConnectionSessions;
 use net::ConnectionInfo;
 use parking_lot::Mutex;
-use replicas::fetch_sessions::KeptConsumer;
-use replicas::metrics::{Introduced, Software};
-use replicas::partition::{Partition, Precedence};
+use replica_manager::fetch_sessions::KeptConsumer;
+use replica_manager::metrics::{Introduced, Software};
+use replica_manager::partition::{Partition, Precedence};
 use security::{DecisionCache, Principal};
 use tasks::Alarm;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
-use traffic::changes::Caller;
 use wire::describe_activity_response::Client;
 
 use super::cache::ConnectionCache;
@@ -255,7 +255,7 @@ impl Session {
 
     /// True for `vltava-client`.
     pub fn is_own_client(&self) -> bool {
-        self.software() == Some(replicas::peers::CLIENT_SOFTWARE_NAME)
+        self.software() == Some(replica_manager::peers::CLIENT_SOFTWARE_NAME)
     }
 
     /// True for librdkafka and its bindings.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use broker_state::activity::{Connected, Counts, Identity, Meter};
-use replicas::partition::{Partition, Topic};
+use replica_manager::partition::{Partition, Topic};
 use types::Uuid;
 
 use super::Context;
@@ -24,7 +24,7 @@ impl Context {
     }
 
     pub(crate) fn count_fetched(&self, topic: &Topic, bytes: u64) {
-        if bytes > 0 && self.client_id() == traffic::CONSOLE_CLIENT_ID {
+        if bytes > 0 && self.client_id() == activity_reports::CONSOLE_CLIENT_ID {
             topic.counts().console_bytes_out.add(bytes);
         }
         self.count(topic.id(), Counts { fetched_bytes: bytes, has_fetched: true, ..Counts::default() });
@@ -32,7 +32,7 @@ impl Context {
 
     /// Counts fetched bytes by partition. The console is no consumer.
     pub(crate) fn count_served(&self, topic: &Topic, served: impl Iterator<Item = (i32, usize)>) {
-        if self.client_id() == traffic::CONSOLE_CLIENT_ID {
+        if self.client_id() == activity_reports::CONSOLE_CLIENT_ID {
             return;
         }
         let replicas = topic.replicas();

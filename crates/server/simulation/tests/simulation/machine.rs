@@ -7,10 +7,10 @@ use broker::parts::{Assembled, Process, assemble, listener_security};
 use broker::{ServerOptions, StartError};
 use broker_state::node::Node;
 use config::Settings;
+use controller_client::format::Format;
 use log_upkeep::compaction::compact_one;
-use metadata_link::format::Format;
 use parking_lot::Mutex;
-use replicas::memory::Memory;
+use replica_manager::memory::Memory;
 use runtime::{Clock, Random, SimulatedDisk};
 use simulation::{Dialer, Ports};
 use tasks::executor::{Executor, Owner};
@@ -38,7 +38,7 @@ pub(super) struct Machine {
     pub(super) owner: Owner,
     executor: Executor,
     network: Network,
-    bucket: store::Simulated,
+    bucket: bucket_client::Simulated,
     settings: Settings,
     seed: u64,
     run: Option<Run>,
@@ -66,7 +66,7 @@ impl Machine {
         clock: Clock,
         executor: Executor,
         network: Network,
-        bucket: store::Simulated,
+        bucket: bucket_client::Simulated,
     ) -> Machine {
         let (seed, settings) = (shape.seed ^ (id as u64 - 1) << 48, shape.settings_of(id));
         let simulated = SimulatedDisk::new(seed);

@@ -25,7 +25,7 @@ use std::time::Duration;
 use batch::BatchBuilder;
 use bytes::Bytes;
 use metadata::image::Partition as Registration;
-use replicas::partition::{Partition, Precedence, ProduceFrom};
+use replica_manager::partition::{Partition, Precedence, ProduceFrom};
 use runtime::{Fault, Random};
 use types::{ErrorCode, NodeId};
 use wire::{

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use config::Settings;
-use replicas::peers::{Address, Dialed, PeerError, Role, Transport};
+use replica_manager::peers::{Address, Dialed, PeerError, Role, Transport};
 use simulation::Dialer;
 use tasks::BoxFuture;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_state::node::Node;
-use metadata_link::format::Format;
+use controller_client::format::Format;
 use parking_lot::Mutex;
 use runtime::{Clock, Random};
 use simulation::BEGINNING_MS;
@@ -45,7 +45,7 @@ pub(super) struct World {
     pub(super) executor: Executor,
     pub(super) network: Network,
     /// The object store of the nodes that have `vltava.store.url`.
-    pub(super) bucket: store::Simulated,
+    pub(super) bucket: bucket_client::Simulated,
     pub(super) history: SharedHistory,
     pub(super) staff: Staff,
     pub(super) random: Random,
@@ -83,7 +83,7 @@ impl World {
         let network = Network::new(links, history.clone(), shape.brokers.clone());
         network.set_breaks(shape.breaks);
         history.lock().has_store = shape.settings.iter().any(|(key, _)| *key == "vltava.store.url");
-        let bucket = store::Simulated::new(seed, tasks::sleep);
+        let bucket = bucket_client::Simulated::new(seed, tasks::sleep);
         let machine = |id| {
             Machine::new(id, shape, Clock::manual(BEGINNING_MS), executor.clone(), network.clone(), bucket.clone())
         };

@@ -3,7 +3,7 @@
 //! offsets.
 
 use batch::{Header, TimestampType};
-use handover::{Outcome, Ticket};
+use thread_handover::{Outcome, Ticket};
 use types::{LeaderEpoch, NO_TIMESTAMP, Offset};
 
 use super::group::Source;

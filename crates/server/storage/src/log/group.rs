@@ -29,7 +29,7 @@ const MAX_QUEUED_BATCHES: usize = 512;
 const FEW_BATCHES: usize = 8;
 
 /// The batches of the next write to the active segment.
-pub(super) type WriteQueue = handover::WriteQueue<PendingBatch, StorageError>;
+pub(super) type WriteQueue = thread_handover::WriteQueue<PendingBatch, StorageError>;
 
 /// A batch that has its offsets and is in the producer state, but not in the segment.
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use handover::Offsets;
+use thread_handover::Offsets;
 use types::{Offset, canary};
 
 use super::tail::Tail;
@@ -12,17 +12,17 @@ use crate::segment::Segment;
 
 /// The current state, as published to readers.
 #[derive(Debug)]
-pub(crate) struct Published(handover::Published<(LogState, Transactions)>);
+pub(crate) struct Published(thread_handover::Published<(LogState, Transactions)>);
 
 impl Published {
     pub(crate) fn new(state: LogState, transactions: Transactions) -> Published {
         let offsets = state.offsets();
-        Published(handover::Published::new((state, transactions), offsets))
+        Published(thread_handover::Published::new((state, transactions), offsets))
     }
 
     /// Gives lock-free access to each offset.
     #[inline]
-    pub(super) fn offsets(&self) -> &handover::Published<(LogState, Transactions)> {
+    pub(super) fn offsets(&self) -> &thread_handover::Published<(LogState, Transactions)> {
         &self.0
     }
 

@@ -32,7 +32,7 @@ pub(crate) fn routes() -> Vec<Route> {
 struct List {
     brokers: Vec<Row>,
     busiest: Vec<Busy>,
-    balancer: Option<planner::balancer::Status>,
+    balancer: Option<reassignment::balancer::Status>,
 }
 
 #[derive(Serialize)]
@@ -79,7 +79,7 @@ async fn list(context: Context) -> Outcome {
     });
     // One broker has nothing to balance.
     let has_peers = survey.cluster.nodes.len() > 1;
-    let balancer = if has_peers { planner::balancer::status(&context.admin()).await? } else { None };
+    let balancer = if has_peers { reassignment::balancer::status(&context.admin()).await? } else { None };
     context.page("Brokers", &List { brokers: brokers.collect(), busiest: busiest.collect(), balancer })
 }
 
@@ -87,12 +87,12 @@ async fn switch_balancer(context: Context) -> Outcome {
     let drained = context.form().get("end_drain").to_owned();
     if !drained.is_empty() {
         let id: i32 = drained.parse().map_err(|_| Error::invalid("A broker's id is a number."))?;
-        planner::balancer::set_draining(&context.admin(), &[id], false).await?;
+        reassignment::balancer::set_draining(&context.admin(), &[id], false).await?;
         return context.redirect("brokers", "The drain has ended, and the broker can get replicas again.");
     }
 
     let is_enabled = context.form().is_checked("enable");
-    planner::balancer::set_enabled(&context.admin(), is_enabled).await?;
+    reassignment::balancer::set_enabled(&context.admin(), is_enabled).await?;
     let done = if is_enabled { "The balancer is on." } else { "The balancer is off, and cancels its moves." };
     context.redirect("brokers", done)
 }

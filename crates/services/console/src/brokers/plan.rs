@@ -5,9 +5,9 @@ use std::num::NonZeroUsize;
 
 use health::finding::{Finding, Severity};
 use health::snapshot::{Partition, Snapshot};
-use planner::placement::{Placement, drained, explain, planner_input, skip_offline, stuck};
-use planner::plan::{self, Move};
-use planner::run::{in_progress, spare_leaderless};
+use reassignment::placement::{Placement, drained, explain, planner_input, skip_offline, stuck};
+use reassignment::plan::{self, Move};
+use reassignment::run::{in_progress, spare_leaderless};
 
 use crate::frame::{Error, Form, fmt};
 

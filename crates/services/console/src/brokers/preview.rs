@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use askama::Template;
 use health::snapshot::{Parts, Snapshot};
 use parking_lot::Mutex;
-use planner::placement::Placement;
-use planner::plan::Move;
-use planner::run::{Throttle, in_progress, loads, targets};
+use reassignment::placement::Placement;
+use reassignment::plan::Move;
+use reassignment::run::{Throttle, in_progress, loads, targets};
 use serde::Serialize;
 use vltava_client::{AdminError, ErrorCode, TopicPartition};
 
@@ -154,7 +154,7 @@ async fn preview(context: &Context, goal: Goal, mut form: Form) -> Outcome {
     let clients = [context.admin(), context.second_admin()?];
     let mut snapshot = Snapshot::read_layout_with(clients.each_ref(), goal.topic(), STYLE).await?;
     if goal != Goal::Cancel {
-        planner::rates::read(&clients[0], &mut snapshot, context.now_ms()).await;
+        reassignment::rates::read(&clients[0], &mut snapshot, context.now_ms()).await;
     }
     let planned = make_plan(&goal, snapshot, &mut form).await?;
     let page = Page::new(context, goal, planned, form);

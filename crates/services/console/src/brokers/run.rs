@@ -6,8 +6,8 @@ use futures_util::FutureExt;
 use health::finding::some_of;
 use health::snapshot::{Liveness, Snapshot};
 use parking_lot::Mutex;
-use planner::plan::Move;
-use planner::run::{self, Observer, Progress, Throttle};
+use reassignment::plan::Move;
+use reassignment::run::{self, Observer, Progress, Throttle};
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 use vltava_client::{Admin, AdminConfig, AdminError};
@@ -114,7 +114,7 @@ impl Job {
         if self.goal == Goal::Cancel {
             // First, or the balancer would start the moves again. If that fails, the other moves are still cancelled.
             let ended = end_drains(admin, &self.snapshot).await;
-            if let Some(warning) = planner::balancer::warning_for_cancel(admin).await {
+            if let Some(warning) = reassignment::balancer::warning_for_cancel(admin).await {
                 runs.warn(&warning);
             }
             let spared = run::spare_leaderless(&self.snapshot, &mut run::in_progress(&self.snapshot));
@@ -129,11 +129,12 @@ impl Job {
         let mut for_balancer = None;
         if let Goal::Drain(id) = self.goal
             && self.snapshot.brokers.get(&id).is_some_and(|it| it.liveness != Liveness::Unlisted)
-            && let Some(balancer) = Some(planner::balancer::status_for_drain(admin).await?).filter(|it| it.is_working())
+            && let Some(balancer) =
+                Some(reassignment::balancer::status_for_drain(admin).await?).filter(|it| it.is_working())
         {
             // The balancer continues the drain if this node stops.
             if !self.has_placement && self.rate == Some(balancer.bytes_per_second) {
-                if let Some(it) = planner::placement::too_full_for_balancer(&self.snapshot, &[id]) {
+                if let Some(it) = reassignment::placement::too_full_for_balancer(&self.snapshot, &[id]) {
                     return Err(AdminError::Invalid(format!("{}: {}; {}", it.problem, it.cause, it.remedy)).into());
                 }
                 return hand_over(admin, runs, id).await;
@@ -159,7 +160,7 @@ impl Job {
         let offline = now.select(|it| it.replicas.contains(&id) && it.leader.is_none());
         match &now.select(|it| it.replicas.contains(&id) && !moved.contains_key(&it.key))[..] {
             [] => Ok(()),
-            left if left == offline => Err(AdminError::Invalid(planner::placement::offline_text(left)).into()),
+            left if left == offline => Err(AdminError::Invalid(reassignment::placement::offline_text(left)).into()),
             added => Err(AdminError::Invalid(format!(
                 "broker {id} has received replicas since the preview: {}",
                 some_of(added)
@@ -171,9 +172,9 @@ impl Job {
 
 /// Ends the balancer's unfinished drains. A broker that is empty stays drained.
 async fn end_drains(admin: &Admin, snapshot: &Snapshot) -> Result<(), AdminError> {
-    let mut ids = planner::balancer::status_for_drain(admin).await?.draining;
+    let mut ids = reassignment::balancer::status_for_drain(admin).await?.draining;
     ids.retain(|id| snapshot.partitions.iter().any(|it| it.replicas.contains(id)));
-    if ids.is_empty() { Ok(()) } else { planner::balancer::set_draining(admin, &ids, false).await }
+    if ids.is_empty() { Ok(()) } else { reassignment::balancer::set_draining(admin, &ids, false).await }
 }
 
 /// Lets the balancer drain a broker. The run is done only when the broker is empty, because the user may then stop it.
@@ -183,8 +184,8 @@ async fn hand_over(admin: &Admin, runs: &Runs, id: i32) -> Result<(), run::Error
         (status.moves, status.work) = ((done, total), (done as u64, total as u64));
     };
     let warn = |text: &str| runs.warn(text);
-    if !planner::balancer::drain(admin, &[id], &show, &warn).await? {
-        return Err(AdminError::Invalid(planner::balancer::DRAIN_ENDED.to_owned()).into());
+    if !reassignment::balancer::drain(admin, &[id], &show, &warn).await? {
+        return Err(AdminError::Invalid(reassignment::balancer::DRAIN_ENDED.to_owned()).into());
     }
     runs.status.lock().problem = None;
     Ok(())

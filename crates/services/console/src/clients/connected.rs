@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use activity::clients::{self, Client};
+use activity_reports::{ClientQuery, Query, Report};
 use askama::Template;
 use serde::Serialize;
-use traffic::{ClientQuery, Query, Report};
 use types::SharedSort;
 use vltava_client::DescribeActivityRequest;
 

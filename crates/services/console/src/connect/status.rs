@@ -295,8 +295,8 @@ async fn show_from_worker(context: &Context) -> Outcome {
     let topics: Vec<String> = items(&topics.unwrap_or_default()[name]["topics"]).iter().map(text).collect();
     let config = masker(&worker, &connector.class).await.mask_all(&config);
     let subject = match connector.is_sink() {
-        true => traffic::Subject::Group(connector.group.clone()),
-        false => traffic::Subject::Connector(name.to_owned()),
+        true => activity_reports::Subject::Group(connector.group.clone()),
+        false => activity_reports::Subject::Connector(name.to_owned()),
     };
     let linked = topics.iter().chain(&connector.configured.dead_letters).cloned().collect();
     let (findings, lag, graphs, pages) = tokio::join!(

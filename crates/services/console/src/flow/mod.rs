@@ -9,9 +9,9 @@ mod recent;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use activity_reports::{ClientRate, GroupLag, Query, Selection};
 use askama::Template;
 use serde::Serialize;
-use traffic::{ClientRate, GroupLag, Query, Selection};
 use types::SharedSort;
 use wire::DescribeActivityRequest;
 
@@ -104,7 +104,7 @@ impl Peer {
 
     /// A producer, or the source connector that it belongs to.
     fn of_writer(client_id: &str, principal: &str, connectors: &[Connector], link: String) -> Peer {
-        let name = traffic::source_connector(client_id);
+        let name = activity_reports::source_connector(client_id);
         let connector = connectors.iter().find(|it| Some(&*it.name) == name);
         connector.map_or_else(|| Peer::of_client("Producer", client_id, principal, link), Peer::of_connector)
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use activity::topics::User;
-use traffic::ClientRate;
+use activity_reports::ClientRate;
 
 use super::{MAX_PEERS, MIRROR_CLIENT, Peer, Topic};
 use crate::connect::Connector;
@@ -12,7 +12,7 @@ use crate::topics::last_use::Uses;
 use crate::topics::members::Members;
 
 /// How long a client stays in the flow after its last use of a topic.
-const SHOWN_FOR_MS: i64 = traffic::DAY_MS;
+const SHOWN_FOR_MS: i64 = activity_reports::DAY_MS;
 /// After this time without a use, a client's box says when it was last seen.
 const IDLE_MS: i64 = 60_000;
 

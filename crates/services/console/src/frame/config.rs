@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use ::config::service::console::KEYS;
 use access::{HttpSettings, Service};
+use http_server::{ConfigError, Properties};
 use security::sasl::Mechanism;
 use vltava_client::{AdminConfig, ClientConfig, SecurityProtocol};
-use vltava_http::{ConfigError, Properties};
 
 use super::oidc;
 use crate::records::MaskingRules;
@@ -155,7 +155,7 @@ fn client(keys: &Properties) -> Result<ClientConfig, ConfigError> {
         _ => {}
     }
     if client.client_id.is_empty() {
-        client.client_id = traffic::CONSOLE_CLIENT_ID.to_owned();
+        client.client_id = activity_reports::CONSOLE_CLIENT_ID.to_owned();
     }
     Ok(client)
 }
@@ -226,7 +226,7 @@ pub(crate) fn invalid(key: &str, value: &str, expected: &str) -> ConfigError {
 
 #[cfg(test)]
 mod tests {
-    use vltava_http::ServerConfig;
+    use http_server::ServerConfig;
 
     use super::*;
 

@@ -13,12 +13,12 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use http_server::{Body, json_response};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 use vltava_client::{Admin, AdminConfig, ClientConfig};
-use vltava_http::{Body, json_response};
 
 use super::config::ConsoleConfig;
 use super::request::{CONNECT_SCOPE, Visit};

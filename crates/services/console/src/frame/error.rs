@@ -2,8 +2,8 @@
 
 use axum::http::StatusCode;
 use axum::response::Response;
+use http_server::HttpError;
 use vltava_client::{AdminError, ConnectError, ConnectFailure, ErrorCode, RequestError};
-use vltava_http::HttpError;
 
 /// What a handler returns. The router renders an error as a page or as JSON.
 pub(crate) type Outcome = Result<Response, Error>;

@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use vltava_http::json_response;
+use http_server::json_response;
 
 use super::config::Login;
 use super::request::{FLASH_COOKIE, Visit};

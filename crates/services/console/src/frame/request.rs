@@ -49,7 +49,7 @@ impl Visit {
             connect_url,
             link: Link::parse(path, parts.uri.query().unwrap_or_default()),
             is_get: matches!(parts.method, Method::GET | Method::HEAD),
-            address: vltava_http::client_address(&parts.extensions).unwrap_or(IpAddr::from([0; 4])),
+            address: http_server::client_address(&parts.extensions).unwrap_or(IpAddr::from([0; 4])),
             section,
             headers: parts.headers.clone(),
             shared,

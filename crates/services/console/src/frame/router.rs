@@ -9,8 +9,8 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use axum::routing::{MethodFilter, get, on};
 use futures_util::future::BoxFuture;
+use http_server::{Body, Listener};
 use runtime::Clock;
-use vltava_http::{Body, Listener};
 
 use super::attempts::Attempts;
 use super::config::{ConsoleConfig, Login};
@@ -232,7 +232,7 @@ async fn read(parts: Parts, body: axum::body::Body) -> Result<Body, Error> {
 fn check_source(visit: &Visit) -> Result<(), Error> {
     // Without a login, no cookie stops a site that points its own host name at this address (DNS rebinding).
     if visit.shared.config.login == Login::None {
-        vltava_http::check_host(&visit.headers, &visit.shared.config.http.server)?;
+        http_server::check_host(&visit.headers, &visit.shared.config.http.server)?;
     }
     let is_foreign = matches!(visit.header("sec-fetch-site"), "cross-site" | "same-site");
     let follows_link = visit.is_get && visit.header("sec-fetch-dest") == "document";

@@ -82,7 +82,7 @@ impl RestClient {
             let name = capitalized(self.name);
             return Err(Error::invalid(format!("{name}'s REST API cannot address a name that is empty, `.` or `..`.")));
         }
-        let path: String = segments.iter().map(|it| format!("/{}", vltava_http::encode_segment(it))).collect();
+        let path: String = segments.iter().map(|it| format!("/{}", http_server::encode_segment(it))).collect();
         let url = format!("{}{path}{}{query}", self.url, if query.is_empty() { "" } else { "?" });
         let timeout = if method == Method::GET { self.timeout } else { CHANGE_TIMEOUT };
         let mut request = self.http.request(method, url).timeout(timeout);
@@ -148,6 +148,6 @@ fn connect_client(config: &ConsoleConfig) -> Result<reqwest::Client, String> {
     let mut urls = config.connect_url.iter().chain(further).chain(&config.tables_url);
     let tls = urls
         .any(|url| url.starts_with("https:"))
-        .then(|| vltava_http::peer_tls(&config.trust, http_client::system_roots));
+        .then(|| http_server::peer_tls(&config.trust, http_client::system_roots));
     http_client::Builder::new(tls.transpose().map_err(|error| error.0)?).build().map_err(|error| error.to_string())
 }

@@ -9,7 +9,7 @@ use serde::{Serialize, Serializer};
 pub(crate) fn segment(name: impl AsRef<str>) -> String {
     let name = name.as_ref();
     let is_marked = matches!(name, "" | "." | "..") || name.starts_with('~');
-    format!("{}{}", if is_marked { "~" } else { "" }, vltava_http::encode_segment(name))
+    format!("{}{}", if is_marked { "~" } else { "" }, http_server::encode_segment(name))
 }
 
 /// The name in a segment that is already percent-decoded.

@@ -4,8 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use activity_reports::{GroupLag, Query};
 use serde::Serialize;
-use traffic::{GroupLag, Query};
 use types::SharedSort;
 
 use super::lag::{self, Lag, Listed};

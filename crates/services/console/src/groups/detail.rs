@@ -70,7 +70,7 @@ pub(super) async fn offsets(context: Context) -> Outcome {
         positions,
         dead_letter_topic,
         Findings::of(&context, conditions::Subject { group: Some(id.clone()), ..Default::default() }),
-        history::graphs(&context, traffic::Subject::Group(id.clone())),
+        history::graphs(&context, activity_reports::Subject::Group(id.clone())),
         Trend::of_groups(&context, vec![id.clone()]),
     );
 

@@ -126,7 +126,7 @@ impl Lag {
 
     /// Whether a record has waited for too long.
     pub(crate) fn is_behind(&self) -> bool {
-        self.ms >= Some(traffic::GroupLag::BEHIND_MS)
+        self.ms >= Some(activity_reports::GroupLag::BEHIND_MS)
     }
 
     pub(crate) fn records_text(&self) -> String {

@@ -1,7 +1,7 @@
 //! Whether the lag of a group grows, from the last ten minutes of its coordinator's history.
 
+use activity_reports::{Axis, GraphQuery, Query, Subject};
 use serde::Serialize;
-use traffic::{Axis, GraphQuery, Query, Subject};
 
 use super::lag::Lag;
 use crate::frame::Context;

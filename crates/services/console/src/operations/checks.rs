@@ -41,8 +41,8 @@ struct Node {
 
 pub(super) async fn health(context: Context) -> Outcome {
     let (mut findings, snapshot) = health::checks::examine(&context.admin(), STYLE).await?;
-    planner::placement::offer_drains(&mut findings, &snapshot);
-    planner::balancer::explain_findings(&context.admin(), &mut findings).await;
+    reassignment::placement::offer_drains(&mut findings, &snapshot);
+    reassignment::balancer::explain_findings(&context.admin(), &mut findings).await;
     let findings = Findings::by_cause(&context, findings).await;
     let (brokers, partitions) = (snapshot.brokers.len(), snapshot.partitions.len());
     let is_healthy = !findings.has_error();

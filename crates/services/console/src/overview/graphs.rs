@@ -1,7 +1,7 @@
 //! The graphs of brokers: their samples on one time axis.
 
+use activity_reports::Query;
 use serde::Serialize;
-use traffic::Query;
 use vltava_client::DescribeActivityRequest;
 use vltava_client::describe_activity_response::Sample;
 
@@ -166,7 +166,8 @@ mod tests {
     #[test]
     fn the_sparse_samples_of_earlier_hours_leave_no_gaps() {
         let samples = samples((13..24).rev().map(|index| index * 300).chain((0..=360).rev().map(|index| index * 10)));
-        let line = History::new(vec![(1, &samples)], NOW_MS, 10_000, traffic::DAY_MS).sum(|it| it.bytes_in_per_sec);
+        let line =
+            History::new(vec![(1, &samples)], NOW_MS, 10_000, activity_reports::DAY_MS).sum(|it| it.bytes_in_per_sec);
         assert_eq!(line, [Some(10.0); 23]);
     }
 }

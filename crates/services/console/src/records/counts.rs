@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use askama::Template;
 use futures_util::StreamExt;
-use selection::{Column, Fields};
+use record_filter::{Column, Fields};
 use serde::Serialize;
 use tokio::time::Instant;
 use types::SharedSort;

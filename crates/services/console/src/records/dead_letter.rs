@@ -1,6 +1,6 @@
 //! What the headers of a dead letter say, whether a share group or Connect has written it.
 
-use selection::Filter;
+use record_filter::Filter;
 use serde::Serialize;
 use types::TopicPartition;
 use vltava_client::{ConsumerRecord, IsolationLevel};

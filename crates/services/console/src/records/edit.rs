@@ -47,7 +47,7 @@ pub(super) async fn show(context: Context) -> Outcome {
 
 /// Text that a browser sends back unchanged.
 fn editable(bytes: &[u8]) -> Option<&str> {
-    selection::content::printable(bytes).ok().filter(|text| !text.contains('\r'))
+    record_filter::content::printable(bytes).ok().filter(|text| !text.contains('\r'))
 }
 
 /// The JSON of a payload in the registry's format, if it can be encoded again without loss. The form gets its schema.

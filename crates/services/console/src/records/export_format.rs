@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use formats::wire::SchemaId;
-use selection::content::{self, as_json as json_bytes};
-use selection::{Column, Fields, csv, time};
+use record_filter::content::{self, as_json as json_bytes};
+use record_filter::{Column, Fields, csv, time};
 use serde_json::{Value, json};
 use vltava_client::{ConsumerRecord, TimestampType};
 

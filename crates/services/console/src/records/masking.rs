@@ -9,9 +9,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use formats::data::json::{MAX_DEPTH, Scanner, Syntax};
+use http_server::{ConfigError, Properties};
 use types::SharedSort;
 use vltava_client::ConsumerRecord;
-use vltava_http::{ConfigError, Properties};
 
 use super::decode::{Decoding, MAX_JSON_BYTES, Origin};
 use crate::frame::config::{invalid, list};

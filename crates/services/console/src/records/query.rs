@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use selection::{Filter, time};
+use record_filter::{Filter, time};
 use types::Offset;
 use vltava_client::IsolationLevel;
 

@@ -10,7 +10,7 @@ use super::reader::Masks;
 use crate::connect::RecordMasker;
 use crate::frame::{Context, Error};
 
-pub(crate) async fn query_masks(context: &Context, admin: &Admin) -> Result<::query::Masks, Error> {
+pub(crate) async fn query_masks(context: &Context, admin: &Admin) -> Result<topic_sql::Masks, Error> {
     mask_scope::learn(context).await;
     let scope = Scope::of(context, "");
     let secrets = RecordMasker::new(context);
@@ -24,7 +24,7 @@ pub(crate) async fn query_masks(context: &Context, admin: &Admin) -> Result<::qu
     }))
 }
 
-impl ::query::Mask for Masks {
+impl topic_sql::Mask for Masks {
     fn apply<'a>(&'a mut self, record: &'a mut ConsumerRecord) -> LocalBoxFuture<'a, bool> {
         Box::pin(Masks::apply(self, record))
     }

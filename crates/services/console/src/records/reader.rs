@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-pub(crate) use selection::reader::size;
-pub(super) use selection::reader::{
+pub(crate) use record_filter::reader::size;
+pub(super) use record_filter::reader::{
     EMPTY_RESPONSE_BACKOFF, Event, MAX_DECOMPRESSED_BYTES, MAX_EMPTY_RESPONSES, MAX_HEADERS,
 };
 use types::Offset;
@@ -30,14 +30,14 @@ impl Masks {
 }
 
 pub(super) struct Reader {
-    ranges: selection::reader::Reader,
+    ranges: record_filter::reader::Reader,
     masks: Masks,
     /// Whether a secret was hidden in any record so far.
     pub(super) has_masked: bool,
 }
 
 impl Reader {
-    pub(super) fn new(ranges: selection::reader::Reader, masks: Masks) -> Reader {
+    pub(super) fn new(ranges: record_filter::reader::Reader, masks: Masks) -> Reader {
         Reader { ranges, masks, has_masked: false }
     }
 

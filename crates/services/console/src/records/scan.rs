@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use selection::Filter;
+use record_filter::Filter;
 use tokio::time::Instant;
 use types::Offset;
 use vltava_client::ConsumerRecord;

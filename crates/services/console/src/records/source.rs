@@ -92,7 +92,7 @@ impl Source {
     pub(super) fn reader(&self) -> Reader {
         let decoding = || Decoding::new(self.registry.clone(), Default::default());
         let fields = self.view.scope.clone().map(|scope| Masker::new(scope, self.admin.clone(), decoding()));
-        let ranges = selection::reader::Reader::new(self.admin.clone(), self.topic.clone(), self.isolation);
+        let ranges = record_filter::reader::Reader::new(self.admin.clone(), self.topic.clone(), self.isolation);
         Reader::new(ranges, Masks { secrets: self.masker.clone(), fields })
     }
 

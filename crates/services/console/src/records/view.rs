@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use selection::Column;
+use record_filter::Column;
 
 use super::decoders::{Choice, DECODERS};
 use super::mask_scope::Scope;

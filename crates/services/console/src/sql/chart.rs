@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use selection::WrittenTime;
+use record_filter::WrittenTime;
 
 use super::{Cell, ResultTable};
 use crate::frame::chart::Chart;

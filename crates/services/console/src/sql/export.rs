@@ -6,8 +6,8 @@ use axum::body::Body;
 use axum::http::header;
 use axum::response::IntoResponse;
 use futures_util::{StreamExt, stream};
-use query::{Event, Task};
 use tokio::sync::mpsc;
+use topic_sql::{Event, Task};
 
 use super::run::{self, Running};
 use crate::frame::{Context, Error, Outcome};
@@ -84,15 +84,15 @@ async fn write(
     let started = tokio::time::Instant::now();
     let mut chunk = String::new();
     if is_csv {
-        let names: Vec<String> = columns.iter().map(|name| selection::csv::guarded(name).0).collect();
-        chunk = format!("{}{}\r\n", selection::csv::BYTE_ORDER_MARK, names.join(","));
+        let names: Vec<String> = columns.iter().map(|name| record_filter::csv::guarded(name).0).collect();
+        chunk = format!("{}{}\r\n", record_filter::csv::BYTE_ORDER_MARK, names.join(","));
     }
     while let Some(event) = running.next().await? {
         match &event {
             Event::Row(values) if is_csv => {
                 chunk += &(values.iter().map(|value| value.csv(true).0).collect::<Vec<_>>().join(",") + "\r\n")
             }
-            Event::Row(values) => chunk += &(query::json_object(columns.iter().zip(values)) + "\n"),
+            Event::Row(values) => chunk += &(topic_sql::json_object(columns.iter().zip(values)) + "\n"),
             _ => check(&event, accepts_warnings)?,
         }
         // Even an empty chunk keeps the connection from timing out.

@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use askama::Template;
-use query::{Column, Event, Task, Value};
 use serde::Serialize;
 use tokio::time::Instant;
+use topic_sql::{Column, Event, Task, Value};
 
 use self::chart::Picture;
 use self::run::Running;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use query::{Cluster, ErrorKind, Event, Limits, Options, Point, Run, Task};
 use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use topic_sql::{Cluster, ErrorKind, Event, Limits, Options, Point, Run, Task};
 
 use crate::frame::{Context, Error, Form};
 use crate::records;
@@ -21,7 +21,7 @@ const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 /// Reads the form, and records its errors in it.
 pub(super) fn options(form: &mut Form, time_limit: Duration) -> Options {
     let [from, to] = ["from", "to"].map(|field| {
-        let time_ms = selection::time::parse(form.get(field));
+        let time_ms = record_filter::time::parse(form.get(field));
         if time_ms.is_none() && !form.get(field).is_empty() {
             form.reject(field, "Enter an age such as 15m, or a time in UTC such as 2026-01-31 12:00.");
         }
@@ -66,7 +66,7 @@ impl Running {
         tokio::select! {
             event = run.next() => event.map_err(explain),
             () = tokio::time::sleep_until(self.deadline) => {
-                Err(explain(query::Error { kind: ErrorKind::Time, message: "it has reached its time limit".to_owned() }))
+                Err(explain(topic_sql::Error { kind: ErrorKind::Time, message: "it has reached its time limit".to_owned() }))
             }
             () = self.ended.cancelled() => Err(Error::unavailable("The session has ended.")),
         }
@@ -85,7 +85,7 @@ impl Drop for Running {
     }
 }
 
-fn explain(error: query::Error) -> Error {
+fn explain(error: topic_sql::Error) -> Error {
     let sentence = format!("The query failed: {error}{}", if error.message.ends_with('?') { "" } else { "." });
     match error.kind {
         ErrorKind::Denied => Error::forbidden(sentence),

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use activity::topics::{IN_USE_MS, TopicUsage, Use, span};
+use activity_reports::Query;
+use activity_reports::usage::UsageQuery;
 use serde::Serialize;
-use traffic::Query;
-use traffic::usage::UsageQuery;
 
 use crate::findings::capitalized;
 use crate::frame::Context;
@@ -101,7 +101,7 @@ impl LastUse {
 
 #[cfg(test)]
 mod tests {
-    use traffic::DAY_MS;
+    use activity_reports::DAY_MS;
 
     use super::*;
 

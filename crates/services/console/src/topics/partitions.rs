@@ -90,7 +90,7 @@ pub(super) async fn show(context: Context) -> Outcome {
         usage::gather(&context, selection),
         admin.describe_configs([ConfigResource::topic(name)], DescribeConfigs::default()),
         Findings::of(&context, conditions::Subject { topic: Some(name.to_owned()), ..Default::default() }),
-        history::graphs(&context, traffic::Subject::Topic(name.to_owned())),
+        history::graphs(&context, activity_reports::Subject::Topic(name.to_owned())),
         Uses::with_clients(&context, vec![name.to_owned()]),
         Owners::visible(&admin),
     );

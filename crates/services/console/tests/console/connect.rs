@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
+use http_server::encode_segment;
 use serde_json::Value;
 use testkit::{Client, ClosedPort, TestBroker, committed_values, eventually_eq, wait_until};
 use vltava_connect::{Mode, Plugins, Worker, WorkerConfig};
-use vltava_http::encode_segment;
 
 use crate::support::{self, Browser, MARKUP};
 

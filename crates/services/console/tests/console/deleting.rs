@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use http_server::encode_segment;
 use serde_json::json;
 use testkit::{Client, TestBroker, eventually_eq, wait_until};
 use vltava_client::{Admin, AdminConfig, CommittedOffset, ErrorCode, TopicPartition};
-use vltava_http::encode_segment;
 use wire::{ApiVersionsRequest, ConsumerGroupHeartbeatRequest, DescribeActivityRequest, MetadataRequest};
 
 use crate::support::{self, MARKUP, admin, create_topic, open};

@@ -3,8 +3,8 @@
 use console::RouteKind;
 use formats::client::{Client, ClientOptions, Credentials, Definition};
 use formats::schema::SchemaType;
-use registry::{Registry, RegistryConfig};
 use reqwest::{Method, RequestBuilder};
+use schema_registry::{Registry, RegistryConfig};
 use testkit::{TestBroker, wait_until};
 use vltava_client::{Admin, AdminConfig, CommittedOffset, TopicPartition};
 use vltava_connect::{Mode, Plugins, Worker, WorkerConfig};

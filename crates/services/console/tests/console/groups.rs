@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use http_server::{Operation, encode_segment};
 use serde_json::{Value, json};
 use testkit::{Client, TestBroker, TestCluster, eventually, eventually_eq, wait_until};
 use vltava_client::{
     Admin, AdminConfig, ClientConfig, CommittedOffset, Consumer, ConsumerConfig, GroupProtocol, NewTopic, Producer,
     ProducerConfig, ProducerRecord, ShareConsumer, ShareConsumerConfig, TopicPartition,
 };
-use vltava_http::{Operation, encode_segment};
 use wire::streams_group_heartbeat_request::{Subtopology, Topology};
 
 use crate::support::{self, Browser, MARKUP, admin, create_topic};

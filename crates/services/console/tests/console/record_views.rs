@@ -55,7 +55,7 @@ async fn chosen_decoders_apply_to_lists_searches_and_exports() {
         (uploaded.header("location").split_once("value_as=").unwrap().1, "0a020807", r#"{"total":{"cents":7}}"#),
     ] {
         produce_hex(&browser, hex).await;
-        let query = format!("value_as={decoder}&value={}", vltava_http::encode_segment(text));
+        let query = format!("value_as={decoder}&value={}", http_server::encode_segment(text));
         assert_eq!(browser.json(&format!("/records/t?{query}")).await["rows"][0]["value"]["text"], text);
         let export = browser.html(&format!("/records/t/export?{query}")).await;
         assert!(export.contains(text) && serde_json::from_str::<Value>(&export).is_ok(), "{export}");

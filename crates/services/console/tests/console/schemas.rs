@@ -2,7 +2,7 @@
 
 use formats::client::{Client, ClientOptions, Definition};
 use formats::schema::SchemaType;
-use registry::{Registry, RegistryConfig};
+use schema_registry::{Registry, RegistryConfig};
 use serde_json::{Value, json};
 use testkit::TestBroker;
 
@@ -50,7 +50,7 @@ async fn subjects_are_listed_compared_and_checked() {
     }
     assert_eq!(browser.json("/schemas?q=TOPIC&page=2").await["subjects"].as_array().unwrap().len(), 5);
 
-    let subject = format!("/schemas/{}", vltava_http::encode_segment(MARKUP));
+    let subject = format!("/schemas/{}", http_server::encode_segment(MARKUP));
     let pages = ["", "?version=1", "/diff", "/check"].map(|page| format!("{subject}{page}"));
     for path in pages.iter().map(String::as_str).chain(["/schemas", "/schema-ids/1"]) {
         let html = browser.html(path).await;

@@ -1,10 +1,10 @@
 //! The pages of SCRAM users, ACLs and quotas.
 #![allow(clippy::unwrap_used, reason = "a helper fails its test by panicking")]
 
+use http_server::encode_segment;
 use serde_json::{Value, json};
 use testkit::{TestBroker, eventually_eq};
 use vltava_client::{Admin, AdminConfig};
-use vltava_http::encode_segment;
 
 use crate::support::{self, Browser, MARKUP};
 

@@ -2,7 +2,7 @@
 
 use connect_api::{Decimal, ErrorKind, Field, Logical, Struct, json};
 use formats::client::{Client, ClientOptions, Definition};
-use registry::{Registry, RegistryConfig};
+use schema_registry::{Registry, RegistryConfig};
 use testkit::TestBroker;
 
 use super::*;

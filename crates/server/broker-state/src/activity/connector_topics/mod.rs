@@ -11,7 +11,7 @@ use std::sync::Arc;
 use batch::{Batches, Records};
 use metadata::ClusterImage;
 use parking_lot::Mutex;
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 use types::{Offset, TimestampMs, Uuid};
 
 use self::state::{ConnectState, is_of_connect};

@@ -1,7 +1,7 @@
 //! Changes of features, and of the cluster's nodes.
 
+use activity_reports::changes::kind;
 use request_path::request::{Context, PendingChanges};
-use traffic::changes::kind;
 use wire::{
     AddRaftVoterRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
     UpdateFeaturesRequest,

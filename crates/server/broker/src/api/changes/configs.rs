@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use activity_reports::changes::{Change, kind};
 use metadata::ConfigResource;
 use metadata::controller::ConfigOperation;
 use metadata::image::ResourceType;
 use request_path::request::{Context, PendingChanges};
-use traffic::changes::{Change, kind};
 use types::Str;
 use wire::{AlterConfigsRequest, IncrementalAlterConfigsRequest};
 

@@ -1,9 +1,9 @@
 //! Deletions of groups and offsets, and the offsets of share groups. OffsetCommit is in `request-path`.
 
+use activity_reports::changes::{Change, kind};
 use request_path::api::groups::offset_changes::committed_offset;
 use request_path::request::{Context, PendingChanges, partition_key};
 use security::{Operation, Resource};
-use traffic::changes::{Change, kind};
 use types::CONSUMER_OFFSETS;
 use wire::{AlterShareGroupOffsetsRequest, DeleteGroupsRequest, DeleteShareGroupOffsetsRequest, OffsetDeleteRequest};
 

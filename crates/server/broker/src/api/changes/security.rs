@@ -1,9 +1,9 @@
 //! Changes of ACLs, SCRAM credentials and quotas. Of a credential, only the mechanism and the iterations are recorded.
 
+use activity_reports::changes::{Change, kind};
 use metadata::image::{QuotaEntity, ScramKey};
 use request_path::request::{Context, PendingChanges};
 use security::{Granted, PatternType, Permission, ResourceType};
-use traffic::changes::{Change, kind};
 use types::{ErrorCode, Str};
 use wire::{AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreateAclsRequest, DeleteAclsRequest};
 

@@ -1,7 +1,7 @@
 //! Changes of delegation tokens. Each names the token's owner, and has the token's id but never its HMAC.
 
+use activity_reports::changes::kind;
 use request_path::request::{Context, PendingChanges};
-use traffic::changes::kind;
 use types::{ErrorCode, TimestampMs};
 use wire::{CreateDelegationTokenRequest, ExpireDelegationTokenRequest, RenewDelegationTokenRequest};
 

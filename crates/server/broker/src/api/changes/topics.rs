@@ -1,9 +1,9 @@
 //! Changes of topics, their partitions and their records.
 
+use activity_reports::changes::{Change, kind};
 use metadata::ConfigResource;
 use request_path::request::{Context, PendingChanges, partition_key};
 use security::{Operation, Resource};
-use traffic::changes::{Change, kind};
 use wire::create_topics_request::Topic as NewTopic;
 use wire::{
     AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, CreatePartitionsRequest, CreateTopicsRequest,

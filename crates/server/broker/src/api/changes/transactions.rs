@@ -3,8 +3,8 @@
 //! A tool terminates a transaction with the same request as a producer that starts, so both are recorded if they find
 //! an open one.
 
+use activity_reports::changes::kind;
 use request_path::request::{Context, PendingChanges};
-use traffic::changes::kind;
 use transactions::TransactionState;
 use types::TRANSACTION_STATE;
 use wire::InitProducerIdRequest;

@@ -8,7 +8,7 @@
 //! may name the cluster and node that it expects, and any other node returns REBOOTSTRAP_REQUIRED (KIP-1242).
 //! Authorization: none, except for the probes and reports between nodes (`probe.rs`, `fitness.rs`).
 
-use replicas::peers::{CLIENT_SOFTWARE_NAME, SOFTWARE_NAME};
+use replica_manager::peers::{CLIENT_SOFTWARE_NAME, SOFTWARE_NAME};
 use request_path::request::Context;
 use types::ErrorCode;
 use wire::api_versions_response::{ApiKey as Range, FinalizedFeature, SupportedFeature};

@@ -2,7 +2,7 @@
 //!
 //! Authorization: ClusterAction on the cluster.
 
-use replicas::peers::Role;
+use replica_manager::peers::Role;
 use request_path::request::Context;
 use types::ErrorCode;
 use wire::{ApiVersionsRequest, ApiVersionsResponse, ProbeResponse};

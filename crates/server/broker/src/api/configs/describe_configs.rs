@@ -8,11 +8,11 @@
 
 use broker_state::telemetry::Subscription;
 use config::{Resolved, Scope, Settings};
+use controller_client::live_config::{LiveConfig, set_for};
 use metadata::ConfigResource;
 use metadata::image::ResourceType;
 use metadata::state::lineage::Lineage;
-use metadata_link::live_config::{LiveConfig, set_for};
-use replicas::memory::ELEMENT_BYTES;
+use replica_manager::memory::ELEMENT_BYTES;
 use request_path::request::Context;
 use security::Operation;
 use types::{ErrorCode, Str};
@@ -35,7 +35,7 @@ pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) ->
     let results = resources.into_iter().map(|asked| {
         let described = match room {
             0 => {
-                context.node.surveyed.rejections.note(&machine::limits::WORK_MEMORY);
+                context.node.surveyed.rejections.note(&state_machine::limits::WORK_MEMORY);
                 Err((ErrorCode::PolicyViolation, "too many resources in one request (vltava.work.memory.bytes)".into()))
             }
             _ => describe(&context, asked, &request, &mut unset_groups, &lineage),
@@ -98,7 +98,7 @@ fn describe(
                 return Err((ErrorCode::InvalidTopicException, "invalid topic name".into()));
             }
             image.topic(&asked.resource_name).ok_or((ErrorCode::UnknownTopicOrPartition, Str::EMPTY))?;
-            let set = object_storage::topic_rules::without_implied(set_for(&image, &resource));
+            let set = remote_storage::topic_rules::without_implied(set_for(&image, &resource));
             let is_listed = |name: &&str| {
                 set.contains_key(*name) || config::find(Scope::Topic, name).is_some_and(|key| node.settings.lists(key))
             };

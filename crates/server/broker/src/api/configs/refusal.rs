@@ -3,8 +3,8 @@
 use coordinators::share_partitions::check_dead_letter_topic;
 use metadata::image::ResourceType;
 use metadata::{ConfigResource, Refusal};
-use object_storage::topic_rules::{AtStake, ends_tiering};
-use replicas::peers::SOFTWARE_NAME;
+use remote_storage::topic_rules::{AtStake, ends_tiering};
+use replica_manager::peers::SOFTWARE_NAME;
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};

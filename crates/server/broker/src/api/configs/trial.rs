@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use broker_state::authentication::ListenerSecurity;
+use controller_client::live_config::{in_file, set_for};
 use metadata::ConfigResource;
 use metadata::controller::{ConfigOperation, ResourceChanges, ResourceConfigs};
-use metadata_link::live_config::{in_file, set_for};
 use request_path::request::Context;
 use types::ErrorCode;
 

@@ -2,9 +2,9 @@
 //!
 //! Version notes: 1+ offline log directories; 2 cordoned ones.
 
+use controller_client::controller_link::report_tag;
 use metadata::controller::BrokerHeartbeat;
 use metadata::{Answer, Command};
-use metadata_link::controller_link::report_tag;
 use request_path::request::Context;
 use wire::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use groups::{Answer, Command, StreamsHeartbeat, StreamsHeartbeatAnswer, StreamsStatus, Task, TaskSets};
+use internal_records::{StreamsGroupTopologyValue, streams_group_topology_value as stored};
 use metadata::ConfigResource;
-use records::{StreamsGroupTopologyValue, streams_group_topology_value as stored};
 use request_path::api::groups::ask;
 use request_path::request::Context;
 use security::{Operation, Resource};

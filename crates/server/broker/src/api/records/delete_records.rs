@@ -10,8 +10,8 @@
 use std::sync::Arc;
 
 use broker_state::node::Node;
-use object_storage::catalog_topic::CATALOG_TOPIC;
-use replicas::partition::Partition;
+use remote_storage::catalog_topic::CATALOG_TOPIC;
+use replica_manager::partition::Partition;
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, NO_OFFSET, TopicPartition};

@@ -13,8 +13,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_storage::tier::start;
-use replicas::partition::{Isolation, Partition};
+use remote_storage::tier::start;
+use replica_manager::partition::{Isolation, Partition};
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, NO_TIMESTAMP, Offset, TimestampMs};
@@ -96,7 +96,7 @@ async fn respond(
     let found = look_up(context, &partition, &asked, replica_id, isolation).await;
     if is_follower
         && asked.wants_stored_end()
-        && let Some(stored_end) = object_storage::wal::stored_end(&partition)
+        && let Some(stored_end) = remote_storage::wal::stored_end(&partition)
     {
         let mut response = with(found);
         response.set_stored_end(stored_end);

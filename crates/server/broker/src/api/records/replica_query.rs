@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use log_upkeep::scrub::READ_BYTES;
-use object_storage::tier::evict;
-use replicas::partition::{Durability, LogStart, Partition, gaps};
+use remote_storage::tier::evict;
+use replica_manager::partition::{Durability, LogStart, Partition, gaps};
 use request_path::request::Context;
 use security::{Operation, Resource};
 use storage::{Gaps, StorageError, Verified};

@@ -109,8 +109,8 @@ fn to_entity(kind: &Str, name: Option<&Str>) -> Entity {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use records::client_quota_record::Entity as Part;
-    use records::{ClientQuotaRecord, MetadataRecord};
+    use internal_records::client_quota_record::Entity as Part;
+    use internal_records::{ClientQuotaRecord, MetadataRecord};
 
     fn image(quotas: &[&[(&str, Option<&str>)]]) -> ClusterImage {
         let mut image = ClusterImage::new();

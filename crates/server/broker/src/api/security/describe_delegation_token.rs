@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use records::DelegationTokenRecord;
+use internal_records::DelegationTokenRecord;
 use request_path::request::Context;
 use security::{Operation, Principal, Resource, ResourceType};
 use types::{ErrorCode, Str};

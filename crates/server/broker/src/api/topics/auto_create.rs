@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use broker_state::node::Node;
 use config::Settings;
+use controller_client::controller_link::Routed;
 use metadata::controller::CreateTopics;
 use metadata::{Answer, Command};
-use metadata_link::controller_link::Routed;
 use observe::RateLimitedLog;
 use request_path::request::Context;
 use types::{CHANGE_HISTORY, CONSUMER_OFFSETS, ErrorCode, SHARE_GROUP_STATE, Str, TRANSACTION_STATE};
@@ -152,7 +152,7 @@ pub(crate) fn topic(settings: &Settings, name: &str) -> Topic {
                 ("max.message.bytes", "1048588".to_owned()),
                 // A limit on the size would let one user push out the others' entries. Each user has a budget instead.
                 ("retention.bytes", "-1".to_owned()),
-                ("retention.ms", (400 * traffic::DAY_MS).to_string()),
+                ("retention.ms", (400 * activity_reports::DAY_MS).to_string()),
                 ("segment.bytes", (16 << 20).to_string()),
                 (metadata::controller::PROTECTION, "true".to_owned()),
             ],

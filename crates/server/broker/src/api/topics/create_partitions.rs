@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use metadata::controller::{CreatePartitions, MAX_PARTITIONS_PER_REQUEST, MorePartitions};
 use metadata::{Answer, Command};
-use object_storage::catalog_topic::CATALOG_TOPIC;
+use remote_storage::catalog_topic::CATALOG_TOPIC;
 use request_path::request::Mutations;
 use request_path::request::{Context, Outcome};
 use security::{Operation, Resource};

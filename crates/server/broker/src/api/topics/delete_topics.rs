@@ -8,7 +8,7 @@
 
 use metadata::controller::{DeleteTopics, TopicSelector};
 use metadata::{Answer, Command};
-use object_storage::catalog_topic::{self, CATALOG_TOPIC};
+use remote_storage::catalog_topic::{self, CATALOG_TOPIC};
 use request_path::request::Mutations;
 use request_path::request::{Context, Outcome};
 use security::{Operation, Resource};

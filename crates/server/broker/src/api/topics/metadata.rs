@@ -10,7 +10,7 @@
 
 use metadata::ClusterImage;
 use metadata::image::Topic;
-use object_storage::catalog_topic::CATALOG_TOPIC;
+use remote_storage::catalog_topic::CATALOG_TOPIC;
 use request_path::request::Mutations;
 use request_path::request::{Context, Outcome};
 use security::{Operation, Resource};

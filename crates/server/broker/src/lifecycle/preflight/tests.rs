@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use batch::{BatchBuilder, Batches, Records};
 use bytes::Bytes;
 use config::Settings;
+use controller_client::checkpoint::Checkpoint;
+use controller_client::format::Format;
+use internal_records::MetadataRecord;
 use metadata::image::feature_record;
-use metadata_link::checkpoint::Checkpoint;
-use metadata_link::format::Format;
 use quorum::SnapshotId;
-use records::MetadataRecord;
 use runtime::{Clock, Disk, Random};
 
 use crate::lifecycle::{Server, ServerOptions};
@@ -75,7 +75,7 @@ fn append(disk: &Disk, value: &[u8]) {
 }
 
 fn append_level(disk: &Disk, name: &str, level: i16) {
-    append(disk, &records::metadata::encode(&feature_record(&name.into(), level), 0).unwrap());
+    append(disk, &internal_records::metadata::encode(&feature_record(&name.into(), level), 0).unwrap());
 }
 
 fn write_future_snapshot(disk: &Disk, path: &str) {
@@ -88,7 +88,7 @@ fn logged_levels(disk: &Disk, name: &str) -> Vec<i16> {
     let log = Bytes::from(read(disk, LOG));
     let batches = Batches::new(&log).map(Result::unwrap).filter(|batch| !batch.is_control());
     let all = batches.flat_map(|batch| Records::new(&log.slice_ref(batch.bytes())).unwrap());
-    let levels = all.filter_map(|record| match records::metadata::decode(record.unwrap().value?).unwrap().0 {
+    let levels = all.filter_map(|record| match internal_records::metadata::decode(record.unwrap().value?).unwrap().0 {
         MetadataRecord::FeatureLevel(feature) if feature.name == name => Some(feature.feature_level),
         _ => None,
     });

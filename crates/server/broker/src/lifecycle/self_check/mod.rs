@@ -20,7 +20,7 @@ use broker_state::node::Node;
 use conditions::{Raiser, table};
 use controller::fitness::{Judge, Symptom};
 use metadata::ClusterImage;
-use replicas::partition::Diskless;
+use replica_manager::partition::Diskless;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::sync::oneshot::{self, error::TryRecvError};

@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use broker_state::node::Node;
-use metadata_link::live_config::is_enabled;
-use object_storage::wal::Wal;
+use controller_client::live_config::is_enabled;
+use remote_storage::wal::Wal;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::TEST_INTERVAL;

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use metadata_link::checkpoint::Checkpoint;
+use controller_client::checkpoint::Checkpoint;
 use quorum::{ControlRecord, EpochEnd, Input, LogIdentity, QuorumState, SnapshotInfo};
 use types::{LeaderEpoch, Offset};
 

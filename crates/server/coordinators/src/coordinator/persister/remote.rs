@@ -1,6 +1,6 @@
 //! Sends one operation to a share coordinator on another broker, with APIs 83 to 87.
 
-use replicas::peers::BrokerClient;
+use replica_manager::peers::BrokerClient;
 use shares::coordinator::{DeletedRecords, LogEpoch, Operation, OrderId, ShareKey, ShareState};
 use shares::{decode_batches, encode_batches};
 use types::{ErrorCode, NodeId};

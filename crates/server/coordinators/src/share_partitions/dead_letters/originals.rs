@@ -3,7 +3,7 @@
 use std::iter::Peekable;
 
 use batch::{BatchView, DecompressionLimit, Record, Records};
-use replicas::partition::{Isolation, Partition};
+use replica_manager::partition::{Isolation, Partition};
 use types::{ErrorCode, Offset};
 
 use super::DeadLetterError;

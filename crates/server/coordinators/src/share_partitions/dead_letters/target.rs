@@ -1,8 +1,8 @@
 //! The dead letter topic: which names are valid, and where a partition's letters go.
 
 use config::{Settings, TopicOptions};
+use controller_client::live_config::{LiveConfig, is_enabled, set_for};
 use metadata::{ClusterImage, ConfigResource};
-use metadata_link::live_config::{LiveConfig, is_enabled, set_for};
 use types::{InvalidTopicName, Str, Uuid};
 
 use super::DeadLetterError;

@@ -3,8 +3,8 @@
 //! A tool resets offsets with the same request as a consumer that has assigned its partitions itself: a commit from
 //! outside the group. The steady commits of such a consumer are only counted, unless they move an offset back.
 
+use activity_reports::changes::kind;
 use security::{Operation, Resource};
-use traffic::changes::kind;
 use types::{CONSUMER_OFFSETS, ErrorCode, Offset, Str, Uuid};
 use wire::{OffsetCommitRequest, OffsetCommitResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 

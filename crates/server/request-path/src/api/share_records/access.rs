@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use coordinators::share_partitions::PartitionId;
 use metadata::features::SHARE_VERSION;
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 use security::{Operation, Resource};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_NODE, NodeId, Str};
 

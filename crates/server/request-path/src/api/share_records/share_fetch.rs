@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinators::share_partitions::{Attachment, Delivery, FetchLimits, Fetched, PartitionId, ShareSession};
-use replicas::partition::{ReadData, Waiter};
+use replica_manager::partition::{ReadData, Waiter};
 use tokio::time::Instant;
 use types::ErrorCode;
 use wire::share_fetch_response::{AcquiredRecord, CurrentLeader, NodeEndpoint, Partition, Response};

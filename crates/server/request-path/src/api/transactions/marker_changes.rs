@@ -1,7 +1,7 @@
 //! The transactions that an administrator ends with WriteTxnMarkers, for the history.
 
+use activity_reports::changes::kind;
 use security::{Operation, Resource};
-use traffic::changes::kind;
 use wire::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 use crate::request::{Context, PendingChanges, partition_key};

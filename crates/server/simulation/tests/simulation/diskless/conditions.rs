@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use object_storage::wal::dismiss_loss;
-use store::Faults;
+use bucket_client::Faults;
+use remote_storage::wal::dismiss_loss;
 use tokio::time::Instant;
 use types::ErrorCode;
 use wire::DeleteTopicsRequest;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use store::Faults;
+use bucket_client::Faults;
 use types::ErrorCode;
 
 use super::DISKLESS;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use object_storage::wal::Restored;
+use remote_storage::wal::Restored;
 use runtime::Random;
 use tiering::{LOG_SUFFIX, MANIFEST_SUFFIX};
 
@@ -308,7 +308,7 @@ fn unclean_election_rebuilds_a_partition_whose_disks_were_all_replaced() {
         world.write(A, "newest");
         replicas.iter().for_each(|it| world.kill(*it));
         if replicas.len() == 3 {
-            world.invariants.forget_records(object_storage::remote::CATALOG_TOPIC, 0);
+            world.invariants.forget_records(remote_storage::remote::CATALOG_TOPIC, 0);
         }
         replicas.iter().for_each(|it| world.replace_disk(*it, &world.shape.format_of(*it)));
         replicas.iter().for_each(|it| world.restart(*it));

@@ -20,11 +20,11 @@ mod windows;
 
 use std::collections::BTreeMap;
 
+use bucket_client::Faults;
 use bytes::Bytes;
-use metadata_link::format::Format;
-use object_storage::wal::{Claim, Restore, RestoreError, Restored};
-use replicas::partition::{Diskless, Partition};
-use store::Faults;
+use controller_client::format::Format;
+use remote_storage::wal::{Claim, Restore, RestoreError, Restored};
+use replica_manager::partition::{Diskless, Partition};
 use tiering::rebuild::{Plan, Span, plan};
 use tiering::wal::{Directory, Key, Mark, ObjectId, Section, batches_in, decode_marks};
 use tiering::{MANIFEST_SUFFIX, Manifest};

@@ -1,7 +1,7 @@
 //! Who owns the bucket: restores beside a running cluster, claims, wrong URLs, and the loss of the bucket.
 
-use object_storage::wal::{Claim, ClaimError, Claimed, Restore, RestoreError, orphans, reported_losses};
-use store::Faults;
+use bucket_client::Faults;
+use remote_storage::wal::{Claim, ClaimError, Claimed, Restore, RestoreError, orphans, reported_losses};
 use tiering::{Lineage, Owner};
 use types::ErrorCode;
 
@@ -276,7 +276,7 @@ fn truncation_by_a_mistaken_restore_does_not_void_the_records_of_the_cluster_tha
     second.await_leadership(1);
     let replica = second.replica(1).unwrap();
     let cut = tiering::Cut { leader_epoch: replica.leader_epoch(), offset: 1 };
-    let name = cut.name(&replicas::partition::Tiered::of(&replica).id());
+    let name = cut.name(&replica_manager::partition::Tiered::of(&replica).id());
     drop(replica);
     let store = second.bucket.store();
     second.complete(async move { store.put(&name, Default::default()).await.unwrap() });

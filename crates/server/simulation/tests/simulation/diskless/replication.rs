@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use replicas::partition::Diskless;
-use store::Faults;
+use bucket_client::Faults;
+use replica_manager::partition::Diskless;
 use types::ErrorCode;
 
 use super::{Contents, DISKLESS, with_store};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use batch::BatchBuilder;
-use metadata_link::format::Format;
-use object_storage::wal::Restore;
-use store::Faults;
+use bucket_client::Faults;
+use controller_client::format::Format;
+use remote_storage::wal::Restore;
 use types::{ErrorCode, NodeId};
 use wire::{EndTxnRequest, InitProducerIdRequest, InitProducerIdResponse, OffsetCommitRequest, offset_commit_request};
 

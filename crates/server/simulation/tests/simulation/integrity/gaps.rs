@@ -5,7 +5,7 @@ use std::io::IoSlice;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use replicas::partition::gaps;
+use replica_manager::partition::gaps;
 use runtime::{Open, Random};
 use types::{NodeId, Offset};
 use wire::fetch_response;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use batch::Batches;
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 use storage::{Isolation, Log};
 use types::{LeaderEpoch, Offset};
 

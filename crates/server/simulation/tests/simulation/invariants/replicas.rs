@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use broker_state::node::Node;
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 use replication::Leader;
 use types::{LeaderEpoch, NodeId, Offset, Uuid};
 

@@ -17,9 +17,9 @@ use std::sync::Arc;
 
 use batch::{BatchBuilder, Batches};
 use config::Settings;
-use metadata_link::format::Format;
-use replicas::partition::Partition;
-use replicas::peers::{Address, Dialed, PeerError, Role, Transport};
+use controller_client::format::Format;
+use replica_manager::partition::Partition;
+use replica_manager::peers::{Address, Dialed, PeerError, Role, Transport};
 use runtime::Random;
 use simulation::{Dialer, FOREIGN_HOST};
 use tasks::BoxFuture;

@@ -1,7 +1,7 @@
 //! Requests for `__remote_log_metadata`, and the loss of its records.
 
 use batch::BatchBuilder;
-use object_storage::remote::CATALOG_TOPIC;
+use remote_storage::remote::CATALOG_TOPIC;
 use tiering::State;
 use types::ErrorCode;
 use wire::{CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, MetadataRequest};
@@ -130,7 +130,7 @@ fn compacted_segment_survives_an_unclean_election_of_the_catalog() {
         write(world);
         let compact = |world: &mut World| configure(world, Some(TOPIC), &[("cleanup.policy", "compact")]);
         if knows_copy {
-            world.bucket.set_faults(store::Faults::latency());
+            world.bucket.set_faults(bucket_client::Faults::latency());
             compact(world);
             let is_copying = |world: &World| {
                 let remote = world.machine(A).node().unwrap().broker().remote.clone().unwrap();
@@ -175,7 +175,7 @@ fn segment_that_the_catalog_has_lost_revives_no_key_in_a_restore() {
     let end = catalog.partition(0).unwrap().log_end();
     drop(catalog);
     world.kill(C);
-    world.bucket.set_faults(store::Faults::latency());
+    world.bucket.set_faults(bucket_client::Faults::latency());
     let old = segment_objects(world);
     // Each segment is replaced on its own, which takes one generation each.
     configure(world, Some(TOPIC), &[("cleanup.policy", "compact"), ("internal.segment.bytes", "100")]);

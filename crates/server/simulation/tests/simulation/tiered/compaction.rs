@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use replicas::partition::Tiered;
+use bucket_client::Faults;
+use replica_manager::partition::Tiered;
 use runtime::Random;
-use store::Faults;
 use tiering::{Event, Segment};
 use types::{NO_EPOCH, Uuid};
 

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use batch::BatchBuilder;
+use bucket_client::Faults;
 use runtime::Random;
 use storage::SpaceLevel;
-use store::Faults;
 use tiering::LOG_SUFFIX;
 use types::{ErrorCode, NodeId};
 

@@ -23,8 +23,8 @@ pub(super) mod scenarios;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bucket_client::Faults;
 use bytes::Bytes;
-use store::Faults;
 use tiering::{Chain, INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, Manifest, PartitionKey, Segment};
 
 use super::clients::operator;

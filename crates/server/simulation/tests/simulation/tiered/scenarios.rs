@@ -1,11 +1,11 @@
 //! Directed runs on one tiered partition.
 
 use batch::{BatchBuilder, EndTransactionMarker};
+use bucket_client::Faults;
 use bytes::Bytes;
-use object_storage::remote::{CATALOG_TOPIC, RemoteError};
-use replicas::partition::Tiered;
+use remote_storage::remote::{CATALOG_TOPIC, RemoteError};
+use replica_manager::partition::Tiered;
 use storage::{Origin, SpaceLevel};
-use store::Faults;
 use tiering::{LOG_SUFFIX, Owner};
 use types::{ErrorCode, NodeId, Offset};
 use wire::{DeleteTopicsRequest, FetchRequest, ListOffsetsRequest, fetch_request, list_offsets_request};
@@ -154,7 +154,7 @@ fn list(world: &mut World, timestamp: i64) -> Offset {
 
 fn delete_topic(world: &mut World, name: &str) {
     let (mut client, request) = (
-        world.client(object_storage::catalog_topic::ADMIN_CLIENT_ID),
+        world.client(remote_storage::catalog_topic::ADMIN_CLIENT_ID),
         DeleteTopicsRequest { topic_names: vec![name.into()], timeout_ms: 5_000, ..Default::default() },
     );
     world.complete(async move { while client.ask(5, &request).await.is_err() {} });

@@ -28,7 +28,7 @@ impl Provider {
         let tls = settings
             .issuer
             .starts_with("https:")
-            .then(|| vltava_http::peer_tls(&settings.trust, http_client::system_roots));
+            .then(|| http_server::peer_tls(&settings.trust, http_client::system_roots));
         let tls = tls.transpose().map_err(|error| unusable(error.0))?;
         let http = http_client::Builder::new(tls).timeout(TIMEOUT).build().map_err(unusable)?;
         let url = format!("{}/.well-known/openid-configuration", settings.issuer.trim_end_matches('/'));

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use ::config::service::console::KEYS;
+use http_server::{ConfigError, Properties};
 use reqwest::Url;
-use vltava_http::{ConfigError, Properties};
 
 use super::CALLBACK;
 use crate::frame::config::{get, get_or_default, invalid};

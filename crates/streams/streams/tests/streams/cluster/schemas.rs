@@ -1,6 +1,6 @@
 //! Avro, Protobuf and JSON Schema with a Schema Registry.
 
-use registry::{Registry, RegistryConfig};
+use schema_registry::{Registry, RegistryConfig};
 use serde::{Deserialize, Serialize};
 use vltava_streams::ErrorHandler;
 use vltava_streams::codec::{Codec, Field, Registered};

@@ -7,13 +7,13 @@
 
 use std::ops::Range;
 
+use activity_reports::backlog::{BacklogQuery, BacklogReport, MAX_QUERIES};
 use batch::{BatchView, Batches, Records};
 use broker_state::node::Node;
 use bytes::Bytes;
-use replicas::partition::{Isolation, Partition};
+use replica_manager::partition::{Isolation, Partition};
 use request_path::request::Context;
 use security::{Operation, Resource};
-use traffic::backlog::{BacklogQuery, BacklogReport, MAX_QUERIES};
 use types::{Offset, Uuid};
 
 use crate::lag::logs;

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use activity_reports::{Client, ClientQuery};
 use broker_state::activity::Identity;
 use request_path::request::Context;
 use security::{Operation, Resource};
-use traffic::{Client, ClientQuery};
 use types::{NO_TIMESTAMP, SharedSort, Uuid};
 
 const MAX_CLIENTS: usize = 20_000;

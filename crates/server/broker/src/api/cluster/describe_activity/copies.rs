@@ -8,12 +8,12 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
+use activity_reports::changes::kind;
 use broker_state::node::Node;
 use metadata::Refusal;
 use request_path::request::{Context, partition_key};
 use security::{Operation, Resource};
 use storage::{CopyPosition, LogDirectory, SavedCopy};
-use traffic::changes::kind;
 use types::ErrorCode;
 use wire::copy_report::Item;
 use wire::{CopyReport, CopyRequest, DescribeActivityRequest, DescribeActivityResponse};

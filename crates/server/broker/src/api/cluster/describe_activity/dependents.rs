@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use activity_reports::usage::{Dependent, UsageQuery};
 use broker_state::activity::shortened;
 use broker_state::node::Node;
 use metadata::image::Topic;
@@ -16,7 +17,6 @@ use metadata::state::StateTopic;
 use metadata::{ClusterImage, ConfigResource};
 use request_path::request::Context;
 use security::{Operation, Resource};
-use traffic::usage::{Dependent, UsageQuery};
 use types::{CONSUMER_OFFSETS, Str};
 
 /// About the memory of the dependents in one report. Further ones lose their names, which leaves few for each topic.

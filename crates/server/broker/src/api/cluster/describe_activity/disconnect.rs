@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
+use activity_reports::changes::{Change, kind};
 use broker_state::activity::shortened;
 use broker_state::node::Node;
 use metadata::image::ScramKey;
 use request_path::request::Context;
 use security::{Operation, Resource};
-use traffic::changes::{Change, kind};
 use types::ErrorCode;
 use wire::DescribeActivityResponse;
 

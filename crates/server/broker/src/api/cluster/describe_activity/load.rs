@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
+use activity_reports::balancer::{Call, DirectoryMove, Status};
+use activity_reports::load::{Load, LoadQuery, ReplicaLoad};
 use balancing::balancer::foreign_node_text;
 use broker_state::node::Node;
 use config::key;
 use controller::balancer::has_own_moves;
-use metadata_link::live_config::cluster_long;
+use controller_client::live_config::cluster_long;
 use request_path::request::Context;
 use security::{Operation, Resource};
-use traffic::balancer::{Call, DirectoryMove, Status};
-use traffic::load::{Load, LoadQuery, ReplicaLoad};
 use types::SharedSort;
 
 /// Shorter than the time for which a command waits for a broker.

@@ -4,12 +4,12 @@
 //! them, and ClusterAction for a task. Topics without Describe are omitted, and that is all a failback's query needs.
 //! Write on a topic shows which mirror makes it read-only, as a Produce request does.
 
+use activity_reports::changes::kind;
 use broker_state::activity::shortened;
 use metadata::Refusal;
 use metadata::image::mirror::settings_resource;
 use request_path::request::{Context, PendingChanges};
 use security::{Operation, Resource};
-use traffic::changes::kind;
 use types::ErrorCode;
 use wire::{
     DecodeError, DescribeActivityRequest, DescribeActivityResponse, MirrorReport, MirrorRequest, MirrorResponse,

@@ -13,7 +13,7 @@
 //! | Oldest unread records | | Read on each topic instead |
 //! | Rates of clients in their topics | One hour | The cluster, and each topic |
 //! | Clients | | The cluster, or else only the caller's own |
-//! | Users of topics (`traffic/usage/`) | 30 days, in a file | Each topic; the cluster for other principals |
+//! | Users of topics (`activity-reports/usage/`) | 30 days, in a file | Each topic; the cluster for other principals |
 //! | Changes (`broker/api/changes/`, `broker/lifecycle/history.rs`) | In `__vltava_history` | Each resource; the cluster for other principals |
 //! | Denials | 200 different ones, 10 per request | The cluster |
 //! | Elections and ISR changes | 200 events | The cluster |
@@ -45,7 +45,7 @@ mod user_passwords;
 
 use broker_state::activity::SAMPLE_INTERVAL_MS;
 use broker_state::node::Node;
-use replicas::memory::ELEMENT_BYTES;
+use replica_manager::memory::ELEMENT_BYTES;
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};

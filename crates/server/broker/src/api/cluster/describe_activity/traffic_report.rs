@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use activity_reports::{ClientRate, GraphQuery, GroupLag, Query, Report, Selection, Subject, Values};
 use broker_state::node::Node;
 use metadata::ClusterImage;
 use request_path::request::Context;
 use security::{Operation, Resource};
-use traffic::{ClientRate, GraphQuery, GroupLag, Query, Report, Selection, Subject, Values};
 use types::{SharedSort, Str, Uuid};
 use wire::DescribeActivityRequest;
 

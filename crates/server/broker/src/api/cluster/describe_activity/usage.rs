@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use activity_reports::Values;
+use activity_reports::usage::{Ledger, TopicUse, UsageHandover, UsageQuery, UsageReport, User};
 use broker_state::activity::replica_bytes;
 use metadata::image::Topic;
 use request_path::request::Context;
 use security::{Operation, Resource};
-use traffic::Values;
-use traffic::usage::{Ledger, TopicUse, UsageHandover, UsageQuery, UsageReport, User};
 use types::ErrorCode;
 
 use super::client_list::only_principal;

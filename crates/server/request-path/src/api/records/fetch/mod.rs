@@ -62,7 +62,7 @@ fn exceeds_partition_limit(context: &Context, partitions: usize) -> bool {
 fn close_connection(context: &Context) -> Outcome<FetchResponse> {
     static LINE: RateLimitedLog = RateLimitedLog::new();
 
-    context.node.surveyed.rejections.note(&machine::limits::FETCH_PARTITIONS);
+    context.node.surveyed.rejections.note(&state_machine::limits::FETCH_PARTITIONS);
     LINE.log(context.node.clock.monotonic(), |left_out| {
         let connection = context.session.id();
         tracing::info!(connection, left_out, "closed a connection: the fetch request lists more partitions than exist");

@@ -2,8 +2,8 @@
 
 use broker_state::node::Node;
 use foldhash::HashMap;
-use replicas::fetch_sessions::TopicRef;
-use replicas::partition::{Partition, Read, ReadData, ReadError};
+use replica_manager::fetch_sessions::TopicRef;
+use replica_manager::partition::{Partition, Read, ReadData, ReadError};
 use runtime::FileSlice;
 use types::{ErrorCode, LeaderEpoch, NO_NODE, NO_OFFSET, NodeId, Offset};
 use wire::fetch_response::{AbortedTransaction, Partition as PartitionResponse, Response as TopicResponse};

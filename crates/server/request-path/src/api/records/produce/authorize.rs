@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use object_storage::catalog_topic::{self, ADMIN_CLIENT_ID, CATALOG_TOPIC};
-use replicas::partition::Topic;
+use remote_storage::catalog_topic::{self, ADMIN_CLIENT_ID, CATALOG_TOPIC};
+use replica_manager::partition::Topic;
 use security::Operation;
 use smallvec::SmallVec;
 use types::ErrorCode;

@@ -14,7 +14,7 @@
 //!
 //! Two leases restrain a leader that may have been replaced:
 //!
-//! - Without the append lease, it rejects a batch that no follower must confirm (`replicas/partition/append_lease.rs`).
+//! - Without the append lease, it rejects a batch that no follower must confirm (`replica-manager/partition/append_lease.rs`).
 //! - Without the much shorter acknowledgement lease, it delays the response (`wait_for_ack_lease.rs`).
 //!
 //! Version notes: zstd needs 7; 8+ errors for single records; 10+ the current leader; 13 topics by id.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use replicas::metrics::TopicCounts;
-use replicas::partition::{AppendError, Partition, ProduceFrom, QueuedBatch, Topic};
+use replica_manager::metrics::TopicCounts;
+use replica_manager::partition::{AppendError, Partition, ProduceFrom, QueuedBatch, Topic};
 use storage::VerificationGuard;
 use types::ErrorCode;
 use wire::produce_request::TopicData;

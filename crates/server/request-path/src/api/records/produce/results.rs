@@ -2,7 +2,7 @@
 
 use batch::BatchError;
 use observe::RateLimitedLog;
-use replicas::partition::{AppendError, AppendedBatch, Partition};
+use replica_manager::partition::{AppendError, AppendedBatch, Partition};
 use storage::StorageError;
 use types::{ErrorCode, NO_OFFSET, NO_TIMESTAMP, Str, Uuid};
 use wire::produce_response::{CurrentLeader, PartitionResponse, RecordError, Response};

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use replicas::partition::{AppendError, Partition};
+use replica_manager::partition::{AppendError, Partition};
 use storage::StorageError;
 use types::ErrorCode;
 use wire::produce_response::PartitionResponse;

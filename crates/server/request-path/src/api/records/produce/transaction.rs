@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use batch::BatchView;
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 use security::{Operation, Resource};
 use storage::VerificationGuard;
 use transactions::{Partitions, Producer};

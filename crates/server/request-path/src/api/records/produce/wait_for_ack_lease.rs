@@ -1,6 +1,6 @@
 //! The last wait of a Produce response: for the leader's acknowledgement lease.
 //!
-//! While the lease holds, the controller cannot have elected another leader (`replicas/partition/ack_lease.rs`).
+//! While the lease holds, the controller cannot have elected another leader (`replica-manager/partition/ack_lease.rs`).
 //! Without it, a leader that is cut off would keep acknowledging records that its successor lacks.
 //!
 //! All partitions of a request pass in one check just before the response, so that a wait for one does not outdate the

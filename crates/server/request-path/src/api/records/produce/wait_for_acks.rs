@@ -3,11 +3,11 @@
 //! A batch waits for up to three things, in this order:
 //!
 //! 1. With `acks=all`, for the high watermark to pass it. The followers' Fetch requests move the high watermark
-//!    (`replicas/partition/replica_fetches.rs`).
+//!    (`replica-manager/partition/replica_fetches.rs`).
 //! 2. For an fsync, if `vltava.durability` or the topic requires one.
 //! 3. For the acknowledgement lease, if a replica that lacks the batch could become leader (`wait_for_ack_lease.rs`).
 //!
-//! `Partition::wait_for_isr_and_disk` in `replicas/partition/ack_conditions.rs` is the rule for the first two.
+//! `Partition::wait_for_isr_and_disk` in `replica-manager/partition/ack_conditions.rs` is the rule for the first two.
 //!
 //! An error replaces the partition's result, although the batch may stay in the log:
 //!
@@ -18,7 +18,7 @@
 
 use std::sync::Arc;
 
-use replicas::partition::{Partition, Unacknowledged};
+use replica_manager::partition::{Partition, Unacknowledged};
 use tokio::time::Instant;
 use types::ErrorCode;
 use wire::ProduceResponse;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use replicas::partition::{AppendedBatch, Partition, ProduceFrom, Unacknowledged};
+use replica_manager::partition::{AppendedBatch, Partition, ProduceFrom, Unacknowledged};
 
 use super::authorize::AuthorizedTopic;
 use super::order::{Progress, RequestOrder};

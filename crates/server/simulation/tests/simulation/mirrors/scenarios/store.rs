@@ -1,6 +1,6 @@
 //! A failback and a rejoin truncate diskless and tiered topics, on the disks and in the bucket.
 
-use replicas::partition::Diskless;
+use replica_manager::partition::Diskless;
 
 use super::rehearsals::rejoin;
 use super::*;

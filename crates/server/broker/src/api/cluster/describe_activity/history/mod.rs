@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use activity_reports::changes::{Change, ChangePage, ChangeQuery, HIDDEN, Values, kind, split_sum_key};
 use batch::{BatchView, Records};
 use config::key;
 use metadata::ConfigResource;
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 use request_path::request::Context;
 use security::{Operation, Resource};
-use traffic::changes::{Change, ChangePage, ChangeQuery, HIDDEN, Values, kind, split_sum_key};
 use types::{CHANGE_HISTORY, Offset, TimestampMs};
 
 pub(super) use self::reports::{accept, note_heartbeat, report_bytes};

@@ -8,10 +8,10 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use activity_reports::changes::{Change, Heartbeat, action, kind, outcome};
 use broker_state::activity::shortened;
 use request_path::request::Context;
 use security::{Operation, Resource};
-use traffic::changes::{Change, Heartbeat, action, kind, outcome};
 use types::{CHANGE_HISTORY, ErrorCode};
 use wire::DescribeActivityRequest;
 

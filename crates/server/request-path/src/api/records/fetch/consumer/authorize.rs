@@ -5,8 +5,8 @@
 use std::sync::{Arc, Weak};
 
 use parking_lot::MutexGuard;
-use replicas::fetch_sessions::{Access, Consumer, ConsumerPartitions, ConsumerTopic, TopicRef};
-use replicas::partition::Topic;
+use replica_manager::fetch_sessions::{Access, Consumer, ConsumerPartitions, ConsumerTopic, TopicRef};
+use replica_manager::partition::Topic;
 use security::Operation;
 use types::ErrorCode;
 

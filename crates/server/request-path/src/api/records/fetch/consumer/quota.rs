@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use replicas::quotas::Fetched;
+use replica_manager::quotas::Fetched;
 
 use super::wait::FinalRead;
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use replicas::fetch_sessions::{Access, ConsumerPartitions, ConsumerTopic, Offsets, SlotKey, Wanted};
-use replicas::partition::{Isolation, Partition, Read, ReadRequest};
+use replica_manager::fetch_sessions::{Access, ConsumerPartitions, ConsumerTopic, Offsets, SlotKey, Wanted};
+use replica_manager::partition::{Isolation, Partition, Read, ReadRequest};
 use storage::ReadBuffer;
 use types::{ErrorCode, Offset};
 

@@ -1,7 +1,7 @@
 //! Fetching from followers (KIP-392): which replica a consumer should read, as Kafka's `RackAwareReplicaSelector`
 //! chooses it.
 
-use replicas::partition::Partition;
+use replica_manager::partition::Partition;
 use replication::Follower;
 use types::{NodeId, Offset};
 use wire::FetchRequest;

@@ -1,7 +1,7 @@
 //! Step 5 of a consumer's Fetch: builds the response, and keeps the session for the next request.
 
-use replicas::fetch_sessions::{Access, ConsumerPartitions, Offsets, SlotKey};
-use replicas::partition::Isolation;
+use replica_manager::fetch_sessions::{Access, ConsumerPartitions, Offsets, SlotKey};
+use replica_manager::partition::Isolation;
 use types::NO_NODE;
 use wire::fetch_response::{Partition as PartitionResponse, Response as TopicResponse};
 use wire::{FetchResponse, Records};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use replicas::fetch_sessions::{SharedConsumer, SlotKey};
-use replicas::partition::Isolation;
-use replicas::quotas::Quota;
+use replica_manager::fetch_sessions::{SharedConsumer, SlotKey};
+use replica_manager::partition::Isolation;
+use replica_manager::quotas::Quota;
 use types::{ErrorCode, Str};
 use wire::FetchRequest;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use parking_lot::MutexGuard;
-use replicas::fetch_sessions::Consumer;
+use replica_manager::fetch_sessions::Consumer;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 

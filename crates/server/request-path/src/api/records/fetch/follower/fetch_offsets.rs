@@ -3,14 +3,14 @@
 //! [`Partition::follower_fetched`] takes each offset. It moves the high watermark, which wakes the waiting Produce
 //! requests and consumers, and it proposes a follower that has caught up for the ISR.
 //!
-//! [`Partition::follower_fetched`]: replicas::partition::Partition::follower_fetched
+//! [`Partition::follower_fetched`]: replica_manager::partition::Partition::follower_fetched
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use broker_state::node::Node;
-use replicas::fetch_sessions::{Slot, TopicRef};
-use replicas::partition::{ChangedSlots, ReadError, Subscription};
+use replica_manager::fetch_sessions::{Slot, TopicRef};
+use replica_manager::partition::{ChangedSlots, ReadError, Subscription};
 use replication::FollowerFetch;
 use types::{ErrorCode, Offset};
 

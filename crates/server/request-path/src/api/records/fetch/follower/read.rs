@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use broker_state::node::Node;
-use replicas::fetch_sessions::Slot;
-use replicas::partition::{Diskless, Partition, Read, ReadError};
+use replica_manager::fetch_sessions::Slot;
+use replica_manager::partition::{Diskless, Partition, Read, ReadError};
 use storage::ReadBuffer;
 use types::{ErrorCode, NodeId};
 

@@ -1,8 +1,8 @@
 //! Step 4 of a follower's Fetch: builds the response, and returns the session to the connection.
 
 use broker_state::node::Node;
-use replicas::fetch_sessions::{NextRead, SentOffsets, Slot};
-use replicas::partition::Partition;
+use replica_manager::fetch_sessions::{NextRead, SentOffsets, Slot};
+use replica_manager::partition::Partition;
 use types::NodeId;
 use wire::FetchResponse;
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use broker_state::node::Node;
 use metadata::ClusterImage;
-use replicas::fetch_sessions::{ReplicaSession, TopicRef, Wanted, has_long_name};
-use replicas::partition::Partition;
-use replicas::peers::SOFTWARE_NAME;
+use replica_manager::fetch_sessions::{ReplicaSession, TopicRef, Wanted, has_long_name};
+use replica_manager::partition::Partition;
+use replica_manager::peers::SOFTWARE_NAME;
 use types::{ErrorCode, NodeId};
 use wire::FetchRequest;
 

@@ -1,8 +1,8 @@
 //! Vltava's private tagged fields in the response to a follower's Fetch. The follower's side is in
-//! `replicas/partition/follow.rs`.
+//! `replica-manager/partition/follow.rs`.
 
-use replicas::fetch_sessions::Slot;
-use replicas::partition::gaps;
+use replica_manager::fetch_sessions::Slot;
+use replica_manager::partition::gaps;
 use wire::fetch_response;
 
 /// What a partition's response has that the follower does not know yet.

@@ -1,0 +1,85 @@
+//! Sends one query to all brokers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use activity_reports::{Query, Report};
+use types::{ErrorCode, NodeId, TimestampMs};
+use vltava_client::{Admin, AdminError};
+use wire::DescribeActivityRequest;
+
+/// A broker that hangs delays a command by no more than this.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The client's own principal, as a broker derives it from a password, a token or a certificate. Apache Kafka does not
+/// report it.
+pub async fn principal(admin: &Admin) -> Option<String> {
+    let admin = admin.within(TIMEOUT);
+    let brokers = Vec::from_iter(admin.describe_cluster(false).await.ok()?.nodes.iter().map(|it| it.node.id));
+    let mut request = DescribeActivityRequest::default();
+    request.set_wants_principal(true);
+
+    let responses = admin.describe_activity(&brokers, &request).await;
+    let principal = responses.values().flatten().find_map(|it| it.principal());
+    principal.map(str::to_owned)
+}
+
+/// The brokers' responses to one query.
+#[derive(Debug, Default)]
+pub struct Reports {
+    /// The latest time of the brokers that responded, or 0.
+    pub now_ms: TimestampMs,
+    /// The report of each broker that has the section.
+    pub of_brokers: BTreeMap<NodeId, Report>,
+    /// The other active brokers, each with the reason as a predicate: "runs Apache Kafka".
+    pub silent: BTreeMap<NodeId, String>,
+}
+
+impl Reports {
+    /// One sentence for each reason why brokers have no report: "broker 2 runs Apache Kafka, so " and the consequence.
+    pub fn notes(&self, consequence: &str) -> Vec<String> {
+        let mut by_reason: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for (id, reason) in &self.silent {
+            by_reason.entry(reason).or_default().push(id.to_string());
+        }
+
+        let mut notes = Vec::new();
+        for (reason, ids) in by_reason {
+            let subject = if ids.len() == 1 { "broker" } else { "each of the brokers" };
+            notes.push(format!("{subject} {} {reason}, so {consequence}", ids.join(", ")));
+        }
+        notes
+    }
+}
+
+/// Asks all active brokers. `has_section` recognizes the report of a broker whose version knows the query.
+pub async fn ask_all(admin: &Admin, query: &Query, has_section: fn(&Report) -> bool) -> Result<Reports, AdminError> {
+    let cluster = admin.describe_cluster(false).await?;
+    let brokers: Vec<NodeId> = cluster.nodes.iter().map(|it| it.node.id).collect();
+    Ok(ask(admin, &brokers, query, has_section).await)
+}
+
+pub(crate) async fn ask(admin: &Admin, brokers: &[NodeId], query: &Query, has_section: fn(&Report) -> bool) -> Reports {
+    let mut request = DescribeActivityRequest::default();
+    request.set_traffic_query(serde_json::to_vec(query).unwrap_or_default());
+    let admin = admin.within(TIMEOUT.min(admin.timeout()));
+
+    let mut reports = Reports::default();
+    for (id, response) in admin.describe_activity(brokers, &request).await {
+        let reason = match response {
+            Ok(response) => {
+                reports.now_ms = reports.now_ms.max(response.now_at_ms);
+                let json = response.traffic_report();
+                if let Some(report) = json.and_then(|json| serde_json::from_str(json).ok()).filter(has_section) {
+                    reports.of_brokers.insert(id, report);
+                    continue;
+                }
+                "runs an earlier version of Vltava".to_owned()
+            }
+            Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => "runs Apache Kafka".to_owned(),
+            Err(error) => format!("did not respond ({error})"),
+        };
+        reports.silent.insert(id, reason);
+    }
+    reports
+}

@@ -1,0 +1,78 @@
+//! The history as a table, for a CSV file.
+
+use activity_reports::changes::{Change, Values};
+use types::{SharedSort, TimestampMs};
+
+use super::History;
+
+/// The columns of [`row`].
+pub const COLUMNS: [&str; 16] = [
+    "time",
+    "user",
+    "address",
+    "client",
+    "action",
+    "kind",
+    "name",
+    "topic",
+    "outcome",
+    "before",
+    "after",
+    "reported_by",
+    "claimed_user",
+    "node",
+    "id",
+    "replaces_all",
+];
+
+/// Takes the entries out of a history, the oldest first. A file outlives the warnings beside it, so a gap at the end
+/// stands for each thing that it lacks. `limit_note` is the cause if the query's limit has ended the search.
+pub fn take_entries(history: &mut History, limit_note: &str, now_ms: TimestampMs) -> Vec<Change> {
+    let mut entries = std::mem::take(&mut history.changes);
+    // Each node writes its own changes, so the order of the topic is not quite that of time.
+    entries.reverse();
+    entries.shared_sort_by_key(|it| it.at_ms);
+
+    let end = history.failure.as_deref().or(history.next_offset.map(|_| limit_note));
+    let causes = history.notes.iter().map(String::as_str).chain(end);
+    entries.extend(causes.map(|cause| Change::gap(cause, now_ms)));
+    entries
+}
+
+/// One entry, not yet quoted. Its values are JSON objects.
+pub fn row(change: &Change, time: String) -> [String; 16] {
+    let json = |values: &Values| if values.is_empty() { None } else { serde_json::to_string(values).ok() };
+    [
+        time,
+        change.user.clone(),
+        change.address.clone(),
+        change.client.clone(),
+        change.action.clone(),
+        change.kind.clone(),
+        change.name.clone(),
+        change.topic.clone().unwrap_or_default(),
+        change.outcome.clone(),
+        json(&change.before).unwrap_or_default(),
+        json(&change.after).unwrap_or_default(),
+        change.reported_by.clone().unwrap_or_default(),
+        change.claimed_user.clone().unwrap_or_default(),
+        change.node.to_string(),
+        change.id.clone(),
+        change.replaces_all.to_string(),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_export_ends_with_a_gap_for_a_failed_read_or_a_limit() {
+        for (failure, expected) in [(Some("corrupt batch"), "corrupt batch"), (None, "too many")] {
+            let changes = vec![Change::new("delete", "topic", "t")];
+            let failure = failure.map(str::to_owned);
+            let mut history = History { changes, next_offset: Some(7), failure, ..History::default() };
+            assert_eq!(take_entries(&mut history, "too many", 5)[1..], [Change::gap(expected, 5)]);
+        }
+    }
+}

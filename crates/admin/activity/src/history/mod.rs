@@ -1,0 +1,204 @@
+//! Reads the history of changes through the leader of its topic, which applies the caller's ACLs.
+
+pub mod export;
+mod operations;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use activity_reports::Query;
+use activity_reports::changes::ChangePage;
+pub use activity_reports::changes::{Caller, Change, ChangeQuery, action, kind, outcome};
+use types::{CHANGE_HISTORY, NodeId, Offset, SharedSort, TimestampMs};
+use vltava_client::{Admin, AdminError};
+
+pub use self::operations::operations;
+use self::operations::{MOVE_PAUSE_MS, missing_steps};
+use crate::Reports;
+use crate::topics::span;
+
+/// The entries that are read to find a number of operations.
+const MAX_STEPS: usize = 100_000;
+/// The entries before a limit that are searched at once for earlier steps of its operations.
+const SEARCHED_STEPS: usize = 1_000;
+
+/// A part of the history.
+#[derive(Debug, Default)]
+pub struct History {
+    /// The newest first.
+    pub changes: Vec<Change>,
+    /// The `before_offset` for older changes, if the limit has ended the search.
+    pub next_offset: Option<Offset>,
+    /// What is not recorded, as sentences.
+    pub notes: Vec<String>,
+    /// Why the history could not be read, or not to its end.
+    pub failure: Option<String>,
+}
+
+/// The newest changes that match, up to the query's limit. `on_page` gets the number of records that are left to
+/// search.
+pub async fn read(
+    admin: &Admin,
+    query: &ChangeQuery,
+    on_page: &(dyn Fn(Offset) + Sync),
+) -> Result<History, AdminError> {
+    read_until(admin, query, on_page, |changes| changes.len()).await
+}
+
+/// The same, but the limit counts [`operations`], of which each can have many entries. It reads to the start of each,
+/// and so can find further ones in between.
+pub async fn read_operations(
+    admin: &Admin,
+    query: &ChangeQuery,
+    on_page: &(dyn Fn(Offset) + Sync),
+) -> Result<History, AdminError> {
+    let count = |changes: &[Change]| if changes.len() < MAX_STEPS { operations(changes).len() } else { usize::MAX };
+    let mut history = read_until(admin, query, on_page, count).await?;
+    while history.next_offset.is_some() && history.failure.is_none() && history.changes.len() < MAX_STEPS {
+        if !add_missing_steps(admin, query, on_page, &mut history).await? {
+            break;
+        }
+    }
+    Ok(history)
+}
+
+/// Adds the next older entries, if an operation has steps among them. Returns whether it has.
+async fn add_missing_steps(
+    admin: &Admin,
+    query: &ChangeQuery,
+    on_page: &(dyn Fn(Offset) + Sync),
+    history: &mut History,
+) -> Result<bool, AdminError> {
+    let rest = ChangeQuery { before_offset: history.next_offset, ..query.clone() };
+    let earliest_ms = history.changes.iter().map(|it| it.at_ms.saturating_sub(MOVE_PAUSE_MS)).min();
+    let search = ChangeQuery { since_ms: query.since_ms.max(earliest_ms), limit: SEARCHED_STEPS, ..rest.clone() };
+    let mut older = read(admin, &search, on_page).await?;
+    older.changes.retain(|it| !query.is_later_gap(it));
+    let missing = missing_steps(&history.changes, &older.changes);
+    if missing == 0 {
+        history.failure = older.failure;
+        return Ok(false);
+    }
+
+    // Entries have no offsets, so only a read of exactly these gives the offset of the next page.
+    let mut steps = read(admin, &ChangeQuery { limit: missing, ..rest }, on_page).await?;
+    let known = BTreeSet::from_iter(history.changes.iter().map(|it| it.id.as_str()));
+    steps.changes.retain(|it| !known.contains(it.id.as_str()));
+    steps.notes.retain(|note| !history.notes.contains(note));
+
+    history.changes.extend(steps.changes);
+    history.notes.extend(steps.notes);
+    history.next_offset = steps.next_offset;
+    history.failure = steps.failure;
+    Ok(true)
+}
+
+async fn read_until(
+    admin: &Admin,
+    query: &ChangeQuery,
+    on_page: &(dyn Fn(Offset) + Sync),
+    count: fn(&[Change]) -> usize,
+) -> Result<History, AdminError> {
+    let limit = query.limit;
+    let mut query = query.clone();
+    let mut reports = crate::ask_all(admin, &as_query(&query), |report| report.changes.is_some()).await?;
+    let mut history = History { notes: notes(&reports), ..History::default() };
+    history.notes.extend(fenced_note(admin).await);
+    let exists = pages(&reports).any(|(_, page)| page.exists);
+    if !exists && query.since_ms.is_some() && pages(&reports).any(|(_, page)| page.is_enabled) {
+        history.notes.push("the history has no entry yet, so changes from before it was on are missing".to_owned());
+    }
+    let mut seen = BTreeSet::new();
+    // Only the first gap of a node or a service after the period can mark a change within it.
+    let mut later_gaps = BTreeMap::new();
+
+    loop {
+        let Some((leader, page)) = take_leaders_page(&mut reports) else {
+            history.failure = exists.then(|| {
+                format!(
+                    "no Vltava broker that responds leads {CHANGE_HISTORY}; see `vltava topics describe {CHANGE_HISTORY}`, \
+                     or read it with `vltava consume {CHANGE_HISTORY} --from-beginning`"
+                )
+            });
+            break;
+        };
+
+        // A broker of an earlier version ignores some filters.
+        for change in page.changes.into_iter().filter(|it| query.matches(it) && seen.insert(it.id.clone())) {
+            if query.is_later_gap(&change) {
+                later_gaps.insert(change.reported_by.clone().ok_or(change.node), change);
+            } else {
+                history.changes.push(change);
+            }
+        }
+        let found = count(&history.changes);
+        history.failure = page.error;
+        history.next_offset = page.next_offset;
+        if page.has_expired && page.next_offset.is_none() {
+            history.notes.push("retention has deleted older changes".to_owned());
+        } else if let Some(start_ms) = page.start_ms.filter(|it| query.since_ms.is_some_and(|since_ms| since_ms < *it))
+        {
+            history.notes.extend(page.next_offset.is_none().then(|| late_start(reports.now_ms - start_ms)));
+        }
+
+        let is_over = found >= limit || history.failure.is_some();
+        let Some(offset) = page.next_offset.filter(|_| !is_over) else { break };
+        on_page(offset);
+        query.before_offset = Some(offset);
+        // The pages grow within a long operation.
+        query.limit = (limit - found).saturating_add((history.changes.len() - found) / 2);
+        reports = crate::brokers::ask(admin, &[leader], &as_query(&query), |report| report.changes.is_some()).await;
+    }
+
+    let mut later_gaps = Vec::from_iter(later_gaps.into_values());
+    later_gaps.shared_sort_by(|a, b| b.at_ms.cmp(&a.at_ms));
+    history.changes.splice(..0, later_gaps);
+    Ok(history)
+}
+
+/// The cluster may have run without the history before.
+fn late_start(age_ms: TimestampMs) -> String {
+    format!("the history began {} ago, so any earlier change is missing", span(age_ms))
+}
+
+/// A broker marks the gap of its crash only when it starts again.
+async fn fenced_note(admin: &Admin) -> Option<String> {
+    let cluster = admin.describe_cluster(true).await.ok()?;
+    let fenced: Vec<String> = cluster.nodes.iter().filter(|it| it.is_fenced).map(|it| it.node.id.to_string()).collect();
+    let note = format!("broker {} is down, so the last changes that it received may be missing", fenced.join(", "));
+    (!fenced.is_empty()).then_some(note)
+}
+
+fn as_query(changes: &ChangeQuery) -> Query {
+    Query { changes: Some(changes.clone()), ..Query::default() }
+}
+
+fn pages(reports: &Reports) -> impl Iterator<Item = (NodeId, &ChangePage)> {
+    reports.of_brokers.iter().filter_map(|(id, report)| Some((*id, report.changes.as_ref()?)))
+}
+
+fn take_leaders_page(reports: &mut Reports) -> Option<(NodeId, ChangePage)> {
+    let (leader, _) = pages(reports).find(|(_, page)| page.is_leader)?;
+    Some((leader, reports.of_brokers.remove(&leader)?.changes?))
+}
+
+fn notes(reports: &Reports) -> Vec<String> {
+    let mut notes = reports.notes("changes that it receives may be missing");
+    for (id, _) in pages(reports).filter(|(_, page)| page.is_stalled && page.is_enabled) {
+        notes.push(format!("broker {id} cannot write its last changes yet; see `vltava cluster conditions`"));
+    }
+
+    let mut by_scope: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (id, page) in pages(reports).filter(|(_, page)| !page.is_enabled) {
+        let scope = if page.is_overridden { format!("--broker {id}") } else { "--broker-defaults".to_owned() };
+        by_scope.entry(scope).or_default().push(id.to_string());
+    }
+
+    for (scope, ids) in by_scope {
+        notes.push(format!(
+            "the history is off on broker {}; turn it on with `vltava configs alter {scope} --set \
+             vltava.history.enable=true`",
+            ids.join(", ")
+        ));
+    }
+    notes
+}

@@ -1,0 +1,82 @@
+//! Lets the brokers search their logs. Unlike a fetch, that does not count as a use of the topic.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use activity_reports::backlog::{BacklogQuery, BacklogReport, MAX_QUERIES};
+use activity_reports::{Query, Report};
+use types::{NodeId, Offset, TimestampMs, TopicPartition};
+use vltava_client::Admin;
+use wire::DescribeActivityRequest;
+
+/// A broker that hangs must leave time for a fetch from the others.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The unread records from one offset on.
+#[derive(Clone, Debug)]
+pub struct Backlog {
+    /// The offset of the oldest unread record, or the log's end.
+    pub unread: Offset,
+    /// Since when that record has waited, as the metrics count it.
+    pub since_ms: Option<TimestampMs>,
+    /// The offsets without a readable record, in order.
+    pub gaps: Vec<Range<Offset>>,
+    /// The offset up to which `gaps` is complete.
+    pub gaps_end: Offset,
+}
+
+/// The backlogs by their index in `wanted`. One is missing if its leader runs Apache Kafka or does not respond, or if
+/// the caller may not read the topic. The leader looks for gaps in `gap_bytes` of each log.
+pub async fn backlogs(
+    admin: &Admin,
+    wanted: &[(TopicPartition, Offset)],
+    gap_bytes: usize,
+) -> BTreeMap<usize, Backlog> {
+    let mut found = BTreeMap::new();
+    let admin = admin.within(TIMEOUT.min(admin.timeout() / 2));
+    for (number, part) in wanted.chunks(MAX_QUERIES).enumerate() {
+        for (index, reports) in ask(&admin, part, gap_bytes).await {
+            found.extend(combine(reports).map(|backlog| (number * MAX_QUERIES + index, backlog)));
+        }
+    }
+    found
+}
+
+async fn ask(
+    admin: &Admin,
+    wanted: &[(TopicPartition, Offset)],
+    gap_bytes: usize,
+) -> BTreeMap<usize, Vec<BacklogReport>> {
+    let mut query = Query::default();
+    for (key, from) in wanted {
+        let topic = key.topic.to_string();
+        query.backlogs.push(BacklogQuery { topic, partition: key.partition, from: *from, gap_bytes });
+    }
+    let mut request = DescribeActivityRequest::default();
+    request.set_traffic_query(serde_json::to_vec(&query).unwrap_or_default());
+    let nodes = admin.describe_cluster(false).await.map(|cluster| cluster.nodes).unwrap_or_default();
+    let brokers: Vec<NodeId> = nodes.iter().map(|it| it.node.id).collect();
+
+    let mut by_index: BTreeMap<usize, Vec<BacklogReport>> = BTreeMap::new();
+    for response in admin.describe_activity(&brokers, &request).await.into_values().flatten() {
+        let report: Report = serde_json::from_str(response.traffic_report().unwrap_or_default()).unwrap_or_default();
+        for backlog in report.backlogs.into_iter().filter(|it| it.index < wanted.len()) {
+            by_index.entry(backlog.index).or_default().push(backlog);
+        }
+    }
+    by_index
+}
+
+/// `None` without the leader's report.
+fn combine(mut reports: Vec<BacklogReport>) -> Option<Backlog> {
+    let leader = reports.iter().position(|it| it.unread.is_some())?;
+    let unread = reports[leader].unread?;
+    let counted_ms = reports.iter().filter_map(|it| it.waiting).filter(|it| it.0 == unread).map(|it| it.1).max();
+    let absent_ms = reports.iter().filter_map(|it| it.absent_ms).max();
+
+    let BacklogReport { timestamp_ms, gaps, gaps_end, .. } = reports.swap_remove(leader);
+    // Producers choose timestamps. A record has not waited since before it was appended.
+    let since_ms = timestamp_ms.and_then(|at_ms| counted_ms.or(Some(at_ms).filter(|it| *it >= 0).max(absent_ms)));
+    Some(Backlog { unread, since_ms, gaps, gaps_end })
+}

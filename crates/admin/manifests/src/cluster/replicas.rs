@@ -1,0 +1,162 @@
+//! Changes replication factors with the planner, under a throttle.
+//!
+//! A killed run leaves reassignments and a throttle that look like those of a rebalance. So a record in
+//! `_vltava_owners` marks each topic until its change is complete, and only marked topics are resumed.
+
+use std::num::NonZeroUsize;
+
+use activity::owners::moving_record;
+use health::Style;
+use health::finding::Finding;
+use health::snapshot::{Parts, Snapshot};
+use reassignment::placement::{Placement, explain, planner_input, stuck};
+use reassignment::plan::{Move, change_factor};
+use reassignment::run::{self, Progress, Throttle};
+use types::NodeId;
+
+use super::{Cluster, Observer};
+use crate::{Kind, ObjectId, Plan, Problem};
+
+/// The partitions that are copied at a time.
+const MAX_MOVES: usize = 50;
+
+/// Each topic and its new replication factor.
+type Targets = Vec<(String, i16)>;
+
+fn targets(plan: &Plan, is_selected: &dyn Fn(bool) -> bool) -> Targets {
+    let mut targets = Vec::new();
+    for (id, step) in plan.runnable() {
+        let change = step.change.topic.replicas.filter(|(_, shrinks)| is_selected(*shrinks));
+        targets.extend(change.map(|(factor, _)| (id.name.clone(), factor)));
+    }
+    targets
+}
+
+fn fail(plan: &mut Plan, targets: &[(String, i16)], problem: &Problem) {
+    for (name, _) in targets {
+        let step = plan.steps.get_mut(&ObjectId::new(Kind::Topic, name)).expect("the topic is from the plan");
+        step.fail(problem.clone().during("cannot change replicas"));
+    }
+}
+
+fn problem_of(finding: &Finding) -> Problem {
+    Problem::new(format!("{}: {}; {}", finding.problem, finding.cause, finding.remedy))
+}
+
+fn bytes(count: u64) -> String {
+    format!("{} MiB", count.div_ceil(1024 * 1024))
+}
+
+impl Cluster {
+    pub(super) async fn validate_replicas(&self, plan: &mut Plan) {
+        let targets = targets(plan, &|_| true);
+        if !targets.is_empty() {
+            self.plan_moves(plan, &targets).await;
+        }
+    }
+
+    /// Changes the factors that shrink, or else the others.
+    pub(super) async fn change_replicas(&mut self, plan: &mut Plan, shrinks: bool, observer: &dyn Observer) {
+        let selected = |plan: &Plan| targets(plan, &|it| it == shrinks);
+        let targets = selected(plan);
+        if targets.is_empty() {
+            return;
+        }
+        let Some((layout, moves)) = self.plan_moves(plan, &targets).await else { return };
+
+        let targets = selected(plan);
+        if !targets.is_empty()
+            && let Err(problem) = self.run_moves(&targets, &layout, &moves, observer).await
+        {
+            fail(plan, &targets, &problem);
+        }
+    }
+
+    /// Returns the moves of the topics that can change. The other topics get a problem.
+    async fn plan_moves(&self, plan: &mut Plan, targets: &Targets) -> Option<(Snapshot, Vec<Move>)> {
+        let layout = self.read_layout().await.map_err(|problem| fail(plan, targets, &problem)).ok()?;
+        let (mut brokers, mut partitions) = planner_input(&layout, &Placement::default());
+
+        let mut all = Vec::new();
+        for target @ (name, factor) in targets {
+            let own: Vec<_> = partitions.extract_if(.., |it| *it.key.topic == **name).collect();
+            let factor = NonZeroUsize::new(*factor as usize).expect("a document's factor is positive");
+            let planned = change_factor(&brokers, &own, factor)
+                .map_err(|obstacles| explain(obstacles, &brokers, bytes).first().map(problem_of).unwrap_or_default())
+                .and_then(|moves| check_isr(&layout, name, &moves).map(|()| moves));
+            match planned {
+                Ok(moves) => all.extend(moves.into_iter().inspect(|it| reserve(&mut brokers, it))),
+                Err(problem) => fail(plan, std::slice::from_ref(target), &problem),
+            }
+        }
+        Some((layout, all))
+    }
+
+    /// Reads the brokers and the partitions, and checks that no other run is moving replicas.
+    async fn read_layout(&self) -> Result<Snapshot, Problem> {
+        let parts = Parts { disks: true, broker_configs: true, reassignments: true };
+        let style = Style { error: self.explain, size: bytes, progress: |_, _, _| {} };
+        let layout = Snapshot::read(&self.admin, parts, style).await.map_err(|it| self.problem(&it.error))?;
+
+        // The planner would wait for these moves, and then remove their throttle.
+        if let Some(other) = run::in_progress(&layout).iter().find(|it| !self.owners.is_moving(&it.key.topic)) {
+            return Err(Problem::new(format!("{} is being reassigned; apply again when that has finished", other.key)));
+        }
+        if let Some(finding) = Throttle::new(&layout, self.throttle).conflict() {
+            return Err(Problem::new(format!("{}, or use --throttle none", problem_of(&finding))));
+        }
+        stuck(&layout).map_or(Ok(layout), |finding| Err(problem_of(&finding)))
+    }
+
+    async fn run_moves(
+        &mut self,
+        targets: &Targets,
+        layout: &Snapshot,
+        moves: &[Move],
+        observer: &dyn Observer,
+    ) -> Result<(), Problem> {
+        let marks = |is_moving| targets.iter().map(|(name, _)| moving_record(name, is_moving)).collect::<Vec<_>>();
+        self.write_owners(&marks(true)).await?;
+
+        let mut throttle = Throttle::new(layout, self.throttle);
+        let moved = run::execute(&self.admin, &Relay(observer), &mut throttle, moves, MAX_MOVES, false).await;
+        moved.map_err(|it| self.problem(&it.error))?;
+        self.write_owners(&marks(false)).await
+    }
+}
+
+/// Later topics must not count on the disk space that this move takes.
+fn reserve(brokers: &mut [reassignment::plan::Broker], planned: &Move) {
+    for broker in brokers.iter_mut().filter(|it| planned.added().any(|id| id == it.id)) {
+        broker.free_bytes = broker.free_bytes.saturating_sub(planned.bytes);
+    }
+}
+
+/// Rejects a move that would delete a complete replica and keep an incomplete one.
+fn check_isr(layout: &Snapshot, topic: &str, moves: &[Move]) -> Result<(), Problem> {
+    let partitions: Vec<_> = layout.partitions.iter().filter(|it| *it.key.topic == *topic).collect();
+    for planned in moves.iter().filter(|it| it.to.len() < it.from.len()) {
+        let settled = partitions.iter().find(|it| it.key == planned.key && it.reassignment.is_none());
+        if let Some(id) = settled.and_then(|it| planned.to.iter().find(|id| !it.isr.contains(id))) {
+            let key = &planned.key;
+            return Err(Problem::new(format!("broker {id} would keep {key} but is not in its ISR; wait until it is")));
+        }
+    }
+    Ok(())
+}
+
+struct Relay<'a>(&'a dyn Observer);
+
+impl run::Observer for Relay<'_> {
+    fn progress(&self, progress: Progress) {
+        self.0.progress(progress.moves.0 as u64, progress.moves.1 as u64, "changing the replicas of partitions");
+    }
+
+    fn warn(&self, text: &str) {
+        self.0.warn(text);
+    }
+
+    fn unreachable(&self, broker: NodeId) {
+        self.0.warn(&format!("broker {broker} does not respond, and the new replicas on it wait until it does"));
+    }
+}

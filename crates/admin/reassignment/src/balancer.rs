@@ -1,0 +1,327 @@
+//! The client's side of the balancer in the active controller.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use activity_reports::Query;
+pub use activity_reports::balancer::Status;
+use activity_reports::balancer::Wait;
+use health::finding::{Finding, Severity, named_are};
+use types::{NodeId, TopicPartition};
+use vltava_client::{Admin, AdminError, ConfigChange, ConfigResource, Execution};
+
+/// The key that turns it on.
+pub const ENABLE: &str = "vltava.balancer.enable";
+const DRAIN: &str = "vltava.balancer.drain";
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A drain fails when for this many polls only partitions without a leader were left. An election takes less.
+const MAX_OFFLINE_POLLS: u32 = 15;
+const TURN_OFF: &str = "vltava configs alter --broker-defaults --set vltava.balancer.enable=false";
+
+/// Why [`drain`] has returned false.
+pub const DRAIN_ENDED: &str = "the balancer was turned off, or the drain was cancelled";
+
+/// `None` if no broker has a balancer, or if the caller lacks Describe on the cluster.
+pub async fn status(admin: &Admin) -> Result<Option<Status>, AdminError> {
+    Ok(read_status(admin).await?.0)
+}
+
+/// The status that decides who performs a drain. It fails if no broker responds, because a balancer that is taken for
+/// off would fill the drained broker again.
+pub async fn status_for_drain(admin: &Admin) -> Result<Status, AdminError> {
+    let (status, silent) = read_status(admin).await?;
+    match (status, unresponsive(&silent)) {
+        (None, Some(cause)) => {
+            Err(AdminError::Invalid(format!("cannot tell whether the balancer is on: {cause}; try again")))
+        }
+        (status, _) => Ok(status.unwrap_or_default()),
+    }
+}
+
+/// The brokers that the balancer keeps empty. There are none if it is off, or if its status cannot be read.
+pub async fn drained_brokers(admin: &Admin) -> Vec<NodeId> {
+    match status(admin).await {
+        Ok(Some(status)) if status.is_enabled => status.draining,
+        _ => Vec::new(),
+    }
+}
+
+/// A warning for a client that is about to cancel all reassignments, if some of them are the balancer's.
+pub async fn warning_for_cancel(admin: &Admin) -> Option<String> {
+    let status = status(admin).await.ok()?.filter(|it| it.is_enabled)?;
+    // The moves of a drain that has ended are listed until the next round.
+    let will_restart = status.moves.iter().any(|it| it.reason != "drain" || !status.draining.is_empty());
+    will_restart.then(|| format!("the balancer will start its moves again; to stop it, run `{TURN_OFF}`"))
+}
+
+/// The first broker's error, unless one has responded that it has no balancer.
+fn unresponsive(silent: &BTreeMap<NodeId, String>) -> Option<String> {
+    let (id, reason) = silent.first_key_value()?;
+    silent.values().all(|it| it.starts_with("did not respond")).then(|| format!("broker {id} {reason}"))
+}
+
+/// Also returns why the other brokers have no status.
+async fn read_status(admin: &Admin) -> Result<(Option<Status>, BTreeMap<NodeId, String>), AdminError> {
+    let query = Query { balancer: true, ..Query::default() };
+    let reports = activity::ask_all(admin, &query, |it| it.balancer.is_some()).await?;
+    // A broker that is cut off from the controller knows less than the others.
+    let all: Vec<Status> = reports.of_brokers.into_values().filter_map(|it| it.balancer).collect();
+    let directory_moves = all.iter().flat_map(|it| it.directory_moves.clone()).collect();
+    let best = all.into_iter().max_by_key(|it| (it.is_enabled, it.is_known));
+    Ok((best.map(|it| Status { directory_moves, ..it }), reports.silent))
+}
+
+/// Turns the balancer on or off.
+pub async fn set_enabled(admin: &Admin, is_enabled: bool) -> Result<(), AdminError> {
+    alter(admin, ConfigChange::set(ENABLE, is_enabled.to_string())).await
+}
+
+/// Starts or cancels the drain of these brokers.
+pub async fn set_draining(admin: &Admin, ids: &[NodeId], is_draining: bool) -> Result<(), AdminError> {
+    let list = ids.iter().map(NodeId::to_string).collect::<Vec<_>>().join(",");
+    alter(admin, if is_draining { ConfigChange::append(DRAIN, list) } else { ConfigChange::subtract(DRAIN, list) })
+        .await
+}
+
+/// Asks the balancer to drain these brokers, and returns true when they have no replicas. `progress` gets the number of
+/// finished partitions and their total. It fails if only partitions without a leader are left.
+pub async fn drain(
+    admin: &Admin,
+    ids: &[NodeId],
+    progress: &dyn Fn(usize, usize),
+    warn: &dyn Fn(&str),
+) -> Result<bool, AdminError> {
+    set_draining(admin, ids, true).await?;
+    let (mut most, mut was_listed, mut offline_polls) = (0, false, 0);
+    let mut shown: Vec<String> = Vec::new();
+    loop {
+        let topics = admin.describe_all_topics().await?;
+        let (mut left, mut offline) = (0, Vec::new());
+        for topic in &topics {
+            for it in topic.partitions.iter().filter(|it| it.replicas.iter().any(|id| ids.contains(id))) {
+                left += 1;
+                offline.extend(it.leader.is_none().then(|| TopicPartition::new(topic.name.as_str(), it.partition)));
+            }
+        }
+        most = left.max(most);
+        progress(most - left, most);
+        if left == 0 {
+            return Ok(true);
+        }
+        offline_polls = if offline.len() == left { offline_polls + 1 } else { 0 };
+        if offline_polls >= MAX_OFFLINE_POLLS {
+            return Err(AdminError::Invalid(crate::placement::offline_text(&offline)));
+        }
+
+        if let Some(status) = status(admin).await? {
+            // A broker's metadata can lack the key for a moment.
+            let is_listed = ids.iter().all(|id| status.draining.contains(id));
+            if !status.is_enabled || (was_listed && !is_listed) {
+                return Ok(false);
+            }
+            was_listed |= is_listed;
+
+            let waits: Vec<String> = waits_of_drain(&status, ids).map(|it| it.text.clone()).collect();
+            for text in waits.iter().filter(|it| !shown.contains(*it)) {
+                warn(text);
+            }
+            shown = waits;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn alter(admin: &Admin, change: ConfigChange) -> Result<(), AdminError> {
+    admin.alter_configs([(ConfigResource::brokers(), vec![change])], Execution::Apply).await.into_values().collect()
+}
+
+/// What holds up the moves with one of these reasons, off one of these brokers. Without `ids`, off any broker.
+fn waits_of<'a>(status: &'a Status, reasons: &'a [&str], ids: &'a [NodeId]) -> impl Iterator<Item = &'a Wait> {
+    let concerned = status.waits.iter().filter(move |it| it.reason.as_deref().is_none_or(|it| reasons.contains(&it)));
+    concerned.filter(move |it| ids.is_empty() || it.brokers.is_empty() || it.brokers.iter().any(|id| ids.contains(id)))
+}
+
+/// The replicas of a drained broker move as lost ones after the timeout. What pauses all healing stops no drain.
+fn waits_of_drain<'a>(status: &'a Status, ids: &'a [NodeId]) -> impl Iterator<Item = &'a Wait> {
+    waits_of(status, &["drain", "lost"], ids)
+        .filter(|it| it.reason.as_deref() != Some("lost") || !it.brokers.is_empty())
+}
+
+/// How drained brokers get replicas again.
+pub(crate) fn end_of_drain(ids: &[NodeId]) -> String {
+    let list = ids.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
+    let pronoun = if ids.len() == 1 { "it" } else { "them" };
+    format!("to use {pronoun} again, run `vltava cluster drain {list} --cancel`")
+}
+
+/// The reasons of the moves that would end a finding.
+fn reasons_of(check: &str) -> &'static [&'static str] {
+    match check {
+        "broker-down" => &["lost", "drain"],
+        "disk-failed" => &["lost"],
+        "disk-low" => &["full-disk"],
+        "shared-rack" => &["racks", "replica-count"],
+        "uneven" => &["replica-count", "leader-count"],
+        _ => &[],
+    }
+}
+
+/// Adds to each finding that the balancer would end what it does about it, or why it cannot act.
+pub async fn explain_findings(admin: &Admin, findings: &mut [Finding]) {
+    if findings.iter().any(|it| it.check == "reassigning" || !reasons_of(it.check).is_empty())
+        && let Ok(Some(status)) = status(admin).await
+    {
+        add_status(findings, &status);
+    }
+}
+
+/// A cancellation does not stop the balancer, so its moves need another remedy.
+fn attribute_moves(finding: &mut Finding, status: &Status) {
+    let own: BTreeSet<(&str, i32)> = status.moves.iter().map(|it| (it.topic.as_str(), it.partition)).collect();
+    let count = finding.partitions.iter().filter(|it| own.contains(&(&*it.topic, it.partition))).count();
+    if count == 0 {
+        return;
+    }
+
+    if !status.is_enabled {
+        finding.cause = format!("the balancer has started {count} of them; it is off, but has not cancelled these");
+        finding.remedy = "`vltava cluster balancer` shows why they remain".to_owned();
+    } else if count == finding.partitions.len() {
+        finding.cause = "the balancer has started them".to_owned();
+        finding.remedy = format!("wait; `vltava cluster balancer` shows its reasons, and `{TURN_OFF}` stops it");
+    } else {
+        finding.cause = format!("the balancer has started {count} of them, and another client the others");
+        finding.remedy += &format!("; the balancer starts its own again, unless `{TURN_OFF}` stops it");
+    }
+}
+
+fn add_status(findings: &mut [Finding], status: &Status) {
+    findings.iter_mut().filter(|it| it.check == "reassigning").for_each(|it| attribute_moves(it, status));
+    if !status.is_enabled {
+        return;
+    }
+
+    let down = findings.iter().filter(|it| it.check == "broker-down");
+    let down: Vec<NodeId> = down.flat_map(|it| it.nodes.iter().copied()).collect();
+    let offline = findings.iter().filter(|it| it.check == "offline");
+    let offline: BTreeSet<TopicPartition> = offline.flat_map(|it| it.partitions.iter().cloned()).collect();
+    for finding in findings.iter_mut().filter(|it| !reasons_of(it.check).is_empty()) {
+        note_drains(finding, status, &down);
+        note_progress(finding, status, &offline);
+    }
+}
+
+/// A drained broker stays empty when it returns, and its rack stays unused.
+fn note_drains(finding: &mut Finding, status: &Status, down: &[NodeId]) {
+    let running: Vec<NodeId> = status.draining.iter().copied().filter(|id| !down.contains(id)).collect();
+    if finding.check == "shared-rack" && !running.is_empty() {
+        finding.cause += &format!("; {} drained", named_are("broker", &running));
+        finding.remedy = format!("{}; then {}", end_of_drain(&running), finding.remedy);
+    } else if is_down_and_empty(finding) && finding.nodes.iter().any(|id| status.draining.contains(id)) {
+        finding.remedy += &format!("; it is drained, so {}", end_of_drain(&finding.nodes));
+    }
+}
+
+fn is_down_and_empty(finding: &Finding) -> bool {
+    finding.check == "broker-down" && finding.severity == Severity::Warning
+}
+
+/// Adds the moves and the waits that concern the finding's brokers. The move of an offline partition copies nothing.
+fn note_progress(finding: &mut Finding, status: &Status, offline: &BTreeSet<TopicPartition>) {
+    if is_down_and_empty(finding) {
+        return;
+    }
+    let (reasons, ids) = (reasons_of(finding.check), finding.nodes.clone());
+    let moves = status.moves.iter().filter(|it| reasons.contains(&it.reason.as_str()));
+    let mut moves = moves.filter(|it| !offline.contains(&TopicPartition::new(it.topic.as_str(), it.partition)));
+    let is_moving = moves.any(|it| ids.is_empty() || ids.iter().any(|id| it.from.contains(id) && !it.to.contains(id)))
+        || (finding.check == "disk-low" && status.directory_moves.iter().any(|it| ids.contains(&it.broker)));
+    if is_moving {
+        finding.cause += "; the balancer is moving replicas for that";
+    }
+
+    let (general, own): (Vec<&Wait>, Vec<&Wait>) =
+        waits_of(status, reasons, &ids).partition(|it| it.brokers.is_empty());
+    let fallback = general.first().filter(|_| own.is_empty() && !is_moving);
+    for wait in own.iter().chain(fallback) {
+        finding.cause += &format!("; the balancer waits: {}", wait.text);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use activity_reports::balancer::Moving;
+
+    use super::*;
+
+    #[test]
+    fn silence_of_all_brokers_does_not_mean_that_the_balancer_is_off() {
+        let mut silent = BTreeMap::from([(1, "did not respond (timed out)".to_owned())]);
+        assert_eq!(unresponsive(&silent).as_deref(), Some("broker 1 did not respond (timed out)"));
+        silent.insert(2, "runs Apache Kafka".to_owned());
+        assert_eq!(unresponsive(&silent), None);
+    }
+
+    #[test]
+    fn moves_of_the_balancer_get_a_remedy_that_stops_it() {
+        let moves = vec![Moving { topic: "t".to_owned(), partition: 0, ..Moving::default() }];
+        let status = Status { is_enabled: true, moves, ..Status::default() };
+        let commands = |numbers: &[i32]| {
+            let partitions = numbers.iter().map(|it| TopicPartition::new("t", *it)).collect();
+            let finding = Finding::warning("reassigning", "").remedy("`vltava cluster rebalance --cancel`");
+            let mut findings = [Finding { partitions, ..finding }];
+            add_status(&mut findings, &status);
+            findings[0].commands().map(str::to_owned).collect::<Vec<_>>()
+        };
+        assert_eq!(commands(&[0]), ["vltava cluster balancer", TURN_OFF]);
+        assert_eq!(commands(&[0, 1]), ["vltava cluster rebalance --cancel", TURN_OFF]);
+        assert_eq!(commands(&[1]), ["vltava cluster rebalance --cancel"]);
+    }
+
+    fn lost(brokers: &[NodeId], text: &str) -> Wait {
+        Wait { reason: Some("lost".to_owned()), brokers: brokers.to_vec(), text: text.to_owned() }
+    }
+
+    #[test]
+    fn each_broker_gets_its_own_moves_and_waits() {
+        let moves = vec![Moving { from: vec![1, 5], to: vec![2, 5], reason: "lost".to_owned(), ..Moving::default() }];
+        let waits = vec![lost(&[3], "no leader"), lost(&[6], "fewer racks")];
+        let mut findings = [1, 5, 6].map(|id| Finding::error("broker-down", "").cause("c").nodes([id]));
+        add_status(&mut findings, &Status { is_enabled: true, moves, waits, ..Status::default() });
+        let expected = ["c; the balancer is moving replicas for that", "c", "c; the balancer waits: fewer racks"];
+        assert_eq!(findings.map(|it| it.cause), expected);
+    }
+
+    #[test]
+    fn drain_of_a_lost_broker_shows_what_holds_up_its_replicas() {
+        let waits = vec![lost(&[], "over a third"), lost(&[3], "no leader"), lost(&[4], "fewer racks")];
+        let status = Status { waits, ..Status::default() };
+        assert_eq!(Vec::from_iter(waits_of_drain(&status, &[4]).map(|it| it.text.as_str())), ["fewer racks"]);
+    }
+
+    #[test]
+    fn unused_rack_names_the_drained_brokers_that_run() {
+        let racks = Finding::warning("shared-rack", "").remedy("run `vltava cluster rebalance`");
+        let mut findings = [racks, Finding::warning("broker-down", "").nodes([7])];
+        add_status(&mut findings, &Status { is_enabled: true, draining: vec![1, 4, 7], ..Status::default() });
+        let commands: Vec<&str> = findings.iter().flat_map(Finding::commands).collect();
+        assert_eq!(
+            commands,
+            ["vltava cluster drain 1 4 --cancel", "vltava cluster rebalance", "vltava cluster drain 7 --cancel"]
+        );
+    }
+
+    #[test]
+    fn findings_say_what_the_balancer_does_about_them() {
+        let status = Status {
+            is_enabled: true,
+            moves: vec![Moving { reason: "full-disk".to_owned(), ..Moving::default() }],
+            waits: vec![Wait { reason: Some("lost".to_owned()), brokers: Vec::new(), text: "2 min".to_owned() }],
+            ..Status::default()
+        };
+        let mut findings = ["broker-down", "disk-low", "uneven", "offline"].map(|it| Finding::error(it, "").cause("c"));
+        add_status(&mut findings, &status);
+        let expected = ["c; the balancer waits: 2 min", "c; the balancer is moving replicas for that", "c", "c"];
+        assert_eq!(findings.map(|it| it.cause), expected);
+    }
+}

@@ -1,0 +1,79 @@
+//! Reads the traffic of each partition, for a plan.
+//!
+//! Vltava's brokers report their means. For any other leader, the write rate is estimated from the offsets of the last
+//! hour and the size of the log, and each record counts as fetched once.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use activity_reports::Query;
+use activity_reports::load::{LoadQuery, Mean};
+use health::snapshot::{Partition, Snapshot};
+use types::{NodeId, Offset, TimestampMs, TopicPartition};
+use vltava_client::{Admin, IsolationLevel, OffsetSpec};
+
+const ESTIMATED_SECONDS: u64 = 3_600;
+
+/// Adds the rates to a snapshot that has the log directories. Those that cannot be read stay zero. The same
+/// request returns the brokers that the balancer drains, which a plan must not fill.
+pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
+    let query =
+        Query { load: Some(LoadQuery { limit: usize::MAX, for_plan: true }), balancer: true, ..Query::default() };
+    let reports = activity::ask_all(admin, &query, |it| it.load.is_some()).await.unwrap_or_default();
+    let reporting: BTreeSet<NodeId> = reports.of_brokers.keys().copied().collect();
+    let statuses = reports.of_brokers.values().filter_map(|it| it.balancer.as_ref());
+    snapshot.draining = statuses.filter(|it| it.is_enabled).flat_map(|it| it.draining.clone()).collect();
+
+    let mut means: BTreeMap<TopicPartition, [Mean; 2]> = BTreeMap::new();
+    for replica in reports.of_brokers.into_values().flat_map(|it| it.load).flat_map(|it| it.replicas) {
+        let [written, served] = means.entry(TopicPartition::new(replica.topic, replica.partition)).or_default();
+        written.add(replica.written);
+        served.add(replica.served);
+    }
+    snapshot.rates = means.into_iter().map(|(key, means)| (key, means.map(Mean::rate))).collect();
+
+    let is_unreported = |it: &&Partition| it.leader.is_some_and(|id| snapshot.is_alive(id) && !reporting.contains(&id));
+    let sizes = snapshot.partitions.iter().filter(is_unreported).map(|it| (it.key.clone(), snapshot.size_of(it)));
+    let sizes: BTreeMap<TopicPartition, u64> = sizes.filter(|(_, size)| *size > 0).collect();
+    if sizes.is_empty() {
+        return;
+    }
+
+    let since = OffsetSpec::Timestamp(now_ms - 1_000 * ESTIMATED_SECONDS as TimestampMs);
+    let starts = offsets(admin, &sizes, OffsetSpec::Earliest).await;
+    let recent = offsets(admin, &sizes, since).await;
+    let ends = offsets(admin, &sizes, OffsetSpec::Latest).await;
+    for (key, size) in sizes {
+        if let (Some(&start), Some(&recent), Some(&end)) = (starts.get(&key), recent.get(&key), ends.get(&key)) {
+            snapshot.rates.insert(key, [estimate(size, start, recent, end); 2]);
+        }
+    }
+}
+
+async fn offsets(
+    admin: &Admin,
+    of: &BTreeMap<TopicPartition, u64>,
+    spec: OffsetSpec,
+) -> BTreeMap<TopicPartition, Offset> {
+    let wanted: Vec<(TopicPartition, OffsetSpec)> = of.keys().map(|key| (key.clone(), spec)).collect();
+    let listed = admin.list_offsets(wanted, IsolationLevel::ReadUncommitted).await;
+    listed.into_iter().filter_map(|(key, listed)| Some((key, listed.ok()?.offset?))).collect()
+}
+
+/// The part of a log's size that the offsets from `recent` on have, per second.
+fn estimate(size: u64, start: Offset, recent: Offset, end: Offset) -> u64 {
+    let all = end.saturating_sub(start).max(1);
+    let new = end.saturating_sub(recent).clamp(0, all);
+    (size as f64 * new as f64 / all as f64) as u64 / ESTIMATED_SECONDS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn write_rate_follows_from_the_offsets_of_the_last_hour() {
+        assert_eq!(estimate(36_000_000, 1_000, 1_900, 2_000), 1_000);
+        // Retention and truncation can move offsets between the three requests.
+        assert_eq!([estimate(3_600, 10, 0, 20), estimate(3_600, 10, 30, 20), estimate(3_600, 20, 20, 20)], [1, 0, 0]);
+    }
+}

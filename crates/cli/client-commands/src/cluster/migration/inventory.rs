@@ -1,0 +1,222 @@
+//! Reads what a cluster has accumulated: configs, ACLs, quotas, users, groups and transactional ids.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use internal_records::{
+    AccessControlEntryRecord, ClientQuotaRecord, ConfigRecord, MetadataRecord, UserScramCredentialRecord,
+};
+use metadata::ClusterImage;
+use types::{ErrorCode, Str, Uuid};
+use vltava_client::{
+    AclFilter, Admin, AdminError, ConfigEntry, ConfigResource, ConfigResourceKind, ConfigSource, DescribeConfigs,
+    GroupDescription, GroupFilter, QuotaEntity, QuotaFilter, TransactionFilter,
+};
+
+use super::sizes::{GroupSize, Usage, is_measurable};
+use crate::cluster::findings::Finding;
+use crate::cluster::snapshot::Snapshot;
+
+/// Limits the size of a response.
+const RESOURCES_PER_REQUEST: usize = 500;
+/// How often the groups that rebalance are described again, and the pause before each time.
+const REBALANCE_RETRIES: usize = 6;
+const REBALANCE_BACKOFF: Duration = Duration::from_millis(500);
+
+/// What was read.
+#[derive(Default)]
+pub(super) struct Inventory {
+    /// The entries that are set for each topic and group.
+    pub(super) configs: Vec<(ConfigResource, Vec<ConfigEntry>)>,
+    pub(super) quotas: Vec<QuotaEntity>,
+    pub(super) largest_group: Option<GroupSize>,
+    /// The classic groups that were rebalancing at each attempt.
+    pub(super) rebalancing: Vec<GroupDescription>,
+    /// `max.message.bytes` of `__consumer_offsets`.
+    pub(super) group_record_limit: Option<usize>,
+    pub(super) usage: Usage,
+    /// The first error for each part that could not be read in full.
+    failed: BTreeMap<&'static str, String>,
+}
+
+impl Inventory {
+    pub(super) async fn read(admin: &Admin, snapshot: &Snapshot) -> Inventory {
+        let mut inventory = Inventory::default();
+        inventory.usage.partitions = snapshot.partitions.len() + snapshot.hidden_partitions;
+        inventory.read_configs(admin, snapshot).await;
+        inventory.read_access(admin).await;
+        inventory.read_groups(admin).await;
+        inventory.read_transactions(admin).await;
+        inventory
+    }
+
+    /// The finding that the figures are too low.
+    pub(super) fn incompleteness(&self) -> Option<Finding> {
+        let (_, first) = self.failed.first_key_value()?;
+        let parts = Vec::from_iter(self.failed.keys().copied()).join(", ");
+        let finding = Finding::warning("unchecked-sizes", format!("the check did not cover all {parts}"))
+            .cause(format!("{first}. The memory budget and the largest group may be too small"))
+            .remedy("repeat it while all brokers run, with Describe and DescribeConfigs on all resources");
+        Some(finding)
+    }
+
+    /// The value of a read. A feature that the cluster lacks, or a resource that has just gone, is no failure.
+    fn take<T>(&mut self, part: &'static str, result: Result<T, AdminError>) -> Option<T> {
+        use ErrorCode::{GroupIdNotFound, SecurityDisabled, UnknownTopicOrPartition, UnsupportedVersion};
+        if let Err(error) = &result
+            && !matches!(
+                error.code(),
+                Some(SecurityDisabled | UnsupportedVersion | GroupIdNotFound | UnknownTopicOrPartition)
+            )
+        {
+            self.failed.entry(part).or_insert_with(|| error.to_string());
+        }
+        result.ok()
+    }
+
+    /// Adds what the controller would charge for these records.
+    fn charge(&mut self, records: impl IntoIterator<Item = MetadataRecord>) {
+        let mut image = ClusterImage::new();
+        for record in records {
+            // These kinds of records contradict no image.
+            let _ = image.apply(&record);
+        }
+        self.usage.metadata_bytes += image.entry_bytes();
+    }
+
+    async fn read_configs(&mut self, admin: &Admin, snapshot: &Snapshot) {
+        let topics: BTreeSet<&str> = snapshot.partitions.iter().map(|it| &*it.key.topic).collect();
+        let mut resources: Vec<ConfigResource> = topics.into_iter().map(ConfigResource::topic).collect();
+        let groups = admin.list_config_resources([ConfigResourceKind::Group]).await;
+        resources.extend(self.take("configs", groups).into_iter().flatten());
+
+        for chunk in resources.chunks(RESOURCES_PER_REQUEST) {
+            for (resource, entries) in admin.describe_configs(chunk.to_vec(), DescribeConfigs::default()).await {
+                let Some(mut entries) = self.take("configs", entries) else { continue };
+                if resource == ConfigResource::topic(types::CONSUMER_OFFSETS) {
+                    let limit = entries.iter().find(|it| it.name == "max.message.bytes");
+                    self.group_record_limit = limit.and_then(|it| it.value.as_ref()?.parse().ok());
+                }
+
+                entries.retain(|it| matches!(it.source, ConfigSource::DynamicTopic | ConfigSource::Group));
+                entries.shrink_to_fit();
+                self.charge(entries.iter().map(|entry| {
+                    MetadataRecord::Config(ConfigRecord {
+                        resource_name: resource.name.as_str().into(),
+                        name: entry.name.as_str().into(),
+                        value: Some(entry.value.as_deref().unwrap_or_default().into()),
+                        ..Default::default()
+                    })
+                }));
+                self.configs.push((resource, entries));
+            }
+        }
+    }
+
+    async fn read_access(&mut self, admin: &Admin) {
+        let acls = admin.describe_acls(&AclFilter::default()).await;
+        for acl in self.take("ACLs", acls).into_iter().flatten() {
+            self.charge([MetadataRecord::AccessControlEntry(AccessControlEntryRecord {
+                id: Uuid::ZERO,
+                resource_name: acl.name,
+                principal: acl.principal,
+                host: acl.host,
+                ..Default::default()
+            })]);
+        }
+
+        let quotas = admin.describe_client_quotas(&QuotaFilter::default()).await;
+        for (entity, limits) in self.take("quotas", quotas).into_iter().flatten() {
+            let parts = entity.0.iter().map(|(kind, name)| internal_records::client_quota_record::Entity {
+                entity_type: kind.name().into(),
+                entity_name: name.as_deref().map(Str::from),
+                ..Default::default()
+            });
+            let quota = ClientQuotaRecord { entity: parts.collect(), ..Default::default() };
+            let record = |key: String| ClientQuotaRecord { key: key.into(), ..quota.clone() };
+            self.charge(limits.into_keys().map(record).map(MetadataRecord::ClientQuota));
+            self.quotas.push(entity);
+        }
+
+        let users = admin.describe_scram_credentials(Vec::<String>::new()).await;
+        for (name, mechanisms) in self.take("users", users).into_iter().flatten() {
+            // The sizes of SCRAM-SHA-512, which no response has.
+            let key = || vec![0; 64].into();
+            let credential = UserScramCredentialRecord {
+                name: name.into(),
+                salt: key(),
+                stored_key: key(),
+                server_key: key(),
+                ..Default::default()
+            };
+            for _ in self.take("users", mechanisms).into_iter().flatten() {
+                self.charge([MetadataRecord::UserScramCredential(credential.clone())]);
+            }
+        }
+    }
+
+    async fn read_groups(&mut self, admin: &Admin) {
+        let listed = admin.list_groups(&GroupFilter::default()).await;
+        let Some(listed) = self.take("groups", listed) else { return };
+        for error in listed.failed.into_values() {
+            self.take::<()>("groups", Err(error));
+        }
+
+        for chunk in listed.found.chunks(RESOURCES_PER_REQUEST) {
+            let with_members = chunk.iter().filter(|it| it.state != "Empty").map(|it| it.group_id.as_str());
+            self.measure_groups(admin, with_members.collect()).await;
+
+            let ids: Vec<String> = chunk.iter().map(|it| it.group_id.clone()).collect();
+            for (id, offsets) in admin.list_offsets_of_groups(&ids).await {
+                let offsets = self.take("groups", offsets).unwrap_or_default();
+                self.usage.add_offsets(&id, offsets.keys());
+            }
+        }
+
+        for _ in 0..REBALANCE_RETRIES {
+            if self.rebalancing.is_empty() {
+                break;
+            }
+            tokio::time::sleep(REBALANCE_BACKOFF).await;
+            let groups = std::mem::take(&mut self.rebalancing);
+            for chunk in groups.chunks(RESOURCES_PER_REQUEST) {
+                self.measure_groups(admin, chunk.iter().map(|it| it.group_id.as_str()).collect()).await;
+            }
+        }
+
+        // Their members still count, without the subscriptions.
+        let unmeasured = std::mem::take(&mut self.rebalancing);
+        for group in &unmeasured {
+            self.add_group(group);
+        }
+        self.rebalancing = unmeasured;
+    }
+
+    /// Counts the groups that can be measured now, and adds the others to `rebalancing`.
+    async fn measure_groups(&mut self, admin: &Admin, ids: Vec<&str>) {
+        for described in admin.describe_groups(ids).await.into_values() {
+            let Some(group) = self.take("groups", described) else { continue };
+            if is_measurable(&group) {
+                self.add_group(&group);
+            } else {
+                self.rebalancing.push(group);
+            }
+        }
+    }
+
+    fn add_group(&mut self, group: &GroupDescription) {
+        self.usage.add_members(group);
+        self.largest_group = self.largest_group.take().max(Some(GroupSize::of(group)));
+    }
+
+    async fn read_transactions(&mut self, admin: &Admin) {
+        let listed = admin.list_transactions(&TransactionFilter::default()).await;
+        let Some(listed) = self.take("transactional ids", listed) else { return };
+        for error in listed.failed.into_values() {
+            self.take::<()>("transactional ids", Err(error));
+        }
+        for transaction in &listed.found {
+            self.usage.add_transactional_id(&transaction.transactional_id);
+        }
+    }
+}

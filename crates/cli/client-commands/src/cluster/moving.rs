@@ -1,0 +1,324 @@
+//! What `rebalance` and `drain` share: their flags, the steps from snapshot to report, resuming and cancelling.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use reassignment::placement::{Placement, drained, explain, planner_input, skip_offline, stuck, too_full_for_balancer};
+use reassignment::plan::{self, Goal, Move};
+use reassignment::run::{self, Load, Throttle};
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::{Report, Table, dash, list, size};
+use terminal::stop::Stop;
+use types::{NodeId, TopicPartition};
+use vltava_client::Admin;
+
+use super::findings::{self, Finding, Outcome, has_error};
+use super::progress::{Screen, counted};
+use super::snapshot::{Parts, Snapshot, failure, read_snapshot, require_brokers};
+
+const MIN_RATE: u64 = 1024;
+const RESUME: &str = "repeat the command to resume, or add --cancel to cancel the moves and remove the throttle";
+
+#[derive(Debug, Args)]
+pub(super) struct MoveFlags {
+    /// Show the plan and change nothing.
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Limit each broker to this many bytes per second of copying, such as 50M. The limit is removed at the end.
+    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
+    throttle: Option<u64>,
+    /// How many partitions are copied at a time.
+    #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=500))]
+    max_moves: u16,
+    /// Cancel the moves of an interrupted run and remove its throttle. Finished moves stay.
+    #[arg(long, conflicts_with = "throttle")]
+    pub(super) cancel: bool,
+    /// Brokers to leave as they are, separated by commas.
+    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    exclude: Vec<NodeId>,
+    /// Plan as if no broker had a rack.
+    #[arg(long)]
+    ignore_racks: bool,
+}
+
+impl MoveFlags {
+    /// Whether a flag asks for something that the balancer would ignore.
+    pub(super) fn needs_own_run(&self) -> bool {
+        self.throttle.is_some() || !self.exclude.is_empty() || self.ignore_racks
+    }
+}
+
+/// How a run has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Status {
+    Rejected,
+    Planned,
+    Interrupted,
+    Cancelled,
+    Done,
+}
+
+/// A rebalance or a drain.
+pub(super) struct Run<'a> {
+    flags: &'a MoveFlags,
+    goal: Goal<'a>,
+    snapshot: &'a Snapshot,
+    throttle: Throttle<'a>,
+    /// The reassignments that were in progress at the start.
+    resumed: Vec<Move>,
+    moves: Vec<Move>,
+    is_delegated: bool,
+    pub(super) findings: Vec<Finding>,
+}
+
+pub(super) async fn read(admin: &Admin) -> Result<Snapshot, Failure> {
+    require_brokers(admin)?;
+    let snapshot = read_snapshot(admin, Parts { disks: true, broker_configs: true, reassignments: true }).await;
+    let mut snapshot = snapshot.map_err(|failure| match failure.to_string() {
+        message if message.contains("list partition reassignments timed out") => {
+            Failure::new(format!("{message}; this needs the controller quorum, so check `vltava cluster health`"))
+        }
+        _ => failure,
+    })?;
+    reassignment::rates::read(admin, &mut snapshot, runtime::Clock::system().now_ms()).await;
+    Ok(snapshot)
+}
+
+impl<'a> Run<'a> {
+    /// Makes the plan. An impossible plan becomes findings.
+    pub(super) fn new(flags: &'a MoveFlags, goal: Goal<'a>, snapshot: &'a Snapshot) -> Result<Run<'a>, Failure> {
+        if let Some(id) = flags.exclude.iter().find(|id| !snapshot.brokers.contains_key(id)) {
+            return Err(Failure::usage(format!("--exclude: the cluster has no broker {id}")));
+        }
+        let throttle = Throttle::new(snapshot, flags.throttle);
+        let findings = throttle.conflict().into_iter().collect();
+        let mut run = Run {
+            flags,
+            goal,
+            snapshot,
+            throttle,
+            resumed: run::in_progress(snapshot),
+            moves: Vec::new(),
+            is_delegated: false,
+            findings,
+        };
+        if !flags.cancel {
+            run.findings.extend(stuck(snapshot));
+            let placement = Placement { exclude: flags.exclude.clone(), ignore_racks: flags.ignore_racks };
+            let (brokers, mut partitions) = planner_input(snapshot, &placement);
+            run.findings.extend(skip_offline(snapshot, goal, &mut partitions));
+            run.findings.extend(drained(snapshot).filter(|_| goal == Goal::Rebalance));
+            match plan::plan(&brokers, &partitions, goal) {
+                Ok(moves) => run.moves = moves,
+                Err(obstacles) => run.findings.extend(explain(obstacles, &brokers, size::format)),
+            }
+        }
+        Ok(run)
+    }
+
+    /// Lets the balancer perform a drain, so that it continues when the command ends. The plan shows only that it is
+    /// possible; the balancer may choose other brokers.
+    pub(super) async fn delegate(&mut self, admin: &Admin) -> Result<Status, Failure> {
+        // The balancer replaces a lost target of its own moves, and may keep a replica on a cordoned broker.
+        self.findings.retain(|it| !matches!(it.check, "stuck-reassignment" | "cordoned"));
+        if !has_error(&self.findings) {
+            self.findings.extend(too_full_for_balancer(self.snapshot, self.goal.leaving()));
+        }
+        if has_error(&self.findings) || self.flags.dry_run {
+            return self.execute(admin).await;
+        }
+        self.is_delegated = true;
+        let ids = self.goal.leaving().to_vec();
+        self.hand_over(admin, &ids).await
+    }
+
+    /// Adds these brokers to those that the balancer drains, and waits until they are empty.
+    pub(super) async fn hand_over(&mut self, admin: &Admin, ids: &[NodeId]) -> Result<Status, Failure> {
+        let mut stop = Stop::new()?;
+        let status = tokio::select! {
+            drained = super::balancer::drain(admin, ids) => drained.map(|()| Status::Done)?,
+            () = stop.asked() => Status::Interrupted,
+        };
+        self.is_delegated |= status == Status::Interrupted;
+        Ok(status)
+    }
+
+    /// Rejects, cancels, shows or runs the plan.
+    pub(super) async fn execute(&mut self, admin: &Admin) -> Result<Status, Failure> {
+        if has_error(&self.findings) {
+            self.moves.clear();
+            return Ok(Status::Rejected);
+        } else if self.flags.cancel {
+            return self.cancel(admin).await;
+        } else if self.flags.dry_run {
+            return Ok(Status::Planned);
+        }
+        let mut stop = Stop::new()?;
+        tokio::select! {
+            moved = self.move_all(admin) => match moved {
+                Ok(()) => Ok(Status::Done),
+                Err(failure) => Err(Failure::new(format!("{failure}; {RESUME}"))),
+            },
+            () = stop.asked() => Ok(Status::Interrupted),
+        }
+    }
+
+    async fn move_all(&mut self, admin: &Admin) -> Result<(), Failure> {
+        let (max_moves, elects_all) = (self.flags.max_moves.into(), self.goal == Goal::Rebalance);
+        run::execute(admin, &Screen, &mut self.throttle, &self.moves, max_moves, elects_all).await.map_err(failure)
+    }
+
+    /// The final replicas of every partition that moves.
+    pub(super) fn targets(&self) -> BTreeMap<TopicPartition, Vec<NodeId>> {
+        run::targets(&self.resumed, &self.moves)
+    }
+
+    /// Cancels the reassignments that serve the goal. They become the `moves` of the report, back to where they began.
+    async fn cancel(&mut self, admin: &Admin) -> Result<Status, Failure> {
+        let goal = self.goal;
+        let (cancelled, others): (Vec<Move>, Vec<Move>) =
+            std::mem::take(&mut self.resumed).into_iter().partition(|it| match goal {
+                Goal::Rebalance => true,
+                Goal::Drain(ids) => ids.iter().any(|id| it.from.contains(id) && !it.to.contains(id)),
+            });
+        self.moves = cancelled.into_iter().map(|it| Move { from: it.to, to: it.from, ..it }).collect();
+        let spared = run::spare_leaderless(self.snapshot, &mut self.moves);
+        if let Some(warning) = &spared {
+            terminal::warn(warning);
+        }
+        if self.flags.dry_run {
+            return Ok(Status::Planned);
+        }
+        run::cancel(admin, &mut self.moves).await.map_err(failure)?;
+        if others.is_empty() && spared.is_none() {
+            self.throttle.remove(admin, &Screen).await.map_err(failure)?;
+        } else if self.throttle.is_set() {
+            terminal::end_progress();
+            terminal::warn("the throttle stays, because other reassignments are in progress");
+        }
+        Ok(Status::Cancelled)
+    }
+
+    /// The report has the same fields for every status.
+    pub(super) fn report(&self, status: Status) -> Report {
+        let mut report = Report::new();
+        findings::add(&mut report, &self.findings);
+        if status == Status::Planned && !self.moves.is_empty() {
+            report.table(&move_table(&self.moves), "");
+            report.line("");
+        }
+        let loads = run::loads(self.snapshot, &self.targets());
+        if matches!(status, Status::Planned | Status::Done) && !self.flags.cancel && !self.is_delegated {
+            report.table(&self.load_table(&loads), "no brokers");
+        }
+        report.lines(self.summary(status));
+        let brokers = loads.iter().map(|(id, [before, after])| {
+            json!({ "id": id, "rack": self.rack(*id), "before": load_document(before), "after": load_document(after) })
+        });
+        report.set("brokers", brokers.collect::<Vec<_>>());
+        report.set("moves", self.moves.iter().map(move_document).collect::<Vec<_>>());
+        report.set("resumed", self.resumed.iter().map(move_document).collect::<Vec<_>>());
+        report.set("copied_bytes", self.copied_bytes());
+        report.set("throttle", self.throttle.rate());
+        report.set("dry_run", self.flags.dry_run);
+        report.set("status", format!("{status:?}").to_lowercase());
+        report
+    }
+
+    fn copied_bytes(&self) -> u64 {
+        self.resumed.iter().chain(&self.moves).filter(|_| !self.flags.cancel).map(Move::copied_bytes).sum()
+    }
+
+    fn summary(&self, status: Status) -> String {
+        let moved = self.targets().len();
+        let (partitions, bytes) = (counted(moved, "partition"), size::format(self.copied_bytes()));
+        match status {
+            Status::Rejected => "the plan is impossible; nothing was changed".to_owned(),
+            Status::Interrupted if self.is_delegated => {
+                "interrupted; the balancer continues\nrepeat the command to wait for it, or add --cancel to end the drain".to_owned()
+            }
+            Status::Interrupted => format!("interrupted; the moves that have started continue\n{RESUME}"),
+            Status::Cancelled => format!("cancelled {}", counted(moved, "move")),
+            Status::Planned if self.flags.cancel => format!("would cancel {}", counted(moved, "move")),
+            Status::Planned | Status::Done if moved == 0 => "no replica needs to move".to_owned(),
+            Status::Planned => format!("would reassign {partitions} and copy {bytes}"),
+            Status::Done => format!("reassigned {partitions} and copied {bytes}"),
+        }
+    }
+
+    fn rack(&self, id: NodeId) -> Option<&String> {
+        self.snapshot.brokers.get(&id)?.rack.as_ref()
+    }
+
+    fn load_table(&self, loads: &BTreeMap<NodeId, [Load; 2]>) -> Table {
+        let mut table = Table::new(&["BROKER", "RACK", "REPLICAS", "LEADERS", "SIZE", "TRAFFIC/S"]);
+        for (id, [before, after]) in loads {
+            table.row([
+                id.to_string(),
+                dash(self.rack(*id)),
+                format!("{} -> {}", before.replicas, after.replicas),
+                format!("{} -> {}", before.leaders, after.leaders),
+                format!("{} -> {}", size::format(before.bytes), size::format(after.bytes)),
+                format!("{} -> {}", size::format(before.traffic), size::format(after.traffic)),
+            ]);
+        }
+        table
+    }
+}
+
+impl Status {
+    pub(super) fn outcome(self, report: Report) -> Outcome {
+        match self {
+            Status::Rejected => Outcome::rejected(report),
+            Status::Interrupted => Outcome::interrupted(report),
+            Status::Planned | Status::Cancelled | Status::Done => Outcome::success(report),
+        }
+    }
+}
+
+/// Parses bytes per second, such as `50M`.
+fn parse_rate(text: &str) -> Result<u64, String> {
+    size::parse(text)
+        .filter(|rate| (MIN_RATE..=i64::MAX as u64).contains(rate))
+        .ok_or_else(|| format!("expected bytes per second, at least {MIN_RATE}, such as 1000000, 500K, 50M or 1G"))
+}
+
+fn load_document(load: &Load) -> Value {
+    json!({ "replicas": load.replicas, "leaders": load.leaders, "bytes": load.bytes, "traffic": load.traffic })
+}
+
+fn move_table(moves: &[Move]) -> Table {
+    let mut table = Table::new(&["TOPIC", "PARTITION", "FROM", "TO", "SIZE", "REASON"]);
+    for it in moves {
+        table.row([
+            it.key.topic.to_string(),
+            it.key.partition.to_string(),
+            list(&it.from),
+            list(&it.to),
+            size::format(it.bytes),
+            it.reason.name().to_owned(),
+        ]);
+    }
+    table
+}
+
+fn move_document(it: &Move) -> Value {
+    json!({
+        "topic": *it.key.topic, "partition": it.key.partition, "from": it.from, "to": it.to, "bytes": it.bytes,
+        "reason": it.reason.name(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_have_units_and_bounds() {
+        assert_eq!(["1024", "2k", "50M", "1GiB"].map(parse_rate), [Ok(1024), Ok(2048), Ok(50 << 20), Ok(1 << 30)]);
+        for wrong in ["", "0", "1023", "-5", "M", "5MB/s", "9999999999G", "18446744073709551616", "5é"] {
+            assert!(parse_rate(wrong).is_err(), "{wrong}");
+        }
+    }
+}

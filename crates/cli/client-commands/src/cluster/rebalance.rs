@@ -1,0 +1,36 @@
+//! `vltava cluster rebalance`.
+
+use clap::Args;
+use reassignment::plan::Goal;
+use terminal::exit::Failure;
+use vltava_client::Admin;
+
+use super::findings::Outcome;
+use super::moving::{self, MoveFlags, Run};
+
+/// Even out replicas, leaders, bytes and traffic over the brokers, with few moves and across racks.
+#[derive(Debug, Args)]
+#[command(after_help = "Exit codes: 0 done, 3 the plan is impossible, 130 interrupted, 1 failure, 2 usage error.
+
+Examples:
+  vltava cluster rebalance --dry-run
+  vltava cluster rebalance --throttle 50M       repeat the command to resume after an interruption
+  vltava cluster rebalance --cancel")]
+pub(super) struct Rebalance {
+    #[command(flatten)]
+    flags: MoveFlags,
+}
+
+impl Rebalance {
+    pub(super) async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
+        let snapshot = moving::read(admin).await?;
+        let mut run = Run::new(&self.flags, Goal::Rebalance, &snapshot)?;
+        if self.flags.cancel
+            && let Some(warning) = reassignment::balancer::warning_for_cancel(admin).await
+        {
+            terminal::warn(&warning);
+        }
+        let status = run.execute(admin).await?;
+        Ok(status.outcome(run.report(status)))
+    }
+}

@@ -1,0 +1,56 @@
+//! The tables of the brokers' load and of the busiest partitions.
+
+use activity::load::Busy;
+use activity_reports::load::Load;
+use serde_json::{Value, json};
+use terminal::output::{Table, dash, size};
+use types::NodeId;
+
+fn rate_cell(rate: f32) -> String {
+    size::format(rate as u64)
+}
+
+pub(crate) fn broker_table(brokers: &[(NodeId, Load)]) -> Table {
+    let mut table = Table::new(&["BROKER", "IN/S", "OUT/S", "LEADERS", "REPLICAS", "SIZE", "DISK USED"]);
+    for (id, load) in brokers {
+        table.row([
+            id.to_string(),
+            rate_cell(load.rates[0]),
+            rate_cell(load.rates[1]),
+            load.leader_count.to_string(),
+            load.replica_count.to_string(),
+            size::format(load.bytes),
+            dash(load.disk_used().map(|used| format!("{:.0}%", used * 100.0))),
+        ]);
+    }
+    table
+}
+
+pub(crate) fn broker_document((id, load): &(NodeId, Load)) -> Value {
+    json!({
+        "id": id, "bytes_in_per_sec": load.rates[0], "bytes_out_per_sec": load.rates[1], "leaders": load.leader_count,
+        "replicas": load.replica_count, "bytes": load.bytes, "disk_used": load.disk_used(),
+    })
+}
+
+pub(crate) fn partition_table(partitions: &[Busy]) -> Table {
+    let mut table = Table::new(&["PARTITION", "BROKER", "IN/S", "OUT/S", "SIZE"]);
+    for it in partitions {
+        let name = format!("{}-{}", it.topic, it.partition);
+        table.row([
+            name,
+            it.broker.to_string(),
+            rate_cell(it.rates[0]),
+            rate_cell(it.rates[1]),
+            size::format(it.bytes),
+        ]);
+    }
+    table
+}
+
+pub(crate) fn partition_document(it: &Busy) -> Value {
+    json!({
+        "topic": it.topic, "partition": it.partition, "broker": it.broker, "bytes_in_per_sec": it.rates[0],
+        "bytes_out_per_sec": it.rates[1], "bytes": it.bytes,
+    })
+}

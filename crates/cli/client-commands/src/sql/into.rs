@@ -1,0 +1,267 @@
+//! `vltava sql --into`: creates the connector `sql-query`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::ExitCode;
+
+use manifests::{ConnectClient, Problem};
+use terminal::connect::settings::{Settings, URL_KEY};
+use terminal::exit::Failure;
+use terminal::output::Report;
+use terminal::pairs;
+use topic_sql::{Event, Options, Schedule, Task};
+use types::ErrorCode;
+use vltava_client::{Execution, NewTopic};
+
+use super::{Sql, explain};
+use crate::schemas::connection;
+
+const REGISTRY_LOGIN_KEYS: [&str; 2] = ["basic.auth.user.info", "bearer.auth.token"];
+const START_WORKER: &str = "a node has a worker with `--set vltava.connect.listener=localhost:8083`";
+
+/// The keys of a connector that writes a query's rows as plain JSON.
+pub(crate) fn connector_config(text: &str, schedule: &Schedule, topic: &str) -> BTreeMap<String, String> {
+    let mut keys = vec![
+        ("connector.class", "sql-query".to_owned()),
+        ("query", text.to_owned()),
+        ("every.ms", schedule.every_ms.to_string()),
+        ("window.ms", schedule.window_ms.to_string()),
+        ("topic", topic.to_owned()),
+        ("key.converter", "org.apache.kafka.connect.storage.StringConverter".to_owned()),
+        ("value.converter", "org.apache.kafka.connect.json.JsonConverter".to_owned()),
+        ("value.converter.schemas.enable", "false".to_owned()),
+    ];
+    keys.extend(schedule.from_ms.map(|from_ms| {
+        ("from", if from_ms == 0 { "earliest".to_owned() } else { record_filter::time::format(from_ms) })
+    }));
+    if schedule.delay_ms != Schedule::DEFAULT_DELAY_MS {
+        keys.push(("delay.ms", schedule.delay_ms.to_string()));
+    }
+    keys.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+}
+
+/// What `--replace` sets or removes. The other keys stay, such as credentials, converters and transforms.
+const QUERY_KEYS: [&str; 8] =
+    ["query", "every.ms", "window.ms", "delay.ms", "topic", "from", "text.columns", "errors.tolerance"];
+
+/// The worker shows secrets as `[hidden]`, and keeps the stored ones when it gets that back.
+fn replace_query(existing: &serde_json::Value, mut new: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    new.retain(|key, _| QUERY_KEYS.contains(&key.as_str()));
+    let kept = existing.as_object().into_iter().flatten().filter(|(key, _)| !QUERY_KEYS.contains(&key.as_str()));
+    new.extend(kept.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))));
+    new
+}
+
+/// A password in a URL is the caller's own, and does not belong in the configuration of a shared worker.
+fn without_credentials(urls: &str) -> String {
+    let strip = |url: &str| match url.split_once("://").zip(url.rsplit_once('@')) {
+        Some(((scheme, _), (_, address))) => format!("{scheme}://{address}"),
+        None => url.to_owned(),
+    };
+    urls.split(',').map(strip).collect::<Vec<_>>().join(",")
+}
+
+fn explain_first_request(problem: Problem) -> Failure {
+    Failure::new(if problem.message.contains("401 Unauthorized") {
+        format!("{problem}; authenticate to it with --connect-user and --connect-password-file")
+    } else {
+        format!("{problem}. Name the worker with --connect-url; {START_WORKER}")
+    })
+}
+
+/// The first request that is denied only reads, so the worker names a permission that would not be enough.
+fn explain_denial(problem: Problem) -> Failure {
+    if problem.code != Some(ErrorCode::ClusterAuthorizationFailed) {
+        return Failure::new(problem);
+    }
+    Failure::new(format!(
+        "--into needs ALTER on the cluster, because a connector acts with the worker's credentials ({problem}); ask an \
+         administrator to run the command, or run the query without --into"
+    ))
+}
+
+impl Sql {
+    pub(super) async fn create_connector(
+        &self,
+        settings: &Settings,
+        options: Options,
+        text: String,
+        schedule: &Schedule,
+        topic: &str,
+    ) -> Result<ExitCode, Failure> {
+        let name = self.name.as_deref().unwrap_or(topic);
+        let mut config = connector_config(&text, schedule, topic);
+        let optional = [
+            ("text.columns", Some(self.text.join(",")).filter(|list| !list.is_empty())),
+            ("errors.tolerance", self.skip_errors.then(|| "all".to_owned())),
+        ];
+        config.extend(optional.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
+
+        let inputs = self.check_query(settings, options, text, schedule, topic).await?;
+        let worker = self.worker_of_cluster().await?;
+        let existing = worker.config(name).await.map_err(explain_denial)?;
+        if let Some(existing) = &existing {
+            if existing.get("query").is_none() || existing.get("every.ms").is_none() {
+                return Err(Failure::new(format!("a connector {name} of another kind exists; choose another --name")));
+            }
+            if !self.replace {
+                return Err(Failure::new(format!("the connector {name} exists; --replace replaces its query")));
+            }
+            config = replace_query(existing, config);
+            for (key, flag) in
+                [("delay.ms", "--delay"), ("text.columns", "--text"), ("errors.tolerance", "--skip-errors")]
+            {
+                if existing.get(key).is_some() && !config.contains_key(key) {
+                    terminal::warn(&format!("the connector's `{key}` is removed; {flag} sets it"));
+                }
+            }
+        } else {
+            if self.replace {
+                terminal::warn(&format!("there is no connector {name} to replace, so this creates one"));
+            }
+            // The task starts a moment later, and must see what is written once this command has ended.
+            let now = record_filter::time::format(runtime::Clock::system().now_ms());
+            config.entry("from".to_owned()).or_insert(now);
+        }
+
+        self.set_registry(settings, &mut config);
+        worker.put_config(name, &config).await.map_err(explain_denial)?;
+        // In this order, a rejected connector leaves no topic.
+        if existing.is_none() {
+            self.create_topic(topic).await?;
+        }
+
+        let mut report = Report::new();
+        let verb = if existing.is_some() { "Updated" } else { "Created" };
+        report.line(format!("{verb} connector {name}, which writes to {topic}."));
+        report.line(format!("`vltava connect status {name}` shows how far it is."));
+        let reads = if inputs.is_empty() { String::new() } else { format!("Read on {}, and ", inputs.join(", ")) };
+        report.line(format!("With ACLs, the worker's principal needs {reads}Write on {topic}."));
+        if schedule.from_ms.is_some() {
+            report.line(format!(
+                "If a connector {name} has run before, --from has no effect until you stop it and run \
+                 `vltava connect offsets {name} --reset`."
+            ));
+        } else if existing.is_none() {
+            report.line(format!("If a connector {name} has run before, this one continues at its offsets."));
+        }
+        report.line("A restart can repeat rows, unless the worker has exactly.once.source.support=enabled.");
+        report.set("connector", name);
+        report.set("config", serde_json::json!(config));
+        Ok(report.print(self.connect.json)?)
+    }
+
+    /// Gives the connector the caller's registry, without the credentials.
+    fn set_registry(&self, settings: &Settings, config: &mut BTreeMap<String, String>) {
+        let stored = config.get(URL_KEY).map(|urls| without_credentials(urls));
+        let is_local = connection::is_local(settings) && stored.is_none();
+        let own = pairs::value(&settings.registry, URL_KEY).or(is_local.then_some(connection::LOCAL_URL));
+        let Some(given) = own.map(connection::with_schemes) else { return };
+        let urls = without_credentials(&given);
+
+        match stored {
+            Some(stored) if stored == urls => {}
+            // The connector's stored password would go to the registry of whichever profile the caller uses.
+            Some(stored) if !self.registry.is_given() => {
+                terminal::warn(&format!(
+                    "the connector keeps its registry {}; --registry changes it",
+                    terminal::visible(&stored)
+                ));
+            }
+            _ => {
+                let has_login = REGISTRY_LOGIN_KEYS.iter().any(|key| pairs::value(&settings.registry, key).is_some());
+                if urls != given || has_login {
+                    terminal::warn(
+                        "your credentials for the registry are not passed on; for topics with schemas, set the \
+                         connector's `basic.auth.user.info`",
+                    );
+                }
+                config.insert(URL_KEY.to_owned(), urls);
+            }
+        }
+    }
+
+    /// Binds the statement to its topics here, where a mistake is easier to see than in a task's status. Returns them.
+    async fn check_query(
+        &self,
+        settings: &Settings,
+        options: Options,
+        text: String,
+        schedule: &Schedule,
+        target: &str,
+    ) -> Result<Vec<String>, Failure> {
+        let schedule = Schedule { from_ms: None, ..schedule.clone() };
+        let mut run = self.start(settings, options, Task::Check(text, schedule))?;
+        let mut topics = BTreeSet::new();
+        let outcome = loop {
+            match run.next().await {
+                Err(error) => break Err(explain(error)),
+                Ok(Some(Event::Table { topic, .. })) if topic == target => {
+                    break Err(Failure::usage(format!("the query reads {target}, so it cannot write to it")));
+                }
+                Ok(Some(Event::Table { topic, .. })) => _ = topics.insert(topic),
+                Ok(Some(Event::Warning(text) | Event::Waiting(text))) => terminal::warn(&terminal::visible(&text)),
+                Ok(None) => break Ok(Vec::from_iter(topics)),
+                Ok(Some(_)) => {}
+            }
+        };
+        run.stop().await;
+        outcome
+    }
+
+    /// Without `auto.create.topics.enable`, the task would wait for its topic at the first row.
+    async fn create_topic(&self, topic: &str) -> Result<(), Failure> {
+        let admin = self.connect.admin()?;
+        let mut errors = admin.describe_topics([topic.to_owned()]).await.into_values().filter_map(Result::err);
+        if !errors.any(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
+            return Ok(());
+        }
+
+        let outcomes = admin.create_topics([NewTopic::with_defaults(topic)], Execution::Apply).await;
+        for error in outcomes.into_values().filter_map(Result::err) {
+            if error.code() != Some(ErrorCode::TopicAlreadyExists) {
+                terminal::warn(&format!("cannot create {topic}: {error}; create it, unless the worker may"));
+            }
+        }
+        Ok(())
+    }
+
+    /// A worker of another cluster would run the query over other topics.
+    async fn worker_of_cluster(&self) -> Result<ConnectClient, Failure> {
+        let worker = self.worker.client_or_default()?;
+        let of_worker = worker.cluster_id().await.map_err(explain_first_request)?;
+        let of_brokers = self.connect.admin()?.describe_cluster(false).await?.cluster_id;
+        if of_worker.is_some_and(|id| id != of_brokers) {
+            return Err(Failure::new(
+                "the Connect worker belongs to another cluster; name this one's with --connect-url",
+            ));
+        }
+        Ok(worker)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_replaced_query_keeps_credentials_and_converters() {
+        let existing = json!({
+            "query": "SELECT 1", "text.columns": "a",
+            "consumer.override.sasl.jaas.config": "[hidden]", "value.converter": "avro",
+        });
+        let schedule = Schedule { every_ms: 100, window_ms: 200, delay_ms: 3_000, from_ms: None, position: None };
+        let replaced = replace_query(&existing, connector_config("SELECT 2", &schedule, "out"));
+        let expected = json!({
+            "query": "SELECT 2", "every.ms": "100", "window.ms": "200", "delay.ms": "3000", "topic": "out",
+            "consumer.override.sasl.jaas.config": "[hidden]", "value.converter": "avro",
+        });
+        assert_eq!(json!(replaced), expected);
+    }
+
+    #[test]
+    fn a_registry_url_loses_its_password() {
+        assert_eq!(without_credentials("https://me:p@ss@a:1/x,http://b"), "https://a:1/x,http://b");
+    }
+}

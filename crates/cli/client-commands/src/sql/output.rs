@@ -1,0 +1,226 @@
+//! Prints a query's rows as a table, as JSON or as CSV, and its progress and warnings.
+
+use terminal::exit::Failure;
+use terminal::output::{Table, counted};
+use topic_sql::{Event, Run, Step, Value};
+
+use super::explain;
+use crate::stdio::reading::write;
+
+/// A table's columns fit their cells, so a long result is printed as several tables.
+const TABLE_ROWS: usize = 1_000;
+const TABLE_BYTES: usize = 8 << 20;
+/// So is the result of a slow scan. Progress is reported four times a second.
+const TABLE_TICKS: u32 = 8;
+const BUFFER_BYTES: usize = 64 << 10;
+/// A standing query says that it is behind at this delay, or at two steps if that is more.
+const BEHIND_MS: i64 = 5_000;
+/// The column that a standing query's table starts with.
+const STEP_COLUMN: &str = ":end";
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Form {
+    Table,
+    /// An object on each line.
+    Json,
+    Csv,
+}
+
+pub(super) struct Output {
+    form: Form,
+    /// The length of a step, if the query is a standing one.
+    every_ms: Option<i64>,
+    rows_left: Option<u64>,
+    columns: Vec<String>,
+    /// The same for [`Table`], which takes only constant names.
+    header: Vec<&'static str>,
+    /// The rows of the next table, and the first line of the previous one.
+    buffered: Vec<Vec<Value>>,
+    last_header: String,
+    /// The bytes of those rows, and the reports of progress since the first.
+    buffered_bytes: usize,
+    buffered_ticks: u32,
+    /// The end of the step that is running.
+    step_end_ms: Option<i64>,
+    /// Whether standard output is a file, and whether a cell in it has got an apostrophe.
+    is_file: bool,
+    has_guarded: bool,
+    text: String,
+    has_rows: bool,
+    shows_progress: bool,
+    /// The delay of the last warning, until the query has caught up.
+    reported_behind_ms: Option<i64>,
+}
+
+impl Output {
+    pub(super) fn new(form: Form, every_ms: Option<i64>, max_rows: Option<u64>) -> Output {
+        Output {
+            form,
+            every_ms,
+            rows_left: max_rows,
+            columns: Vec::new(),
+            header: Vec::new(),
+            buffered: Vec::new(),
+            last_header: String::new(),
+            buffered_bytes: 0,
+            buffered_ticks: 0,
+            step_end_ms: None,
+            is_file: terminal::output_is_file(),
+            has_guarded: false,
+            text: String::new(),
+            has_rows: false,
+            shows_progress: false,
+            reported_behind_ms: None,
+        }
+    }
+
+    /// Returns at the end of the result, or when standard output has been closed.
+    pub(super) async fn print_all(&mut self, run: &mut Run) -> Result<(), Failure> {
+        while let Some(event) = run.next().await.map_err(explain)? {
+            let is_step = matches!(event, Event::Step(_));
+            self.take(event);
+            if self.text.len() >= BUFFER_BYTES || (!self.text.is_empty() && run.is_idle()) || is_step {
+                let is_read = self.flush().await?;
+                if !is_read || (is_step && self.rows_left == Some(0)) {
+                    return Ok(());
+                }
+            }
+        }
+        self.add_table();
+        self.flush().await?;
+        if !self.has_rows && self.form == Form::Table {
+            self.end_progress();
+            terminal::note("no rows");
+        }
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<bool, Failure> {
+        if !self.text.is_empty() && !self.is_file {
+            self.end_progress();
+        }
+        Ok(write(std::mem::take(&mut self.text).into_bytes()).await?)
+    }
+
+    fn take(&mut self, event: Event) {
+        match event {
+            Event::Columns(names) if names == self.columns => {}
+            Event::Columns(names) => self.start(names),
+            Event::Row(_) if self.rows_left == Some(0) => {}
+            Event::Row(values) => self.add_row(values),
+            Event::Progress { records, offsets } if self.every_ms.is_none() => {
+                self.buffered_ticks += u32::from(!self.buffered.is_empty());
+                if self.buffered_ticks >= TABLE_TICKS {
+                    self.add_table();
+                }
+                self.shows_progress = true;
+                terminal::progress(&format!("{records} of about {} records read", offsets.max(records)));
+            }
+            Event::Warning(text) | Event::Waiting(text) => self.warn(&text),
+            Event::Skipped { count, first } => self.warn(&format!("skipped {}; {first}", counted(count, "record"))),
+            Event::StepStart(end_ms) => self.step_end_ms = Some(end_ms),
+            Event::Step(step) => self.end_step(&step),
+            Event::Progress { .. } | Event::Table { .. } | Event::Resolved(_) | Event::Masked { .. } => {}
+        }
+    }
+
+    fn start(&mut self, columns: Vec<String>) {
+        let step = self.every_ms.map(|_| STEP_COLUMN);
+        self.header = step.into_iter().chain(columns.iter().map(|name| &*terminal::visible(name).leak())).collect();
+        if self.form == Form::Csv {
+            self.add_csv(&columns.iter().cloned().map(Value::Text).collect::<Vec<_>>());
+        }
+        self.columns = columns;
+    }
+
+    fn add_row(&mut self, values: Vec<Value>) {
+        self.has_rows = true;
+        self.rows_left = self.rows_left.map(|left| left - 1);
+        match self.form {
+            Form::Json => {
+                self.text += &(terminal::json(topic_sql::json_object(self.columns.iter().zip(&values))) + "\n")
+            }
+            Form::Csv => self.add_csv(&values),
+            Form::Table => {
+                self.buffered_bytes += values.iter().map(Value::size).sum::<usize>();
+                self.buffered.push(values);
+                if self.buffered.len() >= TABLE_ROWS || self.buffered_bytes >= TABLE_BYTES {
+                    self.add_table();
+                }
+            }
+        }
+    }
+
+    /// As in `consume`, a pipe gets the exact text, and a file is safe to open in a spreadsheet.
+    fn add_csv(&mut self, values: &[Value]) {
+        let (cells, guarded): (Vec<String>, Vec<bool>) = values.iter().map(|value| value.csv(self.is_file)).unzip();
+        if guarded.contains(&true) && !std::mem::replace(&mut self.has_guarded, true) {
+            self.warn("text that a spreadsheet would run as a formula gets an apostrophe; a pipe gets the exact text");
+        }
+        self.text += &terminal::data(&cells.join(","));
+        self.text.push('\n');
+    }
+
+    /// The header is left out if the previous table has the same.
+    fn add_table(&mut self) {
+        if self.buffered.is_empty() {
+            return;
+        }
+        self.buffered_bytes = 0;
+        self.buffered_ticks = 0;
+        let cells = |values: Vec<Value>| {
+            let cells = values.iter().zip(&self.columns).map(|(value, name)| value.display(name));
+            let step = self.step_end_ms.map(record_filter::time::format);
+            step.into_iter().chain(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned()))).collect()
+        };
+        let rows: Vec<Vec<String>> = self.buffered.drain(..).map(cells).collect();
+        let mut table = Table::new(&self.header);
+        rows.iter().for_each(|row| table.row(row));
+
+        // A number that is cut would be another number.
+        if self.header.len() > 1 && terminal::width().is_some_and(|width| table.width() > width) {
+            self.last_header.clear();
+            return rows.iter().for_each(|row| self.add_lines(row));
+        }
+        let text = table.text(None);
+        let (header, rows) = text.split_once('\n').unwrap_or_default();
+        self.text += if header == self.last_header { rows } else { &text };
+        header.clone_into(&mut self.last_header);
+    }
+
+    /// A row with a line for each column.
+    fn add_lines(&mut self, row: &[String]) {
+        let width = self.header.iter().map(|name| name.chars().count()).max().unwrap_or(0);
+        for (name, cell) in self.header.iter().zip(row) {
+            self.text += &format!("{name:width$}  {}\n", terminal::visible(cell));
+        }
+        self.text.push('\n');
+    }
+
+    fn end_step(&mut self, step: &Step) {
+        if step.window_ms.is_none() {
+            return;
+        }
+        self.add_table();
+
+        let limit_ms = BEHIND_MS.max(2 * self.every_ms.unwrap_or(0));
+        // A delay that has doubled is reported again.
+        if step.behind_ms >= self.reported_behind_ms.map_or(limit_ms, |reported_ms| 2 * reported_ms) {
+            self.reported_behind_ms = Some(step.behind_ms);
+            self.warn(&format!("the query is {} behind", activity::topics::span(step.behind_ms)));
+        } else if step.behind_ms == 0 && self.reported_behind_ms.take().is_some() {
+            terminal::note("the query has caught up");
+        }
+    }
+
+    fn warn(&mut self, text: &str) {
+        self.end_progress();
+        terminal::warn(&terminal::visible(text));
+    }
+
+    pub(super) fn end_progress(&mut self) {
+        if std::mem::take(&mut self.shows_progress) {
+            terminal::end_progress();
+        }
+    }
+}

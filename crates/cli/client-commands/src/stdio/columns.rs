@@ -1,0 +1,568 @@
+//! Which column of a CSV row, or which member of a JSON object, becomes the key, the timestamp or a part of the value.
+
+use clap::Args;
+use config::text::excerpt;
+use serde_json::value::RawValue;
+
+use super::cells::{Absence, Field, NOT_AVAILABLE, Notation, Notes, Null, Table, Type, is_number, quoted, times};
+use super::json;
+use super::line_format::Outgoing;
+use crate::csv::Cell;
+
+/// The name of a first column that has none, which is how pandas and R write the names of rows.
+/// The second is for a file that has a column of the first name, as in pandas.
+const INDEX_NAMES: [&str; 2] = ["index", "level_0"];
+/// The header of `consume --csv` without `--fields`.
+const USUAL_EXPORT: [&str; 5] = ["partition", "offset", "timestamp", "key", "value"];
+
+/// The flags about the columns of a file.
+#[derive(Clone, Debug, Default, Args)]
+#[command(next_help_heading = "Columns of CSV, and members of JSON objects")]
+pub(super) struct ColumnFlags {
+    /// Take the key from this column. It also stays in the value, unless the schema lacks it or it is named `key`.
+    #[arg(long, value_name = "NAME", alias = "key-field", conflicts_with_all = ["key", "key_separator", "json_lines", "whole_files"])]
+    key_column: Option<String>,
+    /// Take the timestamp from this column. It also stays in the value, unless the schema lacks it or it is named
+    /// `timestamp`.
+    #[arg(long, value_name = "NAME", alias = "timestamp-field", conflicts_with_all = ["json_lines", "whole_files"])]
+    timestamp_column: Option<String>,
+    /// Take the partition from this column. It also stays in the value, unless the schema lacks it or it is named
+    /// `partition`.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["json_lines", "whole_files"])]
+    partition_column: Option<String>,
+    /// Take the whole value from this column of CSV. An empty cell without quotes is a tombstone.
+    #[arg(long, value_name = "NAME", requires = "csv")]
+    value_column: Option<String>,
+    /// Leave this column out of the value; may be repeated.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["json_lines", "whole_files"])]
+    pub(super) skip_column: Vec<String>,
+    /// Without a schema, send JSON's numbers, true and false without quotes, arrays and objects as such, and empty cells
+    /// as null.
+    #[arg(long, requires = "csv")]
+    infer_types: bool,
+    /// The header of the CSV is this line. The lines above it are skipped.
+    #[arg(long, value_name = "LINE", requires = "csv", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(super) header_line: Option<u64>,
+    #[command(flatten)]
+    pub(super) notation: Notation,
+}
+
+impl ColumnFlags {
+    /// Whether the values must be objects.
+    pub(super) fn names_columns(&self) -> bool {
+        self.named().next().is_some()
+    }
+
+    fn named(&self) -> impl Iterator<Item = &String> {
+        let sources = [&self.key_column, &self.timestamp_column, &self.partition_column, &self.value_column];
+        sources.into_iter().flatten().chain(&self.skip_column)
+    }
+}
+
+/// The flags with the types of the key and the value.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Mapping {
+    pub(super) flags: ColumnFlags,
+    pub(super) key: Option<Table>,
+    pub(super) value: Option<Table>,
+}
+
+/// A [`Mapping`] for the header of one file.
+pub(super) struct Columns {
+    mapping: Mapping,
+    columns: Vec<Column>,
+    quoting: Quoting,
+    has_quoted_header: bool,
+    /// The markers of null that were warned of. Their remedy is the same for all columns.
+    warned_nulls: Vec<&'static str>,
+}
+
+/// What the quotes of a file mean, as far as its header and its rows have shown that.
+#[derive(Clone, Copy, PartialEq)]
+enum Quoting {
+    Unknown,
+    /// Every name of the header has them, as in the files of R and `consume --csv`.
+    Header,
+    /// They tell text from null. That is so in an export, whose header has names such as `value.total`.
+    Text,
+    /// Even numbers have them, so they mean nothing.
+    All,
+}
+
+struct Column {
+    name: String,
+    is_key: bool,
+    is_timestamp: bool,
+    is_partition: bool,
+    role: Role,
+    notes: Notes,
+}
+
+enum Role {
+    /// A member of the value, with its name in JSON.
+    Member(String, Field),
+    /// The same for an unnamed first column. Spreadsheets often have an empty one.
+    Index(String, Field),
+    Value,
+    Skipped,
+    /// Skipped, with a warning if it has a value.
+    Dropped,
+    /// It has no name, and must stay empty.
+    Unnamed,
+}
+
+impl Mapping {
+    /// The name of a column in the value, or `None` if it is left out.
+    fn member_name<'n>(&self, name: &'n str, has_column: &dyn Fn(&str) -> bool) -> Option<&'n str> {
+        let flags = &self.flags;
+        let is_declared = |name: &str| self.value.as_ref().is_some_and(|table| table.declared(name).is_some());
+        if flags.skip_column.iter().any(|it| it == name) {
+            return None;
+        }
+        // `consume` writes `value.key` for a field whose name another column has.
+        if let Some(field) = name.strip_prefix("value.").filter(|_| !is_declared(name))
+            && (is_declared(field) || flags.named().any(|it| it == field))
+        {
+            return Some(field);
+        }
+
+        let sources = [
+            (&flags.key_column, "key"),
+            (&flags.timestamp_column, "timestamp"),
+            (&flags.partition_column, "partition"),
+        ];
+        let Some((_, usual)) = sources.iter().find(|(column, _)| column.as_deref() == Some(name)) else {
+            return Some(name);
+        };
+        let takes_any = self.value.as_ref().is_none_or(|table| table.other.is_some());
+        let has_other_case = self.value.as_ref().is_some_and(|table| table.in_other_case(name).is_some());
+        let stays = is_declared(name) || has_other_case || (takes_any && name != *usual);
+        (stays && !has_column(&format!("value.{name}"))).then_some(name)
+    }
+
+    /// Moves the members of a JSON value that the flags name, and removes those that it has from `unseen`.
+    pub(super) fn apply_to_object(
+        &self,
+        record: &mut Outgoing,
+        unseen: &mut Vec<String>,
+        notes: &mut Notes,
+    ) -> Result<(), String> {
+        let value = record.value.as_deref().unwrap_or_default();
+        let members = serde_json::from_slice::<&RawValue>(value).ok().and(record_filter::members(value));
+        let members = members.ok_or("the value is not a JSON object, so it has no columns; for CSV, add --csv")?;
+        let members: Vec<_> =
+            members.iter().map(|(name, json)| (String::from_utf8_lossy(name), String::from_utf8_lossy(json))).collect();
+        let member = |name: &str| members.iter().find(|it| it.0 == name).map(|(_, json)| &**json);
+        let required = |name: &str| member(name).ok_or_else(|| format!("the value has no member '{name}'"));
+        unseen.retain(|name| member(name).is_none());
+
+        if let Some(name) = &self.flags.key_column {
+            let json = required(name)?;
+            record.key = match &self.key {
+                _ if json == "null" => None,
+                Some(table) if table.declared(name).is_some() => Some(format!("{{{}:{json}}}", quoted(name)).into()),
+                Some(_) => Some(json.into()),
+                None if let Some(typed) = self.typed_key(name, json) => Some(typed.into()),
+                None => json::to_bytes(serde_json::from_str(json).map_err(|error| error.to_string())?)?,
+            };
+        }
+        if let Some(name) = &self.flags.timestamp_column {
+            let json = required(name)?;
+            let text = serde_json::from_str::<Option<String>>(json).map_or(json.to_owned(), Option::unwrap_or_default);
+            record.timestamp_ms = self.timestamp_ms(&text, notes).map_err(|why| format!("{name}: {why}"))?;
+        }
+        if let Some(name) = &self.flags.partition_column {
+            record.partition = partition(required(name)?.trim_matches('"')).map_err(|why| format!("{name}: {why}"))?;
+        }
+
+        let names: Vec<_> = members.iter().map(|it| self.member_name(&it.0, &|name| member(name).is_some())).collect();
+        if names.iter().zip(&members).any(|(new, (old, _))| *new != Some(&**old)) {
+            let kept =
+                names.iter().zip(&members).filter_map(|(name, it)| Some(format!("{}:{}", quoted((*name)?), it.1)));
+            record.value = Some(format!("{{{}}}", kept.collect::<Vec<_>>().join(",")).into());
+        }
+        Ok(())
+    }
+
+    /// A key must agree with its member of the value, which has `130` for `130.0`.
+    fn typed_key(&self, name: &str, json: &str) -> Option<String> {
+        let field = self
+            .value
+            .as_ref()?
+            .declared(name)
+            .filter(|it| matches!(it.types[..], [Type::Integer(_) | Type::Boolean]))?;
+        let cell = Cell { text: json.into(), is_quoted: false };
+        let notation = Notation { decimal_point: true, ..Notation::default() };
+        field.json(&cell, &notation, &mut Notes::default()).ok().flatten().map(String::from)
+    }
+
+    fn timestamp_ms(&self, text: &str, notes: &mut Notes) -> Result<Option<i64>, String> {
+        let notation = &self.flags.notation;
+        let text = text.trim();
+        if ["", NOT_AVAILABLE].contains(&text) || notation.null.as_deref() == Some(text) {
+            notes.add("a row without a time gets that of --timestamp, or the current one");
+            return Ok(None);
+        }
+        times::timestamp_ms(text, notation, notes).map(Some).map_err(|why| format!("'{}' {why}", excerpt(text)))
+    }
+
+    /// A whole key or value. Without a schema it is the cell's text, or the bytes of `{"base64": "…"}`.
+    fn whole(&self, table: Option<&Table>, column: &mut Column, cell: &Cell<'_>) -> Result<Option<Vec<u8>>, String> {
+        let notation = &self.flags.notation;
+        if !cell.is_quoted && (cell.text.is_empty() || notation.null.as_deref() == Some(&*cell.text)) {
+            return Ok(None);
+        }
+        let Some(table) = table else {
+            // A key must agree with its member of the value, which has `130` for `130.0`.
+            if let Role::Member(_, field) | Role::Index(_, field) = &column.role
+                && field.text_type().is_none()
+                && let Ok(json) = field.json(cell, notation, &mut column.notes)
+                && !json.as_ref().is_some_and(|json| json.starts_with(['"', '{', '[']))
+            {
+                return Ok(json.filter(|json| json != "null").map(|json| json.into_owned().into_bytes()));
+            }
+            if column.is_key {
+                column.notes.add_if_not_available(cell, notation);
+            }
+            return Ok(Some(json::base64_bytes(&cell.text).unwrap_or_else(|| cell.text.as_bytes().to_vec())));
+        };
+        // A key is often a record with the one field that the column is named after.
+        let field = table.declared(&column.name).or_else(|| table.in_other_case(&column.name));
+        let field = field.filter(|_| !cell.text.starts_with('{'));
+        let json = field.unwrap_or(&table.whole).json(cell, notation, &mut column.notes)?;
+        Ok(json.map(|json| match field {
+            Some(field) => format!("{{{}:{json}}}", quoted(&field.name)).into_bytes(),
+            None => json.into_owned().into_bytes(),
+        }))
+    }
+
+    /// The field for a property that has no type in its JSON Schema, if the file or a flag tells text from other values.
+    fn inferred(&self, field: &Field) -> Option<Field> {
+        let has_types = self.flags.notation.quotes_text || self.flags.infer_types;
+        let null = if field.absence == Absence::Invalid { Null::Allowed } else { Null::Omitted };
+        (has_types && self.value.is_some() && field.null == Null::Marked).then(|| Field { null, ..Field::inferred() })
+    }
+
+    /// Fails for an export of fields such as `value.age`. It quotes its numbers, so only a schema restores its values.
+    fn check_paths(&self, names: &[&str], warn: &dyn Fn(&str)) -> Result<(), String> {
+        if self.value.is_some() || self.flags.value_column.is_some() {
+            return Ok(());
+        }
+        let is_path = |name: &&str| name.starts_with("value.") && self.member_name(name, &|_| false) == Some(*name);
+        let Some(path) = names.iter().copied().find(is_path) else { return Ok(()) };
+        let remedy = "for the original names and numbers, add a schema, or export with --fields 'value.*' or \
+                      'value.NAME as NAME'";
+
+        // R also writes such names, as `value.x`, but beside others. `value.*` writes one if the short name is taken.
+        let is_field = |name: &&str| {
+            let root = name.split(['.', '[']).next().unwrap_or_default();
+            USUAL_EXPORT.contains(&root) || ["topic", "header"].contains(&root)
+        };
+        let is_taken = path.strip_prefix("value.").is_some_and(|short| names.contains(&short));
+        let path = excerpt(path);
+        if names.iter().all(is_field) && !is_taken {
+            return Err(format!(
+                "the column '{path}' would become a member of that name; {remedy}. To keep the name, remove its quotes"
+            ));
+        }
+        warn(&format!("the column '{path}' becomes a member of that name; {remedy}"));
+        Ok(())
+    }
+
+    fn role(&self, name: &str, is_index: bool, names: &[&str]) -> Result<Role, String> {
+        let flags = &self.flags;
+        if let Some(value) = &flags.value_column {
+            let is_known = flags.named().any(|it| it == name) || ["topic", "partition", "offset"].contains(&name);
+            return Ok(match () {
+                () if value == name => Role::Value,
+                () if is_known => Role::Skipped,
+                () => Role::Dropped,
+            });
+        }
+        let Some(member) = self.member_name(name, &|name| names.contains(&name)) else { return Ok(Role::Skipped) };
+        let (member, field) = match &self.value {
+            Some(table) => match table.declared(member) {
+                None if let Some(field) = table.in_other_case(member).filter(|it| !names.contains(&&*it.name)) => {
+                    (field.name.as_str(), Some(field.clone()))
+                }
+                field => (member, field.or(table.other.as_ref()).cloned()),
+            },
+            None if flags.infer_types => (member, Some(Field::inferred())),
+            None => (member, Some(Field::untyped())),
+        };
+        match (field, is_index) {
+            (Some(field), false) => Ok(Role::Member(quoted(member), field)),
+            (Some(field), true) => Ok(Role::Index(quoted(member), field)),
+            (None, true) => Ok(Role::Dropped),
+            (None, false) => {
+                let declared = self.value.iter().flat_map(Table::fields).map(|field| field.name.as_str());
+                let unused = declared.filter(|field| !names.contains(field));
+                let remedy = config::nearest_of(unused, name).map(|field| format!("rename it to '{field}', or "));
+                let name = excerpt(name);
+                Err(format!(
+                    "the schema has no field '{name}'; {}add --skip-column '{name}'",
+                    remedy.unwrap_or_default()
+                ))
+            }
+        }
+    }
+}
+
+impl Columns {
+    /// Checks the header against the flags and the schema. The error has every mistake in it.
+    pub(super) fn new(
+        mut mapping: Mapping,
+        header: &[&str],
+        is_quoted: bool,
+        warn: &dyn Fn(&str),
+    ) -> Result<Columns, Vec<String>> {
+        mapping.flags.notation.quotes_text = is_quoted;
+        let index =
+            INDEX_NAMES.into_iter().find(|name| header.len() > 1 && header[0].is_empty() && !header.contains(name));
+        let has_index = index.is_some();
+        let names: Vec<&str> = (0..).zip(header).map(|(at, name)| index.filter(|_| at == 0).unwrap_or(name)).collect();
+        let flags = &mapping.flags;
+        if names == USUAL_EXPORT && !flags.names_columns() {
+            warn(
+                "each row of this export becomes a JSON object. To restore its records instead, load it into an empty \
+                 topic with --key-column key --timestamp-column timestamp --value-column value, and with --subject if \
+                 they had a schema",
+            );
+        }
+
+        let absent = flags.named().filter(|name| !names.contains(&name.as_str()));
+        let mut errors: Vec<String> = absent
+            .map(|name| format!("the header has no column '{name}', only {}", excerpt(names.join(", "))))
+            .collect();
+        if is_quoted {
+            errors.extend(mapping.check_paths(&names, warn).err());
+        }
+        if flags.value_column.is_some() && ["key_encoding", "value_encoding"].iter().all(|it| names.contains(it)) {
+            errors
+                .push("the console's CSV has encodings of its own; export JSON lines, and use --json-lines".to_owned());
+        }
+        let mut columns = Vec::new();
+        let mut seen = std::collections::BTreeSet::new();
+        for (at, &name) in names.iter().enumerate() {
+            let role = match name {
+                "" => Ok(Role::Unnamed),
+                _ if !seen.insert(name) => {
+                    Err(format!("the header has the column '{}' twice; rename one", excerpt(name)))
+                }
+                _ => mapping.role(name, at == 0 && has_index, &names),
+            };
+            columns.push(Column {
+                name: if name.is_empty() { (at + 1).to_string() } else { name.to_owned() },
+                is_key: flags.key_column.as_deref() == Some(name),
+                is_timestamp: flags.timestamp_column.as_deref() == Some(name),
+                is_partition: flags.partition_column.as_deref() == Some(name),
+                role: role.map_err(|error| errors.push(error)).unwrap_or(Role::Skipped),
+                notes: Notes::default(),
+            });
+        }
+
+        if mapping.value.as_ref().is_some_and(|table| !table.fields().is_empty()) {
+            let is_extra = |column: &&Column| matches!(&column.role, Role::Member(_, field) if field.name.is_empty());
+            for column in columns.iter().filter(is_extra) {
+                warn(&format!("the schema does not declare the column '{}', but allows it", excerpt(&column.name)));
+            }
+        }
+        let fields = mapping.value.iter().flat_map(Table::fields).filter(|_| flags.value_column.is_none());
+        let is_given = |field: &Field| {
+            columns
+                .iter()
+                .any(|it| matches!(&it.role, Role::Member(_, own) | Role::Index(_, own) if own.name == field.name))
+        };
+        for field in fields.filter(|field| !is_given(field)) {
+            let start = format!("the header has no column for the field '{}'", field.name);
+            match field.absence {
+                Absence::Nothing => {}
+                Absence::Default => warn(&format!("{start}, which gets its default")),
+                Absence::Zero => warn(&format!("{start}, which will be read as 0, false or empty")),
+                Absence::Invalid => errors.push(format!("{start}, which the schema requires")),
+            }
+        }
+        if !errors.is_empty() {
+            return Err(errors);
+        }
+        let quoting = match is_quoted {
+            true if names.iter().any(|name| name.starts_with("value.")) => Quoting::Text,
+            true => Quoting::Header,
+            false => Quoting::Unknown,
+        };
+        let columns = Columns { mapping, columns, quoting, has_quoted_header: is_quoted, warned_nulls: Vec::new() };
+        columns.warn_of_unused_flags(warn);
+        Ok(columns)
+    }
+
+    fn warn_of_unused_flags(&self, warn: &dyn Fn(&str)) {
+        let mapping = &self.mapping;
+        let members = self.columns.iter().filter_map(|column| match &column.role {
+            Role::Member(_, field) | Role::Index(_, field) => Some(field),
+            _ => None,
+        });
+        let wholes =
+            mapping.key.iter().chain(&mapping.value).flat_map(|table| table.fields().iter().chain([&table.whole]));
+        let types: Vec<&Type> = members.chain(wholes).flat_map(|field| &field.types).collect();
+        let notation = &mapping.flags.notation;
+        if notation.decimal_comma && !types.iter().any(|it| matches!(it, Type::Integer(_) | Type::Number | Type::Float))
+        {
+            warn("--decimal-comma has no effect, because no column is a number; add a schema, or --infer-types");
+        }
+        let has_times = types.iter().any(|it| matches!(it, Type::Time(_) | Type::TimeText(_) | Type::TimeParts(_)));
+        if !notation.date_format.is_empty() && !has_times && mapping.flags.timestamp_column.is_none() {
+            warn("--date-format has no effect, because no schema and no --timestamp-column makes a column a time");
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.columns.len()
+    }
+
+    /// Whether an empty line is a row. An export writes one for null in its only column, if a schema makes that text.
+    pub(super) fn takes_empty_line(&self) -> bool {
+        let is_nullable_text = |field: &Field| field.text_type().is_some() && field.is_optional();
+        self.mapping.flags.notation.quotes_text
+            && self.mapping.value.is_some()
+            && matches!(&self.columns[..], [Column { role: Role::Member(_, field), .. }] if is_nullable_text(field))
+    }
+
+    fn learn_quoting(&mut self, cells: &[Cell<'_>], warn: &dyn Fn(&str)) {
+        let Mapping { flags, value, .. } = &self.mapping;
+        let has_number = |is_meant: &dyn Fn(&Field, &Cell<'_>) -> bool| {
+            self.columns.iter().zip(cells).any(|(column, cell)| {
+                matches!(&column.role, Role::Member(_, field) if is_meant(field, cell))
+                    && is_number(&cell.text, &flags.notation)
+            })
+        };
+        let is_open = matches!(self.quoting, Quoting::Unknown | Quoting::Header);
+        if is_open
+            && cells.iter().all(|cell| cell.is_quoted || cell.text.is_empty())
+            && has_number(&|field, _| field.text_type().is_none())
+        {
+            self.quoting = Quoting::All;
+            self.mapping.flags.notation.quotes_text = false;
+        } else if is_open && value.is_none() && cells.iter().all(|cell| cell.is_quoted) {
+            let is_null = |cell: &Cell<'_>| flags.notation.null.as_deref() == Some(&*cell.text);
+            if (flags.infer_types && has_number(&|_, _| true)) || cells.iter().any(is_null) {
+                warn("cells in quotes stay text, also with --infer-types and --null; a schema gives them types");
+            }
+        } else if self.quoting == Quoting::Header
+            && value.is_none()
+            && !flags.infer_types
+            && cells.iter().any(|cell| cell.is_quoted)
+            && has_number(&|_, cell| !cell.is_quoted)
+        {
+            self.quoting = Quoting::Text;
+            warn("numbers are sent as text; --infer-types or a schema keeps them numbers");
+        }
+    }
+
+    /// The record of a row. Its key and its value are JSON if they have a schema.
+    pub(super) fn record(&mut self, cells: &[Cell<'_>], warn: &dyn Fn(&str)) -> Result<Outgoing, String> {
+        self.learn_quoting(cells, warn);
+        let mapping = &self.mapping;
+        let mut record = Outgoing::default();
+        let mut object = String::with_capacity(cells.iter().map(|cell| cell.text.len() + 16).sum());
+        let mut errors = Vec::new();
+        for (column, cell) in self.columns.iter_mut().zip(cells) {
+            let unquoted = (self.quoting == Quoting::All)
+                .then(|| column.unquoted(mapping, cell, self.has_quoted_header))
+                .flatten();
+            if let Err(why) = column.read(mapping, unquoted.as_ref().unwrap_or(cell), &mut record, &mut object) {
+                errors.push(format!("column {}: {why}", column.name));
+            }
+            for note in column.notes.take_new() {
+                if self.warned_nulls.contains(note) {
+                    continue;
+                }
+                self.warned_nulls.extend(note.contains("--null").then_some(*note));
+                warn(&format!("column {}: {note}", column.name));
+            }
+        }
+        if mapping.flags.value_column.is_none() {
+            let mut members = self
+                .columns
+                .iter()
+                .zip(cells)
+                .filter(|(it, _)| matches!(it.role, Role::Member(..)) && !it.is_key && !it.is_timestamp)
+                .peekable();
+            if record.key.is_some()
+                && members.peek().is_some()
+                && members.all(|(_, cell)| !cell.is_quoted && cell.text.is_empty())
+            {
+                warn("a row with a key and empty cells is sent as a value; only --value-column gives a tombstone");
+            }
+            object.push_str(if object.is_empty() { "{}" } else { "}" });
+            record.value = Some(object.into_bytes());
+        }
+        if errors.is_empty() { Ok(record) } else { Err(errors.join(". Also ")) }
+    }
+}
+
+impl Column {
+    /// The cell of a file that quotes everything. `None` if its quotes count all the same.
+    fn unquoted<'c>(&mut self, mapping: &Mapping, cell: &'c Cell<'_>, has_quoted_header: bool) -> Option<Cell<'c>> {
+        if cell.is_quoted && cell.text.is_empty() {
+            let notation = &mapping.flags.notation;
+            // PostgreSQL's FORCE_QUOTE leaves the header and null without quotes.
+            if !has_quoted_header || notation.null.as_deref() == Some("") || notation.marks_every_null() {
+                return None;
+            }
+            if matches!(&self.role, Role::Member(_, it) if it.text_type().is_some() && it.is_optional()) {
+                self.notes.add("the file quotes its numbers, so \"\" is sent as null; --null '' keeps it empty text");
+            }
+        }
+        Some(Cell { text: (*cell.text).into(), is_quoted: false })
+    }
+
+    fn read(
+        &mut self,
+        mapping: &Mapping,
+        cell: &Cell<'_>,
+        record: &mut Outgoing,
+        object: &mut String,
+    ) -> Result<(), String> {
+        let is_blank = cell.text.trim().is_empty();
+        if self.is_key {
+            record.key = mapping.whole(mapping.key.as_ref(), self, cell)?;
+        }
+        if self.is_timestamp {
+            record.timestamp_ms = mapping.timestamp_ms(&cell.text, &mut self.notes)?;
+        }
+
+        if self.is_partition {
+            record.partition = partition(cell.text.trim())?;
+        }
+
+        match &self.role {
+            Role::Index(..) | Role::Dropped | Role::Unnamed if is_blank => {}
+            Role::Member(name, field) | Role::Index(name, field) => {
+                if let Role::Index(..) = self.role {
+                    self.notes
+                        .add("the first column has no name in the file; --skip-column with this name leaves it out");
+                }
+                let inferred = mapping.inferred(field);
+                if let Some(json) =
+                    inferred.as_ref().unwrap_or(field).json(cell, &mapping.flags.notation, &mut self.notes)?
+                {
+                    object.extend([if object.is_empty() { "{" } else { "," }, name, ":", &json]);
+                }
+            }
+            Role::Value => record.value = mapping.whole(mapping.value.as_ref(), self, cell)?,
+            Role::Skipped => {}
+            Role::Dropped => self.notes.add("it is left out, because the value has no such field"),
+            Role::Unnamed => return Err("it has a value; give it a name in the header".to_owned()),
+        }
+        Ok(())
+    }
+}
+
+/// Without a number, the producer chooses the partition.
+fn partition(text: &str) -> Result<Option<i32>, String> {
+    match text.parse::<i32>() {
+        Ok(number @ 0..) => Ok(Some(number)),
+        _ if ["", "null"].contains(&text) => Ok(None),
+        _ => Err(format!("'{}' is not the number of a partition", excerpt(text))),
+    }
+}

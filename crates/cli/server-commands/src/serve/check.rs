@@ -1,0 +1,149 @@
+//! `vltava serve --check`: what a start would do, or why it would fail.
+
+use std::path::Path;
+
+use broker::{DirectoryPreview, Preview, ServerOptions, preview_beside};
+use config::Warning;
+use serde_json::{Value, json};
+use terminal::exit::Failure;
+use terminal::output::Report;
+
+use super::{logins, ownership, roles, services};
+use crate::service::attempts::{Attempts, Findings};
+use crate::service::{exposure, java_warnings};
+
+const ONLY_IN_USE: &str = "the node cannot start until these ports and directories are free; all other checks passed";
+
+/// Exit code 0 means that a start would succeed as things are now, provided that the controller quorum accepts the
+/// node, that each service would start and none is open by accident, and that no server has rejected a login. With
+/// `is_offline`, no server is contacted.
+pub(super) fn run(
+    options: &ServerOptions,
+    file: Option<&Path>,
+    warnings: &[Warning],
+    is_offline: bool,
+) -> Result<Report, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let report = runtime.block_on(check(options, file, warnings, is_offline));
+    // A host name that is still being looked up must not keep the program.
+    runtime.shutdown_background();
+    report
+}
+
+async fn check(
+    options: &ServerOptions,
+    file: Option<&Path>,
+    warnings: &[Warning],
+    is_offline: bool,
+) -> Result<Report, Failure> {
+    let settings = &options.settings;
+    let checked = services::check(settings, file);
+    let mut told: Vec<String> = warnings.iter().map(Warning::to_string).collect();
+    told.extend(java_warnings(settings.store().as_ref()));
+    told.extend(checked.warnings);
+    told.extend(ownership::problems(settings));
+    told.iter().for_each(|warning| terminal::warn(warning));
+    settings.store().as_ref().map(bucket_client::Store::open).transpose()?;
+
+    let mut in_use = Vec::new();
+    let preview = preview_beside(options, &mut in_use).await;
+    let preview = preview.map_err(|error| Failure::all(in_use.iter().chain([&error])))?;
+    preview.warnings.iter().for_each(|warning| terminal::warn(warning));
+    told.extend(preview.warnings.iter().cloned());
+
+    let attempts = if is_offline {
+        Attempts::default()
+    } else {
+        logins::attempts(settings, &preview, &checked.services, !in_use.is_empty())
+    };
+    let mut findings = attempts.run().await;
+    let mut failures = checked.failures;
+    // A running node has its services' ports too.
+    if in_use.is_empty() {
+        failures.extend(services::port_failures(&checked.services, file.is_some()));
+    }
+    for (name, cause) in failures {
+        findings.add_error(format!("the {name} service"), format!("it would not start: {cause}"));
+    }
+    for service in &checked.services {
+        if let Some(problem) = exposure::in_node(&service.http, settings) {
+            findings.add_error(format!("the {} service", service.http.service().name()), problem);
+        }
+    }
+    findings.warnings.iter().for_each(|warning| terminal::warn(warning));
+
+    if !in_use.is_empty() {
+        findings.lines().for_each(|line| terminal::note(line.trim()));
+        let errors = findings.errors.iter().map(|(subject, message)| format!("{subject}: {message}"));
+        let conclusion = findings.is_valid().then(|| ONLY_IN_USE.to_owned());
+        return Err(Failure::all(in_use.iter().map(ToString::to_string).chain(errors).chain(conclusion)));
+    }
+    let mut report = Report::new();
+    describe(&preview, options, &findings, &mut report);
+    findings.add_to(&mut report, told);
+    Ok(report)
+}
+
+fn describe(preview: &Preview, options: &ServerOptions, findings: &Findings, report: &mut Report) {
+    let settings = &options.settings;
+    report.line(format!("{} `vltava serve` would", findings.summary()));
+    let mut listeners = Vec::new();
+    for (name, address) in &preview.listeners {
+        report.line(format!("  listen       {address} ({name})"));
+        listeners.push(json!({ "name": name, "address": address.to_string() }));
+    }
+    if let Some(metrics) = preview.metrics {
+        report.line(format!("  metrics      http://{metrics}/metrics"));
+    }
+    let mut directories = Vec::new();
+    for (path, found) in &preview.directories {
+        let (state, space, failure) = match found {
+            DirectoryPreview::There(Some(space)) => {
+                (format!("{} GiB free of {}", space.available >> 30, space.total >> 30), Some(space), None)
+            }
+            DirectoryPreview::There(None) => ("free space unknown".to_owned(), None, None),
+            DirectoryPreview::Missing => ("would be created".to_owned(), None, None),
+            DirectoryPreview::Offline(reason) => ("would be offline".to_owned(), None, Some(reason)),
+        };
+        report.line(format!("  data         {} ({state})", path.display()));
+        directories.push(json!({
+            "path": path.display().to_string(),
+            "available_bytes": space.map(|space| space.available),
+            "total_bytes": space.map(|space| space.total),
+            "offline": failure,
+        }));
+    }
+    if let Some(store) = settings.store() {
+        report.line(format!("  store        {}; `vltava store check` tests writes too", store.url));
+        report.set("store", store.url);
+    }
+    let node = settings.node_id();
+    match (&preview.cluster_id, &options.initial_format) {
+        (Some(cluster), _) => report.line(format!("  cluster      {cluster} (node {node})")),
+        (None, Some(format)) => {
+            report.line(format!(
+                "  cluster      {} (node {node}): the directories would be formatted",
+                format.cluster_id
+            ));
+        }
+        (None, None) => report.line(format!("  cluster      new: the directories would be formatted (node {node})")),
+    }
+    report.line(format!("  roles        {}", roles::names(settings).join(",")));
+    if let Some(quorum) = roles::quorum(settings) {
+        report.line(format!("  quorum       {quorum}"));
+    }
+    report.line(format!("  memory       {}", super::start_page::memory(settings)));
+    let mode = settings.get_str("vltava.durability");
+    if settings.is_broker() {
+        report.line(format!("  durability   {mode}: {}", super::start_page::durability(mode)));
+    }
+    report.set("listeners", Value::Array(listeners));
+    report.set("metrics", preview.metrics.map(|metrics| metrics.to_string()));
+    report.set("directories", Value::Array(directories));
+    report.set("cluster_id", preview.cluster_id.clone());
+    report.set("node_id", node);
+    report.set("roles", roles::names(settings));
+    report.set("controllers", roles::controllers(settings));
+    report.set("memory_bytes", settings.get_long("vltava.memory.bytes"));
+    report.set("durability", mode);
+}

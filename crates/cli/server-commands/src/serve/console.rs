@@ -1,0 +1,187 @@
+//! The web console inside a node.
+
+use std::net::SocketAddr;
+
+use ::console::{Console, ConsoleConfig};
+use access::HttpSettings;
+use config::{SecurityProtocol, Settings};
+use http_server::Listener;
+use terminal::exit::Failure;
+use terminal::pairs::{self, set};
+
+use crate::service::{Configured, HttpService, Setup};
+
+const TRUST_KEYS: [&str; 4] =
+    ["ssl.truststore.type", "ssl.truststore.location", "ssl.truststore.password", "ssl.truststore.certificates"];
+
+/// The keys that name the topics of this node's services.
+const TOPIC_KEYS: [&str; 4] = [
+    "vltava.registry.kafkastore.topic",
+    "vltava.connect.config.storage.topic",
+    "vltava.connect.offset.storage.topic",
+    "vltava.connect.status.storage.topic",
+];
+
+/// Where `vltava connect serve` listens by default.
+const DEFAULT_CONNECT_URL: &str = "http://localhost:8083";
+
+type Pairs = Vec<(String, String)>;
+
+impl HttpService for Console {
+    type Config = ConsoleConfig;
+    const TITLE: &str = "console";
+
+    fn http(config: &ConsoleConfig) -> &HttpSettings {
+        config.http()
+    }
+
+    async fn start(config: ConsoleConfig) -> Result<Self, Failure> {
+        Console::start(config).await.map_err(Failure::new)
+    }
+
+    fn urls(&self) -> Vec<String> {
+        Console::urls(self)
+    }
+
+    async fn stop(self) {
+        Console::stop(self).await;
+    }
+}
+
+/// Configures the console. It connects to the node when it gets its first request.
+pub(super) fn in_node(setup: Setup) -> Result<Configured, Failure> {
+    let own = setup.node.with_prefix("vltava.console.");
+    let mut pairs = setup.properties;
+    let is_unset = |key: &str| own.iter().all(|(own, _)| own != key);
+    if is_unset("bootstrap.servers") {
+        for (key, value) in connection(&setup.node, &setup.addresses).iter().filter(|(key, _)| is_unset(key)) {
+            set(&mut pairs, key, value);
+        }
+    } else if is_unset("http.authentication") && needs_certificate(&setup.node, &pairs) {
+        // The console presents no certificate, so it admits no user and is not open.
+        set(&mut pairs, "http.authentication", "required");
+    }
+    let topics = TOPIC_KEYS.iter().chain(&["vltava.console.internal.topics"]);
+    let topics: Vec<&str> = topics.filter_map(|key| setup.node.explicit(key)).collect();
+    set(&mut pairs, "internal.topics", &topics.join(","));
+    let (config, _) = ConsoleConfig::from_properties(pairs.clone()).map_err(Failure::new)?;
+    let requires_authentication = config.requires_authentication();
+    let mut warnings = Vec::new();
+    for (name, listening) in &setup.started {
+        let Some((key, url)) = url_of(name, &listening.urls).filter(|(key, _)| is_unset(key)) else { continue };
+        if requires_authentication && !listening.requires_authentication {
+            warnings.push(format!(
+                "it does not use the {name} service, which would give every user all permissions. Connect \
+                 that service to a SASL listener, or set `vltava.console.{key}={url}` to accept this"
+            ));
+        } else {
+            set(&mut pairs, &key, &url);
+        }
+    }
+    let (mut config, of_keys) = ConsoleConfig::from_properties(pairs).map_err(Failure::new)?;
+    if setup.file.is_none() && is_unset("connect.url") {
+        config.look_for_connect_at(DEFAULT_CONNECT_URL);
+    }
+    warnings.extend(of_keys.iter().map(ToString::to_string));
+    Ok(Configured::of::<Console>(config, &warnings))
+}
+
+/// Whether the console's own `bootstrap.servers` have the port of this node's listener that requires certificates.
+fn needs_certificate(settings: &Settings, keys: &Pairs) -> bool {
+    let uses_tls = pairs::value(keys, "security.protocol").is_some_and(|it| it.trim().eq_ignore_ascii_case("SSL"));
+    let servers = pairs::value(keys, "bootstrap.servers").unwrap_or_default();
+    let is_target = |it: &&config::Listener| servers.split(',').all(|to| to.trim().ends_with(&format!(":{}", it.port)));
+    let requires_certificate = |it: &config::Listener| {
+        it.security_protocol == SecurityProtocol::Ssl
+            && settings.listener_value(&it.name, None, "ssl.client.auth").text() == Some("required")
+    };
+    uses_tls && settings.listeners().all.iter().filter(is_target).any(requires_certificate)
+}
+
+/// The key `NAME.url` for a service of this node.
+fn url_of(name: &str, urls: &str) -> Option<(String, String)> {
+    let mut listener = Listener::parse(urls.split(',').next()?).ok()?;
+    if listener.is_wildcard() {
+        listener.host = "localhost".to_owned();
+    }
+    Some((format!("{name}.url"), listener.url()))
+}
+
+/// The keys with which the console connects to this node. If any listener authenticates its clients, the console must
+/// too: an open listener beside it may be one that only other nodes can reach.
+fn connection(settings: &Settings, addresses: &[(String, SocketAddr)]) -> Pairs {
+    let listeners = settings.listeners();
+    let of_brokers = || listeners.all.iter().filter(|it| !listeners.is_controller(&it.name));
+    let value = |listener: &config::Listener, key| settings.listener_value(&listener.name, None, key);
+    let with_sasl = of_brokers().filter(|it| it.security_protocol.has_sasl());
+    let with_sasl = with_sasl.min_by_key(|it| it.name == listeners.inter_broker_name);
+    let Some(listener) = with_sasl.or(of_brokers().next()) else { return Vec::new() };
+    let mut pairs = Vec::new();
+    set(&mut pairs, "security.protocol", &listener.security_protocol.to_string());
+    if with_sasl.is_some() {
+        set(&mut pairs, "sasl.enabled.mechanisms", &value(listener, "sasl.enabled.mechanisms").items().join(","));
+    }
+    let wants_certificate = |it: &config::Listener| {
+        it.security_protocol == SecurityProtocol::Ssl && value(it, "ssl.client.auth").text() != Some("none")
+    };
+    if of_brokers().any(wants_certificate) {
+        set(&mut pairs, "http.authentication", "required");
+    }
+    if listener.security_protocol.has_tls() {
+        let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
+        for key in TRUST_KEYS {
+            if let Some(text) = settings.explicit(&format!("{prefix}{key}")).or(settings.explicit(key)) {
+                set(&mut pairs, key, text);
+            }
+        }
+    }
+    // The default of `bootstrap.servers` is the first listener.
+    if of_brokers().next().is_some_and(|first| first.name != listener.name) {
+        set(&mut pairs, "bootstrap.servers", &address_of(settings, addresses, &listener.name).unwrap_or_default());
+    }
+    pairs
+}
+
+/// The advertised address of a listener, which its certificate names, or else the bound one.
+fn address_of(settings: &Settings, addresses: &[(String, SocketAddr)], name: &str) -> Option<String> {
+    let (_, bound) = addresses.iter().find(|(listener, _)| listener == name)?;
+    let advertised = settings.listeners().advertised.iter().find(|it| it.name == name);
+    Some(match advertised.filter(|it| !it.host.is_empty() && it.port != 0) {
+        Some(it) if it.host.contains(':') => format!("[{}]:{}", it.host, it.port),
+        Some(it) => format!("{}:{}", it.host, it.port),
+        None if bound.ip().is_unspecified() => format!("localhost:{}", bound.port()),
+        None => bound.to_string(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn connection_with(second: &str, further: &str) -> String {
+        let listeners = format!("listeners=PLAINTEXT://localhost:1,{second}://localhost:2,CONTROLLER://localhost:3");
+        let (settings, _) = terminal::config_file::load(None, &[listeners, further.to_owned()]).unwrap();
+        let pairs = connection(&settings, &[(second.to_owned(), SocketAddr::from(([127, 0, 0, 1], 2)))]);
+        pairs.iter().map(|(key, value)| format!("{key}={value} ")).collect()
+    }
+
+    #[test]
+    fn listener_that_requires_certificates_is_found_by_its_port() {
+        let listeners = "listeners=SSL://localhost:2,CONTROLLER://localhost:3";
+        let keys = [listeners, "inter.broker.listener.name=SSL", "ssl.client.auth=required"];
+        let (settings, _) = terminal::config_file::load(None, &keys.map(str::to_owned)).unwrap();
+        for (servers, expected) in [("a:2,b:2", true), ("a:12", false)] {
+            let own = [("bootstrap.servers", servers), ("security.protocol", "SSL")];
+            let own = own.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+            assert_eq!(needs_certificate(&settings, &own), expected);
+        }
+    }
+
+    #[test]
+    fn an_open_listener_beside_an_authenticating_one_does_not_open_the_console() {
+        let sasl = connection_with("SASL_PLAINTEXT", "sasl.enabled.mechanisms=SCRAM-SHA-256");
+        assert!(sasl.contains("security.protocol=SASL_PLAINTEXT ") && sasl.contains(":2 "), "{sasl}");
+        assert!(connection_with("SSL", "ssl.client.auth=required").contains("http.authentication=required"));
+        assert_eq!(connection_with("SSL", "ssl.client.auth=none"), "security.protocol=PLAINTEXT ");
+    }
+}

@@ -1,0 +1,37 @@
+//! Reads the node's configuration again every few seconds, so that the object store's keys and token can be replaced
+//! without a restart. That includes the files of config providers. No other key changes.
+
+use std::time::Duration;
+
+use bucket_client::Store;
+
+use super::Serve;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) async fn keep_renewed(serve: Serve, store: Store) {
+    // A pipe can be read only once.
+    if serve.file.as_ref().is_some_and(|it| !it.is_file()) {
+        return;
+    }
+    let mut has_failed = false;
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let serve = serve.clone();
+        let store = store.clone();
+        let Ok(result) = tokio::task::spawn_blocking(move || renew(&serve, &store)).await else { return };
+        match &result {
+            Ok(true) => tracing::info!("the object store's keys have changed, and the new ones are in use"),
+            Err(error) if !has_failed => {
+                tracing::warn!(%error, "cannot read the configuration again, so the object store's keys stay as they are");
+            }
+            _ => {}
+        }
+        has_failed = result.is_err();
+    }
+}
+
+fn renew(serve: &Serve, store: &Store) -> Result<bool, String> {
+    let (options, _) = serve.options().map_err(|error| error.to_string())?;
+    options.settings.store().map_or(Ok(false), |config| store.renew_keys(&config).map_err(|error| error.to_string()))
+}

@@ -1,0 +1,171 @@
+//! What `--check` tries out, because only a server can judge it. An unreachable server is a warning: it may be started
+//! later. A rejection is an error.
+
+use std::fmt::Display;
+use std::pin::Pin;
+use std::time::Duration;
+
+use access::HttpSettings;
+use bucket_client::{ErrorKind, Store, StoreConfig};
+use serde_json::{Value, json};
+use terminal::output::Report;
+use vltava_client::{ConnectError, ConnectFailure};
+
+use super::exposure;
+
+/// For each attempt. They all run at once.
+const TIMEOUT: Duration = Duration::from_secs(8);
+pub(crate) const SOFTWARE_NAME: &str = "vltava-check";
+
+pub(crate) enum Verdict {
+    Passed,
+    Unreachable(String),
+    Rejected(String),
+}
+
+impl Verdict {
+    pub(crate) fn failure(cause: impl Display, is_retriable: bool) -> Verdict {
+        if is_retriable { Verdict::Unreachable(cause.to_string()) } else { Verdict::Rejected(cause.to_string()) }
+    }
+
+    pub(crate) fn of_login<T>(result: Result<T, ConnectError>) -> Verdict {
+        let Err(error) = result else { return Verdict::Passed };
+        // A server that closes the connection at once may also be overloaded.
+        Verdict::failure(&error, !error.reason.is_final() || matches!(error.reason, ConnectFailure::NotKafka(_)))
+    }
+}
+
+type Work = Pin<Box<dyn Future<Output = Verdict> + Send>>;
+
+/// The attempts to make, each with what it tries.
+#[derive(Default)]
+pub(crate) struct Attempts(Vec<(String, Work)>);
+
+impl Attempts {
+    pub(crate) fn add(&mut self, subject: String, work: impl Future<Output = Verdict> + Send + 'static) {
+        if self.0.iter().all(|(known, _)| *known != subject) {
+            self.0.push((subject, Box::pin(work)));
+        }
+    }
+
+    /// Makes the connections that a service needs. `servers` take the place of its `bootstrap.servers`.
+    pub(crate) fn add_login(&mut self, http: &HttpSettings, servers: Vec<String>) {
+        for mut check in http.login_checks() {
+            if check.client.bootstrap_servers == http.cluster().bootstrap_servers {
+                check.client.bootstrap_servers.clone_from(&servers);
+            }
+            let address = check.client.bootstrap_servers.join(",");
+            let subject = format!("{} of the {} service at {address}", check.purpose, http.service().name());
+            self.add(subject, async move { Verdict::of_login(check.run(SOFTWARE_NAME).await) });
+        }
+    }
+
+    /// Asks the cluster whether a service may be open.
+    pub(crate) fn add_exposure(&mut self, http: &HttpSettings, prefix: String) {
+        let Some(listener) = http.accidental_listener() else { return };
+        let subject = format!("whether {} may be open", listener.url());
+        let http = http.clone();
+        self.add(subject, async move {
+            match exposure::in_cluster(&http, &prefix).await {
+                Ok(problem) => problem.map_or(Verdict::Passed, Verdict::Rejected),
+                Err(error) => Verdict::failure(error, true),
+            }
+        });
+    }
+
+    /// Lists a directory that has no objects, which changes nothing.
+    pub(crate) fn add_store(&mut self, config: &StoreConfig) {
+        let store = match Store::open(config) {
+            Ok(store) => store,
+            Err(error) => {
+                // A URL that cannot be read may contain a secret, so the subject omits it.
+                let verdict = Verdict::Rejected(error.to_string());
+                return self.add("the keys of an object store".to_owned(), std::future::ready(verdict));
+            }
+        };
+        self.add(format!("the object store {}", store.url()), async move {
+            match store.list(SOFTWARE_NAME).await {
+                Ok(_) => Verdict::Passed,
+                // A start creates the directory of a `file://` store.
+                Err(error) if error.kind() == ErrorKind::NotFound => Verdict::Passed,
+                Err(error) => Verdict::failure(&error, error.kind() == ErrorKind::Unavailable),
+            }
+        });
+    }
+
+    pub(crate) async fn run(self) -> Findings {
+        let spawn = |(subject, work)| (subject, tokio::spawn(tokio::time::timeout(TIMEOUT, work)));
+        let mut findings = Findings::default();
+        for (subject, running) in Vec::from_iter(self.0.into_iter().map(spawn)) {
+            let verdict = running.await.ok().and_then(Result::ok);
+            let verdict = verdict.unwrap_or_else(|| Verdict::Unreachable(format!("no response within {TIMEOUT:?}")));
+            let result = match verdict {
+                Verdict::Passed => "ok",
+                Verdict::Unreachable(cause) => {
+                    findings.warnings.push(format!("cannot try {subject}: {cause}"));
+                    "unreachable"
+                }
+                Verdict::Rejected(cause) => {
+                    findings.add_error(subject.clone(), cause);
+                    "rejected"
+                }
+            };
+            findings.results.push((subject, result));
+        }
+        findings
+    }
+}
+
+/// What a check has found that does not stop a start.
+#[derive(Default)]
+pub(crate) struct Findings {
+    results: Vec<(String, &'static str)>,
+    pub(crate) warnings: Vec<String>,
+    /// Each with its subject.
+    pub(crate) errors: Vec<(String, String)>,
+    /// Whether an error is among the warnings.
+    has_downgraded_error: bool,
+}
+
+/// Whether systemd has started this very process. Other processes inherit its variables, such as those in a terminal.
+fn is_child_of_systemd() -> bool {
+    let parent = std::os::unix::process::parent_id();
+    // Only `systemd --user` sets this.
+    let is_user_manager = std::env::var_os("MANAGERPID").is_some_and(|id| id == *parent.to_string());
+    std::env::var_os("INVOCATION_ID").is_some() && (parent == 1 || is_user_manager)
+}
+
+impl Findings {
+    /// The systemd unit runs the check before each start. There it must not stop a node that would start.
+    pub(crate) fn add_error(&mut self, subject: String, message: String) {
+        if is_child_of_systemd() {
+            self.has_downgraded_error = true;
+            self.warnings.push(format!("{subject}: {message}"));
+        } else {
+            self.errors.push((subject, message));
+        }
+    }
+
+    /// One line for each attempt.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
+        self.results.iter().map(|(subject, result)| format!("  tried        {subject}: {result}"))
+    }
+
+    pub(crate) fn is_valid(&self) -> bool {
+        self.errors.is_empty() && !self.has_downgraded_error
+    }
+
+    /// The first words of a report.
+    pub(crate) fn summary(&self) -> &'static str {
+        if self.is_valid() { "The configuration is valid." } else { "The configuration has errors." }
+    }
+
+    /// `warnings` are the others of the check.
+    pub(crate) fn add_to(self, report: &mut Report, warnings: Vec<String>) {
+        self.lines().for_each(|line| report.line(line));
+        let attempts = self.results.iter().map(|(subject, result)| json!({ "name": subject, "result": result }));
+        report.set("attempts", attempts.collect::<Value>());
+        report.set("warnings", [warnings, self.warnings].concat());
+        self.errors.into_iter().for_each(|(subject, message)| report.refuse("check", subject, message));
+    }
+}

@@ -1,0 +1,68 @@
+//! Tests whether a bucket's owner of release 0.1.0 still runs. An idle one leaves no trace in the bucket, so this
+//! connects to the listeners in its backup. It sends no credentials.
+
+use std::time::Duration;
+
+use bucket_client::Store;
+use terminal::exit::Failure;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use wire::frame::{decode_response, request_frame};
+use wire::{ApiVersionsRequest, MetadataRequest, MetadataResponse, Request};
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+const PLAINTEXT: i16 = 0;
+const METADATA_VERSION: i16 = 4;
+const MAX_RESPONSE_BYTES: u32 = 1 << 20;
+
+/// Fails if such an owner responds, unless it is the cluster `own_id`.
+pub(crate) async fn check_stopped(store: &Store, own_id: &str) -> Result<(), Failure> {
+    let Some(owner) = broker::silent_owner(store).await?.filter(|it| it.cluster_id != own_id) else { return Ok(()) };
+    let mut probes = JoinSet::new();
+    for endpoint in owner.endpoints {
+        let cluster_id = owner.cluster_id.clone();
+        probes.spawn(tokio::time::timeout(TIMEOUT, async move {
+            let host = endpoint.host.to_string();
+            let stream = TcpStream::connect((host.as_str(), endpoint.port)).await.ok()?;
+            if endpoint.security_protocol == PLAINTEXT {
+                read_cluster_id(stream).await.filter(|it| *it == cluster_id)?;
+            } else {
+                await_response(stream).await?;
+            }
+            Some(format!("{host}:{}", endpoint.port))
+        }));
+    }
+    while let Some(probed) = probes.join_next().await {
+        if let Ok(Ok(Some(address))) = probed {
+            return Err(Failure::new(format!(
+                "cluster {} is running on this bucket, because its broker at {address} responds; stop it, rehearse a \
+                 restore with --read-only, or add --take-over",
+                owner.cluster_id
+            )));
+        }
+    }
+    Ok(())
+}
+
+async fn send<R: Request>(stream: &mut TcpStream, version: i16, request: &R) -> Option<()> {
+    let frame = request_frame(0, Some("vltava-restore"), version, request).and_then(wire::Encoded::into_bytes);
+    stream.write_all(&frame.ok()?).await.ok()
+}
+
+async fn read_cluster_id(mut stream: TcpStream) -> Option<String> {
+    send(&mut stream, METADATA_VERSION, &MetadataRequest { topics: Some(Vec::new()), ..Default::default() }).await?;
+    let length = stream.read_u32().await.ok().filter(|it| *it <= MAX_RESPONSE_BYTES)?;
+    let mut frame = vec![0; length as usize];
+    stream.read_exact(&mut frame).await.ok()?;
+    let (_, response) =
+        decode_response::<MetadataResponse>(frame.into(), MetadataRequest::API, METADATA_VERSION).ok()?;
+    response.cluster_id.map(|it| it.to_string())
+}
+
+/// A secured listener does not reveal its cluster, so any response counts, also a TLS alert. A connection alone does
+/// not, because a load balancer accepts one without a broker.
+async fn await_response(mut stream: TcpStream) -> Option<()> {
+    send(&mut stream, 0, &ApiVersionsRequest::default()).await?;
+    stream.read_u8().await.ok().map(drop)
+}

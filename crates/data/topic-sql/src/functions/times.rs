@@ -1,0 +1,239 @@
+//! Times and durations. A *time* is milliseconds since 1970, as in `_timestamp`, or text in ISO 8601.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use jiff::Timestamp;
+use jiff::tz::{Offset, TimeZone};
+use parking_lot::Mutex;
+use record_filter::WrittenTime;
+use rusqlite::Connection;
+
+use super::Outcome;
+use crate::Value;
+use crate::session::Session;
+
+const DAY_MS: i64 = 86_400_000;
+/// Weeks start on a Monday, and 1970 started on a Thursday.
+const FIRST_MONDAY_MS: i64 = 4 * DAY_MS;
+/// As seconds, a larger number would be beyond the year 5000.
+const FIRST_MILLISECONDS: i64 = 100_000_000_000;
+/// As seconds, these are the years 2001 to 2286.
+const LIKELY_SECONDS: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
+/// A column of times has it.
+pub(crate) const TIME_COLLATION: &str = "by_time";
+const NOT_A_TIME: &str =
+    "a value is not a time; expected milliseconds since 1970 (seconds * 1000), or text such as '2026-01-31 12:00'";
+
+/// SQLite's functions of times, with the position of their time argument.
+const BUILT_IN: [(&str, usize); 6] =
+    [("date", 0), ("time", 0), ("datetime", 0), ("julianday", 0), ("unixepoch", 0), ("strftime", 1)];
+
+pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
+    connection.create_collation(TIME_COLLATION, compare)?;
+
+    let shared = session.clone();
+    super::add(connection, "ago", 1..=1, move |arguments| {
+        let age_ms = duration_ms(&arguments[0])?;
+        if age_ms > shared.max_age_ms.load(Relaxed) {
+            let warning = "ago reaches back before the window, whose records are the only ones that a step reads; \
+                           to count older ones, make the window longer";
+            shared.warn(warning.to_owned()).map_err(|error| error.to_string())?;
+        }
+        Ok(Value::Integer(shared.now_ms.load(Relaxed).saturating_sub(age_ms)))
+    })?;
+    super::add(connection, "duration", 1..=1, |arguments| duration_ms(&arguments[0]).map(Value::Integer))?;
+    let shared = session.clone();
+    super::add(connection, "epoch_ms", 1..=2, move |arguments| {
+        warn_of_seconds(&shared, &arguments[0])?;
+        Ok(Value::Integer(time(&arguments[0], &zone(arguments.get(1))?)?.as_millisecond()))
+    })?;
+    let shared = session.clone();
+    super::add(connection, "iso_time", 1..=2, move |arguments| {
+        warn_of_seconds(&shared, &arguments[0])?;
+        let zone = zone(arguments.get(1))?;
+        let time = time(&arguments[0], &zone)?;
+        Ok(Value::Text(match arguments.len() {
+            1 => format!("{time:.3}"),
+            _ => format!("{:.3}", time.display_with_offset(zone.to_offset(time))),
+        }))
+    })?;
+    let shared = session.clone();
+    super::add(connection, "time_bucket", 2..=3, move |arguments| {
+        warn_of_seconds(&shared, &arguments[1])?;
+        time_bucket(arguments)
+    })?;
+
+    // A replaced function can be reached only on another connection.
+    let plain = Arc::new(Mutex::new(Connection::open_in_memory()?));
+    for (name, position) in BUILT_IN {
+        let plain = plain.clone();
+        let counts = position as i32 + 1..=position as i32 + 6;
+        let session = session.clone();
+        super::add(connection, name, counts, move |arguments| {
+            let arguments = in_zone(&session, name, position, arguments)?;
+            built_in(&plain.lock(), name, position, arguments)
+        })?;
+    }
+    Ok(())
+}
+
+/// The nanoseconds since 1970, if the text is a time in ISO 8601.
+pub(crate) fn nanos_of(text: &str) -> Option<i128> {
+    let starts_with_date = matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _, ..]);
+    starts_with_date.then(|| WrittenTime::parse(text, &[])).flatten().map(|time| time.nanos)
+}
+
+/// Orders times by their instants, whatever their forms are, and other texts by their bytes.
+fn compare(left: &str, right: &str) -> Ordering {
+    let has_same_form = left.len() == right.len()
+        && left.bytes().zip(right.bytes()).all(|(a, b)| a == b || (a.is_ascii_digit() && b.is_ascii_digit()));
+    let is_in_utc = left.rfind(['+', '-']) < Some("2026-01-31".len());
+    if has_same_form && is_in_utc {
+        return left.cmp(right);
+    }
+    nanos_of(left).zip(nanos_of(right)).map_or_else(|| left.cmp(right), |(left, right)| left.cmp(&right))
+}
+
+fn warn_of_seconds(session: &Session, value: &Value) -> Result<(), String> {
+    let is_like_seconds = match value {
+        Value::Integer(number) => LIKELY_SECONDS.contains(number),
+        Value::Real(number) => LIKELY_SECONDS.contains(&(*number as i64)),
+        _ => false,
+    };
+    if !is_like_seconds {
+        return Ok(());
+    }
+    let warning = "a time is in early 1970, because numbers are milliseconds; multiply seconds by 1000";
+    session.warn(warning.to_owned()).map_err(|error| error.to_string())
+}
+
+/// Applies a zone that follows the time. SQLite's functions know only UTC, so they get the zone's clock as if it were.
+fn in_zone(session: &Session, name: &str, position: usize, arguments: &[Value]) -> Result<Vec<Value>, String> {
+    let mut arguments = arguments.to_vec();
+    // As for `ago`, the present of a standing query is the end of its window.
+    if matches!(&arguments[position], Value::Text(text) if text.eq_ignore_ascii_case("now")) {
+        let now = time(&Value::Integer(session.now_ms.load(Relaxed)), &TimeZone::UTC)?;
+        arguments[position] = Value::Text(now.to_string());
+    }
+    let is_instant = ["julianday", "unixepoch"].contains(&name) || arguments[0] == Value::Text("%s".to_owned());
+    // SQLite's modifiers are in lower case, or start with a number.
+    let is_zone = |text: &str| text.contains('/') || text == "UTC";
+
+    match (&arguments[position], arguments.get(position + 1)) {
+        _ if is_instant => {}
+        (value, Some(Value::Text(text))) if is_zone(text) => {
+            warn_of_seconds(session, value)?;
+            let zone = zone(arguments.get(position + 1))?;
+            let time = time(value, &zone)?;
+            arguments[position] = Value::Text(zone.to_datetime(time).to_string());
+            arguments.remove(position + 1);
+        }
+        (Value::Text(text), _) if has_offset(text) => {
+            let format = if position > 0 { "FORMAT, " } else { "" };
+            let example = format!("{name}({format}TIME, 'Europe/Prague')");
+            let warning = format!("{name} gives UTC, also for a time with an offset; for a zone, write {example}");
+            session.warn(warning).map_err(|error| error.to_string())?;
+        }
+        _ => {}
+    }
+    Ok(arguments)
+}
+
+/// Whether a text ends in an offset other than that of UTC.
+fn has_offset(text: &str) -> bool {
+    matches!(text.as_bytes(), [.., b'+' | b'-', _, _, b':', _, _]) && !text.ends_with("00:00")
+}
+
+/// SQLite's function, which returns null for milliseconds and for anything else that it does not understand.
+fn built_in(plain: &Connection, name: &str, position: usize, mut arguments: Vec<Value>) -> Outcome {
+    let has_unit =
+        matches!(arguments.get(position + 1), Some(Value::Text(it)) if ["unixepoch", "auto"].contains(&&**it));
+    let is_milliseconds = match arguments[position] {
+        Value::Integer(number) => number >= FIRST_MILLISECONDS,
+        Value::Real(number) => number >= FIRST_MILLISECONDS as f64,
+        _ => false,
+    };
+    if is_milliseconds && !has_unit {
+        arguments[position] = Value::Text(time(&arguments[position], &TimeZone::UTC)?.to_string());
+    }
+
+    let call = format!("SELECT {name}({})", vec!["?"; arguments.len()].join(","));
+    let result =
+        plain.query_row(&call, rusqlite::params_from_iter(&arguments), |row| row.get_ref(0).map(Value::of_sql));
+    match result.map_err(|error| error.to_string())? {
+        Value::Null => Err(format!("a format or a modifier is invalid, or {NOT_A_TIME}")),
+        value => Ok(value),
+    }
+}
+
+fn duration_ms(value: &Value) -> Result<i64, String> {
+    let parsed = if let Value::Text(text) = value { config::units::duration_ms(text) } else { None };
+    parsed.filter(|ms| *ms >= 0).ok_or_else(|| "expected a duration such as '500ms', '15m', '1h30m' or '7d'".to_owned())
+}
+
+fn zone(name: Option<&Value>) -> Result<TimeZone, String> {
+    let Some(name) = name.and_then(Value::text) else { return Ok(TimeZone::UTC) };
+    jiff::fmt::temporal::DateTimeParser::new()
+        .parse_time_zone(&name)
+        .map_err(|_| "the time zone is unknown; expected a name such as 'Europe/Prague', or '+02:00'".to_owned())
+}
+
+/// Text without an offset is in `zone`.
+fn time(value: &Value, zone: &TimeZone) -> Result<Timestamp, String> {
+    let time = match value {
+        Value::Integer(ms) => Timestamp::from_millisecond(*ms).ok(),
+        Value::Real(ms) => Timestamp::from_millisecond(ms.floor() as i64).ok(),
+        Value::Text(text) => WrittenTime::parse(text, &[]).and_then(|written| {
+            let time = Timestamp::from_nanosecond(written.nanos).ok()?;
+            if written.has_zone { Some(time) } else { zone.to_timestamp(Offset::UTC.to_datetime(time)).ok() }
+        }),
+        _ => None,
+    };
+    time.ok_or_else(|| NOT_A_TIME.to_owned())
+}
+
+/// The start of the interval that contains a time, as text. The intervals follow the clocks of the zone.
+fn time_bucket(arguments: &[Value]) -> Outcome {
+    let length_ms = Some(duration_ms(&arguments[0])?).filter(|ms| *ms > 0).ok_or("the duration must not be 0")?;
+    let zone = zone(arguments.get(2))?;
+    let time = time(&arguments[1], &zone)?;
+
+    let offset = zone.to_offset(time);
+    let local_ms = time.as_nanosecond().div_euclid(1_000_000) as i64 + i64::from(offset.seconds()) * 1_000;
+    let origin_ms = if length_ms % (7 * DAY_MS) == 0 { FIRST_MONDAY_MS } else { 0 };
+    let start_ms = local_ms - (local_ms - origin_ms).rem_euclid(length_ms);
+    let local_start = Offset::UTC.to_datetime(Timestamp::from_millisecond(start_ms).map_err(|_| NOT_A_TIME)?);
+
+    // The hour that a zone repeats in autumn is two intervals. A day is one, although its offset changes.
+    let same_offset = offset.to_timestamp(local_start).ok().filter(|it| zone.to_offset(*it) == offset);
+    let start = match same_offset.filter(|_| length_ms < DAY_MS) {
+        Some(start) => start,
+        None => zone.to_timestamp(local_start).map_err(|_| NOT_A_TIME)?,
+    };
+    // All texts of one length of interval have the same form, so that they sort by time.
+    let digits = if length_ms % 1_000 == 0 { 0 } else { 3 };
+    Ok(Value::Text(match arguments.len() {
+        2 => format!("{start:.digits$}"),
+        _ => format!("{:.digits$}", start.display_with_offset(zone.to_offset(start))),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buckets_follow_the_clocks_of_their_zone() {
+        let bucket = |arguments: &[&str]| {
+            let arguments: Vec<Value> = arguments.iter().map(|it| Value::Text((*it).to_owned())).collect();
+            time_bucket(&arguments).unwrap().text().unwrap()
+        };
+        assert_eq!(bucket(&["1m", "2026-01-31T12:00:59.9Z"]), "2026-01-31T12:00:00Z");
+        assert_eq!(bucket(&["7d", "2026-01-31"]), "2026-01-26T00:00:00Z");
+        assert_eq!(bucket(&["1d", "2026-10-25T22:30Z", "Europe/Prague"]), "2026-10-25T00:00:00+02:00");
+        assert_eq!(bucket(&["1h", "2026-10-25T00:30Z", "Europe/Prague"]), "2026-10-25T02:00:00+02:00");
+        assert_eq!(bucket(&["1h", "2026-10-25T01:30Z", "Europe/Prague"]), "2026-10-25T02:00:00+01:00");
+    }
+}

@@ -1,0 +1,212 @@
+//! `TOPIC@latest`: the newest record of each key, without the deleted keys.
+//!
+//! For a standing query, each partition ends at the first record that is later than the step. So a step that runs late
+//! gets the values that it would have got on time.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::ops::Bound::{Excluded, Unbounded};
+
+use bytes::Bytes;
+use types::Offset;
+use vltava_client::ConsumerRecord;
+
+use crate::error::Result;
+use crate::session::Session;
+use crate::topic::{Ranges, Records, Topic};
+
+/// What a record and its entry take besides their bytes.
+const ENTRY_BYTES: usize = size_of::<ConsumerRecord>() + 100;
+/// After reading this many records beyond the step, an update starts a new read without their partitions.
+const MAX_IGNORED_RECORDS: usize = 5_000;
+/// A record or a run is late if it is this long after a step's end.
+const LATE_MS: i64 = 5_000;
+
+/// A record's key, after a number that decides the order of the rows. For a caller with masks that is a hash, because
+/// the order of the keys would tell something about masked ones.
+pub(crate) type Key = (u64, Bytes);
+
+/// The records are kept undecoded, so a replaced record never fails a query.
+#[derive(Default)]
+pub(crate) struct Latest {
+    pub(crate) topic_id: String,
+    /// Tombstones stay, because another partition may have an older record of their key.
+    records: BTreeMap<Key, ConsumerRecord>,
+    hasher: RandomState,
+    /// Where the next update starts in each partition.
+    positions: BTreeMap<i32, Offset>,
+    /// The log start offsets at the last update.
+    starts: BTreeMap<i32, Offset>,
+    pub(crate) reserved_bytes: usize,
+    /// For each partition whose position is at a record of a later step, that record's timestamp.
+    pending_ms: BTreeMap<i32, i64>,
+    /// Whether a row may have changed since the table's last run.
+    pub(crate) has_changed: bool,
+    /// Whether an offset had no record, as after compaction.
+    has_gaps: bool,
+    /// The time just before the offsets were first looked up for a step. They serve all steps that were due by then.
+    seen_at_ms: i64,
+    /// The high watermarks at that time which the last stable offsets have not reached yet.
+    awaited: BTreeMap<i32, Offset>,
+}
+
+impl Latest {
+    /// Reads the records before `step_end_ms` that the table lacks, and returns the topic as it is now.
+    pub(crate) fn update(&mut self, session: &Session, topic: &Topic, step_end_ms: i64) -> Result<Topic> {
+        // During the long first read, compaction may remove a key's record for one beyond the read's end.
+        if self.positions.is_empty() {
+            self.read(session, &topic.refreshed(session)?, step_end_ms)?;
+        }
+        let topic = topic.refreshed(session)?;
+        self.read(session, &topic, step_end_ms)?;
+        Ok(topic)
+    }
+
+    /// Updates the table for the step that ends at `end_ms`, and is due at `due_ms`.
+    pub(crate) fn advance(&mut self, session: &Session, topic: &Topic, end_ms: i64, due_ms: i64) -> Result<()> {
+        let now_ms = session.clock.now_ms();
+        let topic = self.update(session, topic, end_ms)?;
+        // The awaited offsets stay fixed, because a busy producer always has an open transaction.
+        if self.seen_at_ms < due_ms {
+            self.seen_at_ms = now_ms;
+            self.awaited.clone_from(&topic.held_back);
+        }
+        self.awaited.retain(|partition, end| topic.holds_back(*partition, *end));
+
+        let name = &topic.name;
+        let Some(next_ms) = self.next_change_ms() else { return Ok(()) };
+        if self.records.is_empty() && next_ms - end_ms >= LATE_MS {
+            session.warn(format!(
+                "{name}@latest is empty in the steps before its first record; a query that ends has its current values"
+            ))?;
+        }
+        if self.has_gaps && now_ms - due_ms >= LATE_MS {
+            session.warn(format!(
+                "a step has run late, so {name}@latest lacks the values of that time that compaction may have \
+                 removed; the topic's min.compaction.lag.ms keeps them"
+            ))?;
+        }
+        Ok(())
+    }
+
+    /// Since when records of the step may be in or behind an open transaction.
+    pub(crate) fn held_back_since_ms(&self) -> Option<i64> {
+        self.awaited.keys().any(|partition| !self.pending_ms.contains_key(partition)).then_some(self.seen_at_ms)
+    }
+
+    /// The time of the earliest record that waits for a later step.
+    pub(crate) fn next_change_ms(&self) -> Option<i64> {
+        self.pending_ms.values().min().copied()
+    }
+
+    fn read(&mut self, session: &Session, topic: &Topic, step_end_ms: i64) -> Result<()> {
+        let is_behind = |(partition, position): (&i32, &Offset)| {
+            topic.ranges.get(partition).is_some_and(|range| range.start > *position)
+        };
+        // Deleted records that were never read may have been tombstones.
+        if self.topic_id != topic.id || self.positions.iter().any(is_behind) || self.has_deleted_records(topic) {
+            session.release(self.reserved_bytes);
+            *self = Latest { topic_id: topic.id.clone(), has_changed: true, ..Latest::default() };
+        }
+        self.starts = topic.ranges.iter().map(|(partition, range)| (*partition, range.start)).collect();
+        self.pending_ms.retain(|_, time_ms| *time_ms >= step_end_ms);
+
+        let end_offset = session.options.offsets().end;
+        let mut ranges = Ranges::new();
+        for (partition, range) in &topic.ranges {
+            let position = *self.positions.entry(*partition).or_insert(range.start);
+            ranges.insert(*partition, position..range.end.min(end_offset));
+        }
+        loop {
+            ranges.retain(|partition, range| !range.is_empty() && !self.pending_ms.contains_key(partition));
+            if ranges.is_empty() {
+                return Ok(());
+            }
+
+            let is_complete = self.read_ranges(session, topic, &ranges, step_end_ms)?;
+            for (partition, range) in &mut ranges {
+                let has_ended = is_complete && !self.pending_ms.contains_key(partition);
+                range.start = if has_ended { range.end } else { self.positions[partition] };
+                self.positions.insert(*partition, range.start);
+            }
+        }
+    }
+
+    /// Whether it has a record that retention or DeleteRecords has removed since the last update. A restart would not
+    /// find that record.
+    fn has_deleted_records(&self, topic: &Topic) -> bool {
+        let start = |partition: i32| topic.ranges.get(&partition).map_or(0, |range| range.start);
+        let has_moved = self.starts.iter().any(|(partition, before)| start(*partition) > *before);
+        has_moved && self.records.values().any(|record| record.offset < start(record.partition.partition))
+    }
+
+    /// Returns false if it has stopped early, because too many of the records belong to later steps.
+    fn read_ranges(&mut self, session: &Session, topic: &Topic, ranges: &Ranges, step_end_ms: i64) -> Result<bool> {
+        // As in a step, a timestamp in the future ends nothing.
+        let later_ms = step_end_ms..=session.clock.now_ms();
+        let end_ms = session.options.times_ms().end;
+
+        let mut ignored = 0;
+        let mut records = Records::new(session, &topic.name, ranges);
+        while let Some(chunk) = records.next_chunk(session)? {
+            for record in chunk {
+                let partition = record.partition.partition;
+                if self.pending_ms.contains_key(&partition) {
+                    ignored += 1;
+                    continue;
+                }
+
+                let is_later = later_ms.contains(&record.timestamp_ms);
+                let position = if is_later { record.offset } else { record.offset + 1 };
+                self.has_gaps |= self.positions.insert(partition, position) != Some(record.offset);
+                if is_later {
+                    self.pending_ms.insert(partition, record.timestamp_ms);
+                } else if record.timestamp_ms < end_ms {
+                    self.has_changed = true;
+                    self.add(session, record)?;
+                }
+            }
+            if ignored > MAX_IGNORED_RECORDS {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn add(&mut self, session: &Session, mut record: ConsumerRecord) -> Result<()> {
+        let topic = record.partition.topic.clone();
+        let Some(key) = record.key.as_deref().map(Bytes::copy_from_slice) else {
+            return session.warn(format!("{topic}@latest leaves out the records without a key"));
+        };
+        let key = (session.cluster.masks.as_ref().map_or(0, |_| self.hasher.hash_one(&key)), key);
+        // A key moves to another partition when the topic gets more. Only the timestamps order the two.
+        let order = |it: &ConsumerRecord| (it.timestamp_ms, it.partition.partition);
+        let known = self.records.get(&key);
+        if known.is_some_and(|known| known.partition != record.partition && order(known) > order(&record)) {
+            return Ok(());
+        }
+
+        // The record's bytes are slices of a whole response, which they would keep in memory.
+        record.key = Some(key.1.clone());
+        record.value = record.value.as_deref().map(Bytes::copy_from_slice);
+        for header in &mut record.headers {
+            header.key = Bytes::copy_from_slice(&header.key);
+            header.value = header.value.as_deref().map(Bytes::copy_from_slice);
+        }
+
+        let size = |record: &ConsumerRecord| record_filter::reader::size(record) + ENTRY_BYTES;
+        let added = size(&record);
+        let freed = self.records.insert(key, record).as_ref().map_or(0, size);
+        self.reserved_bytes = self.reserved_bytes + added - freed;
+        session.release(freed);
+        session.reserve(added, || format!("the keys of {topic}@latest"))
+    }
+
+    /// The records of the next `count` keys after `after`, which moves on, without tombstones. `None` after the last key.
+    pub(crate) fn page(&self, after: &mut Option<Key>, count: usize) -> Option<Vec<ConsumerRecord>> {
+        let page: Vec<_> =
+            self.records.range((after.clone().map_or(Unbounded, Excluded), Unbounded)).take(count).collect();
+        *after = Some(page.last()?.0.clone());
+        Some(page.into_iter().map(|(_, record)| record).filter(|record| record.value.is_some()).cloned().collect())
+    }
+}

@@ -1,0 +1,133 @@
+//! Turns the parts of a record into values. No value is rounded or converted in silence.
+
+use std::borrow::Cow;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use formats::data::decimal;
+use formats::data::json::{MAX_DEPTH, Scanner, Syntax};
+use record_filter::content;
+use vltava_client::ConsumerRecord;
+
+use crate::decode::Part;
+use crate::{Column, Type, Value};
+
+/// The integers that a double holds exactly.
+const MAX_EXACT_INTEGER: u64 = 1 << f64::MANTISSA_DIGITS;
+
+/// Passes the name and the JSON text of each member to `take`. Fails unless all of `json` is a valid object.
+pub(crate) fn members<'a>(json: &'a str, take: &mut dyn FnMut(Cow<'a, str>, &'a str)) -> Result<(), String> {
+    let mut scanner = Scanner::new(json.trim_start_matches('\u{feff}'), Syntax::Strict, MAX_DEPTH);
+    if scanner.peek() != Some(b'{') {
+        return Err("it is not a JSON object".to_owned());
+    }
+    let mut read = || {
+        let mut has_more = scanner.open(b'}')?;
+        while has_more {
+            let name = scanner.name()?;
+            take(name, scanner.skip()?.trim_start());
+            has_more = scanner.more(b'}')?;
+        }
+        scanner.finish()
+    };
+    read().map_err(|error| error.to_string())
+}
+
+/// The text of a value that has fields. `None` is a tombstone.
+pub(crate) fn object_text<'a>(part: &'a Part, raw: Option<&'a [u8]>) -> Result<Option<&'a str>, String> {
+    match (part, raw) {
+        (Part::Undecodable(reason), _) => Err(reason.clone()),
+        (Part::Decoded(json, _), _) => Ok(Some(json)),
+        (Part::Raw, Some(bytes)) => str::from_utf8(bytes).map(Some).map_err(|_| "it is not a JSON object".to_owned()),
+        (Part::Raw, None) => Ok(None),
+    }
+}
+
+/// The value of valid JSON text. `has_long_numbers` is set for a number with more than 15 digits.
+pub(crate) fn of_json(json: &str, has_long_numbers: &AtomicBool) -> Result<Value, String> {
+    Ok(match Type::of_json(json) {
+        Type::Unknown => Value::Null,
+        Type::Boolean => Value::Boolean(json == "true"),
+        Type::Json => Value::Json(json.to_owned()),
+        Type::Text => Value::Text(unquoted(json)?),
+        Type::Integer => Value::Integer(json.parse().map_err(|_| "it is an integer beyond 64 bits".to_owned())?),
+        Type::Real => Value::Real(real(json, has_long_numbers)?),
+    })
+}
+
+fn unquoted(json: &str) -> Result<String, String> {
+    Scanner::new(json, Syntax::Strict, MAX_DEPTH).string().map(Cow::into_owned).map_err(|error| error.to_string())
+}
+
+fn real(text: &str, has_long_numbers: &AtomicBool) -> Result<f64, String> {
+    let real = text.parse::<f64>().ok().filter(|real| decimal::keeps_digits(text, *real));
+    let real = real.ok_or_else(|| "it has more digits than a double keeps".to_owned())?;
+    if text.len() > f64::DIGITS as usize && crate::functions::to_15_digits(real) != real {
+        has_long_numbers.store(true, Relaxed);
+    }
+    Ok(real)
+}
+
+/// The value of a field in its column. `kind` is the column's type, which the first value decides if it is unknown.
+pub(crate) fn of_field(
+    json: &str,
+    column: &Column,
+    kind: &mut Type,
+    has_long_numbers: &AtomicBool,
+) -> Result<Value, String> {
+    let found = Type::of_json(json);
+    match (*kind, found) {
+        (_, Type::Unknown) => Ok(Value::Null),
+        (_, Type::Text) if column.is_forced_to_text => unquoted(json).map(Value::Text),
+        _ if column.is_forced_to_text => Ok(Value::Text(json.to_owned())),
+        (Type::Unknown, _) => {
+            *kind = found;
+            of_json(json, has_long_numbers)
+        }
+        (Type::Real, Type::Integer) if !json.parse::<i64>().is_ok_and(|it| it.unsigned_abs() <= MAX_EXACT_INTEGER) => {
+            Err("it is an integer that a double would round, among numbers with fractions".to_owned())
+        }
+        (Type::Real, Type::Integer) | (Type::Integer, Type::Real) => real(json, has_long_numbers).map(Value::Real),
+        // The decoders write these floats as strings.
+        (Type::Real, Type::Text) if json == "\"Infinity\"" => Ok(Value::Real(f64::INFINITY)),
+        (Type::Real, Type::Text) if json == "\"-Infinity\"" => Ok(Value::Real(f64::NEG_INFINITY)),
+        (Type::Real, Type::Text) if json.starts_with("\"NaN") => Err("it is NaN, which SQLite lacks".to_owned()),
+        _ if *kind == found => of_json(json, has_long_numbers),
+        _ => Err(format!("it is {}, and in other records {}", found.noun(), kind.noun())),
+    }
+}
+
+/// The whole key or value: what its schema says, text, a binary integer, or bytes. `kind` is the type of its column.
+pub(crate) fn of_part(
+    part: &Part,
+    raw: Option<&[u8]>,
+    kind: Type,
+    is_key: bool,
+    has_long_numbers: &AtomicBool,
+) -> Result<Value, String> {
+    let bytes = match (part, raw) {
+        (Part::Undecodable(reason), _) => return Err(reason.clone()),
+        (Part::Decoded(json, _), _) => return of_json(json, has_long_numbers),
+        (Part::Raw, None) => return Ok(Value::Null),
+        (Part::Raw, Some(bytes)) => bytes,
+    };
+    // Among integers, one whose bytes happen to be text is an integer too.
+    let integer = if kind == Type::Integer { content::integer(bytes) } else { content::binary_integer(bytes) };
+    // Read as an integer, a float or a double has a large magnitude.
+    let limit = if bytes.len() == size_of::<f64>() { MAX_EXACT_INTEGER } else { 1 << f32::MANTISSA_DIGITS };
+    match integer.filter(|integer| is_key || integer.unsigned_abs() <= limit) {
+        Some(integer) => Ok(Value::Integer(integer)),
+        None => Ok(text_or_bytes(bytes)),
+    }
+}
+
+pub(crate) fn text_or_bytes(bytes: &[u8]) -> Value {
+    str::from_utf8(bytes).map_or_else(|_| Value::Bytes(bytes.to_vec()), |text| Value::Text(text.to_owned()))
+}
+
+/// An object with the last header of each name, as Kafka's `lastHeader` returns it.
+pub(crate) fn of_headers(record: &ConsumerRecord) -> Value {
+    let member = |header: &vltava_client::Header| {
+        (String::from_utf8_lossy(&header.key).into_owned(), content::as_json(header.value.as_deref()))
+    };
+    Value::Json(serde_json::Value::Object(record.headers.iter().map(member).collect()).to_string())
+}

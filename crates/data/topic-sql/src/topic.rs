@@ -1,0 +1,185 @@
+//! A topic's partitions and offsets, and the reading of ranges of them. Only committed records count.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use record_filter::reader::{Event, Reader};
+use types::{ErrorCode, Offset, TopicPartition};
+use vltava_client::{AdminError, ConfigResource, ConsumerRecord, IsolationLevel, ListedOffset, OffsetSpec};
+
+use crate::error::Result;
+use crate::session::Session;
+use crate::{Error, ErrorKind};
+
+const ISOLATION: IsolationLevel = IsolationLevel::ReadCommitted;
+
+/// A range of offsets for each partition.
+pub(crate) type Ranges = BTreeMap<i32, Range<Offset>>;
+
+/// A topic as it was at one moment.
+#[derive(Clone, Debug)]
+pub(crate) struct Topic {
+    pub(crate) name: Arc<str>,
+    pub(crate) id: String,
+    /// From the log start offset to the last stable offset, in the partitions that the user has selected.
+    pub(crate) ranges: Ranges,
+    /// The partitions that an open transaction keeps the query from reading to their ends, with their high watermarks.
+    pub(crate) held_back: BTreeMap<i32, Offset>,
+}
+
+impl Topic {
+    /// `None` if the topic does not exist.
+    pub(crate) fn find(session: &Session, name: &str) -> Result<Option<Topic>> {
+        if types::validate_topic_name(name).is_err() {
+            return Ok(None);
+        }
+        let described = session.wait(async { Ok(session.cluster.admin.describe_topics([name.to_owned()]).await) })?;
+        let described = match described.into_values().next().unwrap_or(Err(AdminError::Unanswered("describe_topics"))) {
+            Ok(described) => described,
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(None),
+            Err(error) => return Err(Error::of_cluster(name, &error)),
+        };
+
+        let chosen = &session.options.partitions;
+        let all: Vec<i32> = described.partitions.iter().map(|it| it.partition).collect();
+        if let Some(missing) = chosen.iter().find(|it| !all.contains(it)) {
+            return Err(Error::invalid(format!("{name} has no partition {missing}")));
+        }
+        let partitions = if chosen.is_empty() { &all } else { chosen };
+
+        let name: Arc<str> = name.into();
+        // In this order no start is beyond its end, unless retention has passed it.
+        let starts = list(session, &name, partitions, OffsetSpec::Earliest, ISOLATION)?;
+        let written = list(session, &name, partitions, OffsetSpec::Latest, IsolationLevel::ReadUncommitted)?;
+        let ends = list(session, &name, partitions, OffsetSpec::Latest, ISOLATION)?;
+        let held_back = written.into_iter().filter(|(partition, end)| ends.get(partition) < Some(end)).collect();
+        let range = |partition: &i32| {
+            let start = starts.get(partition).copied().unwrap_or(0);
+            (*partition, start..ends.get(partition).copied().unwrap_or(0).max(start))
+        };
+        let ranges = partitions.iter().map(range).collect();
+        Ok(Some(Topic { name, id: described.id.to_string(), ranges, held_back }))
+    }
+
+    /// The same topic as it is now.
+    pub(crate) fn refreshed(&self, session: &Session) -> Result<Topic> {
+        let gone = || Error::new(ErrorKind::Unavailable, format!("the topic {} no longer exists", self.name));
+        Topic::find(session, &self.name)?.ok_or_else(gone)
+    }
+
+    /// Whether an open transaction still keeps the query from reading a partition up to `end`.
+    pub(crate) fn holds_back(&self, partition: i32, end: Offset) -> bool {
+        self.held_back.contains_key(&partition) && self.ranges.get(&partition).is_some_and(|range| range.end < end)
+    }
+
+    /// False also if the caller may not know.
+    pub(crate) fn is_compacted(&self, session: &Session) -> Result<bool> {
+        let request = session.cluster.admin.describe_configs([ConfigResource::topic(&*self.name)], Default::default());
+        let mut entries = session.wait(async { Ok(request.await) })?.into_values().flatten().flatten();
+        Ok(entries.any(|it| it.name == "cleanup.policy" && it.value.is_some_and(|policy| policy.contains("compact"))))
+    }
+
+    /// The earliest timestamp among the first records of the partitions.
+    pub(crate) fn first_time_ms(&self, session: &Session) -> Result<Option<i64>> {
+        let partitions: Vec<i32> = self.ranges.keys().copied().collect();
+        let firsts = look_up(session, &self.name, &partitions, OffsetSpec::Timestamp(0), ISOLATION)?;
+        Ok(firsts.into_values().filter_map(|first| first.offset.and(first.timestamp_ms)).min())
+    }
+
+    /// Moves the start of each range to the first record with this timestamp or a later one.
+    pub(crate) fn skip_before(&self, session: &Session, ranges: &mut Ranges, time_ms: i64) -> Result<()> {
+        if time_ms <= 0 {
+            return Ok(());
+        }
+        let partitions: Vec<i32> = ranges.iter().filter(|(_, it)| !it.is_empty()).map(|(it, _)| *it).collect();
+        let found = list(session, &self.name, &partitions, OffsetSpec::Timestamp(time_ms), ISOLATION)?;
+        for (partition, range) in ranges.iter_mut().filter(|(_, it)| !it.is_empty()) {
+            range.start = found.get(partition).map_or(range.end, |first| range.start.max(*first).min(range.end));
+        }
+        Ok(())
+    }
+}
+
+/// A partition without such an offset is left out.
+fn list(
+    session: &Session,
+    topic: &Arc<str>,
+    partitions: &[i32],
+    spec: OffsetSpec,
+    isolation: IsolationLevel,
+) -> Result<BTreeMap<i32, Offset>> {
+    let found = look_up(session, topic, partitions, spec, isolation)?;
+    Ok(found.into_iter().filter_map(|(partition, listed)| Some((partition, listed.offset?))).collect())
+}
+
+fn look_up(
+    session: &Session,
+    topic: &Arc<str>,
+    partitions: &[i32],
+    spec: OffsetSpec,
+    isolation: IsolationLevel,
+) -> Result<BTreeMap<i32, ListedOffset>> {
+    let specs: Vec<_> = partitions.iter().map(|it| (TopicPartition::new(topic.clone(), *it), spec)).collect();
+    let listed = session.wait(async { Ok(session.cluster.admin.list_offsets(specs, isolation).await) })?;
+
+    let mut offsets = BTreeMap::new();
+    for (partition, outcome) in listed {
+        offsets
+            .insert(partition.partition, outcome.map_err(|error| Error::of_cluster(&partition.to_string(), &error))?);
+    }
+    Ok(offsets)
+}
+
+pub(crate) fn count_offsets(ranges: &Ranges) -> u64 {
+    ranges.values().map(|range| u64::try_from(range.end.saturating_sub(range.start)).unwrap_or(0)).sum()
+}
+
+/// The records in some ranges. Those of one partition come in the order of their offsets.
+pub(crate) struct Records {
+    topic: Arc<str>,
+    /// `None` after the last record.
+    reader: Option<Reader>,
+}
+
+impl Records {
+    pub(crate) fn new(session: &Session, topic: &Arc<str>, ranges: &Ranges) -> Records {
+        let mut reader = Reader::new(session.cluster.admin.clone(), topic.clone(), ISOLATION).without_gaps();
+        for (partition, range) in ranges {
+            reader.add(*partition, std::slice::from_ref(range));
+        }
+        session.offsets.fetch_add(count_offsets(ranges), Relaxed);
+        Records { topic: topic.clone(), reader: Some(reader) }
+    }
+
+    /// Some more records, which may be none. `None` after the last.
+    pub(crate) fn next_chunk(&mut self, session: &Session) -> Result<Option<Vec<ConsumerRecord>>> {
+        let Some(reader) = &mut self.reader else { return Ok(None) };
+        session.check()?;
+
+        let topic = &self.topic;
+        let mut records = Vec::new();
+        let has_more = session.wait(async {
+            loop {
+                match reader.next().await {
+                    Some(Event::Record(record)) => records.push(record),
+                    Some(Event::Progress | Event::Finished(_)) => return Ok(true),
+                    None => return Ok(false),
+                    Some(Event::Failed(partition, error)) => {
+                        return Err(Error::of_cluster(&format!("{topic}-{partition}"), &error));
+                    }
+                    Some(Event::Skipped(what)) => return Err(Error::invalid(format!("cannot read {topic} at {what}"))),
+                }
+            }
+        })?;
+        if reader.is_throttled() {
+            session.report_throttle()?;
+        }
+        if !has_more {
+            self.reader = None;
+        }
+        session.records.fetch_add(records.len() as u64, Relaxed);
+        Ok(Some(records))
+    }
+}

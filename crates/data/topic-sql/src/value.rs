@@ -1,0 +1,167 @@
+//! The values of rows, and their text.
+
+use record_filter::content;
+use rusqlite::types::{Assign, ToSql, ValueRef};
+
+use crate::Error;
+
+/// A value in a row.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Value {
+    /// SQL's NULL.
+    Null,
+    /// SQL sees it as 1 or 0.
+    Boolean(bool),
+    /// An integer.
+    Integer(i64),
+    /// A number with a fraction. It is never NaN.
+    Real(f64),
+    /// Text.
+    Text(String),
+    /// The JSON text of an object or an array. SQL sees it as text.
+    Json(String),
+    /// Binary data.
+    Bytes(Vec<u8>),
+}
+
+impl Value {
+    /// The value as people read it. Binary data is hexadecimal, and null has no text.
+    pub fn text(&self) -> Option<String> {
+        Some(match self {
+            Value::Null => return None,
+            Value::Boolean(flag) => flag.to_string(),
+            Value::Integer(integer) => integer.to_string(),
+            Value::Real(real) => real_text(*real),
+            Value::Text(text) | Value::Json(text) => text.clone(),
+            Value::Bytes(bytes) => {
+                let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+                "0x".chars().chain(digits.filter_map(|digit| char::from_digit(digit.into(), 16))).collect()
+            }
+        })
+    }
+
+    /// Like [`Value::text`], but a record's timestamp or a window's bound is shown as a time.
+    pub fn display(&self, column: &str) -> Option<String> {
+        // The years 2001 to 2286. A difference or a sum of timestamps lies outside.
+        const TIMES_MS: std::ops::Range<i64> = 1_000_000_000_000..10_000_000_000_000;
+
+        let is_time = column.contains("_timestamp") || [":start", ":end"].contains(&column);
+        match self {
+            Value::Integer(ms) if is_time && TIMES_MS.contains(ms) => Some(record_filter::time::format(*ms)),
+            _ => self.text(),
+        }
+    }
+
+    /// The value as one line of JSON.
+    pub fn json(&self) -> String {
+        match self {
+            Value::Null => "null".to_owned(),
+            Value::Real(real) if real.is_infinite() => format!("\"{}\"", real_text(*real)),
+            Value::Text(text) => serde_json::Value::from(text.as_str()).to_string(),
+            // Line breaks in JSON are outside of its strings.
+            Value::Json(json) => json.split(['\n', '\r']).map(str::trim).collect(),
+            Value::Bytes(bytes) => content::as_base64(bytes).to_string(),
+            _ => self.text().unwrap_or_default(),
+        }
+    }
+
+    /// The value as a cell of CSV. Only null is empty. With `guards`, text that a spreadsheet would run as a formula
+    /// gets an apostrophe; the flag says whether this cell has got one.
+    pub fn csv(&self, guards: bool) -> (String, bool) {
+        match self {
+            Value::Text(text) | Value::Json(text) if guards => record_filter::csv::guarded(text),
+            Value::Text(text) | Value::Json(text) => (record_filter::csv::quoted(text), false),
+            _ => (self.text().unwrap_or_default(), false),
+        }
+    }
+
+    /// The memory that it takes, with the allocator's share.
+    pub fn size(&self) -> usize {
+        const ALLOCATION: usize = 16;
+        size_of::<Value>()
+            + match self {
+                Value::Text(text) | Value::Json(text) => text.len() + ALLOCATION,
+                Value::Bytes(bytes) => bytes.len() + ALLOCATION,
+                _ => 0,
+            }
+    }
+
+    pub(crate) fn as_sql(&self) -> ValueRef<'_> {
+        match self {
+            Value::Null => ValueRef::Null,
+            Value::Boolean(flag) => ValueRef::Integer((*flag).into()),
+            Value::Integer(integer) => ValueRef::Integer(*integer),
+            Value::Real(real) => ValueRef::Real(*real),
+            Value::Text(text) | Value::Json(text) => ValueRef::Text(text.as_bytes()),
+            Value::Bytes(bytes) => ValueRef::Blob(bytes),
+        }
+    }
+
+    pub(crate) fn of_sql(value: ValueRef<'_>) -> Value {
+        match value {
+            ValueRef::Null => Value::Null,
+            ValueRef::Integer(integer) => Value::Integer(integer),
+            ValueRef::Real(real) => Value::Real(real),
+            // A cast can make text of any bytes.
+            ValueRef::Text(bytes) => {
+                str::from_utf8(bytes).map_or_else(|_| Value::Bytes(bytes.to_vec()), |it| Value::Text(it.to_owned()))
+            }
+            ValueRef::Blob(bytes) => Value::Bytes(bytes.to_vec()),
+        }
+    }
+}
+
+impl ToSql for Value {
+    fn to_sql(&self, assign: Assign) -> rusqlite::Result<()> {
+        self.as_sql().to_sql(assign)
+    }
+}
+
+/// The shortest text that reads back as this number. It has a point or an exponent, so it stays a number with a fraction.
+fn real_text(real: f64) -> String {
+    match real {
+        f64::INFINITY => "Infinity".to_owned(),
+        f64::NEG_INFINITY => "-Infinity".to_owned(),
+        // Adding zero turns -0.0 into 0.0.
+        _ => format!("{:?}", real + 0.0),
+    }
+}
+
+/// One line of JSON with these members.
+pub fn json_object<'a>(members: impl IntoIterator<Item = (&'a String, &'a Value)>) -> String {
+    let member = |(name, value): (&String, &Value)| format!("{}:{}", serde_json::Value::from(&**name), value.json());
+    format!("{{{}}}", members.into_iter().map(member).collect::<Vec<_>>().join(","))
+}
+
+/// A row of a standing query as a record.
+#[derive(Debug, PartialEq)]
+pub struct Output {
+    /// The text of the column `_key`.
+    pub key: Option<String>,
+    /// The column `_timestamp`, or else the last millisecond of the window.
+    pub timestamp_ms: i64,
+    /// An object with the other columns.
+    pub json: String,
+}
+
+impl Output {
+    /// `end_ms` is the end of the row's window.
+    pub fn of(columns: &[String], values: &[Value], end_ms: i64) -> Result<Output, Error> {
+        let mut key = None;
+        let mut timestamp_ms = end_ms - 1;
+        let mut members = Vec::new();
+        for (name, value) in columns.iter().zip(values) {
+            match (name.as_str(), value) {
+                ("_key", Value::Bytes(_)) => {
+                    return Err(Error::invalid(
+                        "a key is binary, and keys are written as text; select hex(_key) AS _key",
+                    ));
+                }
+                ("_key", _) => key = value.text(),
+                ("_timestamp", Value::Integer(time_ms @ 0..)) => timestamp_ms = *time_ms,
+                _ => members.push((name, value)),
+            }
+        }
+        Ok(Output { key, timestamp_ms, json: json_object(members) })
+    }
+}

@@ -1,0 +1,122 @@
+//! Heartbeat (12), versions 0-4: a member reports that it is alive, and learns whether it must rejoin.
+//!
+//! In a stable group, the coordinator can hold the response (`holding.rs`), and sends it when a rebalance begins. The
+//! rules:
+//!
+//! - The session runs from the moment a heartbeat arrives, so a client that dies behind a held heartbeat is removed no later.
+//! - A client counts its heartbeat interval, usually a third of the session timeout, from the response or from the request.
+//!   The hold is at most a third of the session timeout less `HOLD_MARGIN_MS`, so two heartbeats are never further apart
+//!   than two thirds of it.
+//! - The first heartbeat after a change of coordinator is not held, because the client's own session timer is running out.
+//! - Any other request of the member releases the heartbeat, because its response would wait behind it on the connection.
+
+use state_machine::Ticket;
+use types::{ErrorCode, Str};
+
+use super::{GroupContext, GroupState};
+use crate::Answer;
+use crate::coordinator::DecisionContext;
+use crate::timers::Timer;
+
+/// What is left of a third of the session timeout for the network.
+const HOLD_MARGIN_MS: i32 = 500;
+
+/// A member's heartbeat.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Heartbeat {
+    /// The group.
+    pub group_id: Str,
+    /// The generation the member is in.
+    pub generation: i32,
+    /// The member id.
+    pub member_id: Str,
+    /// Its instance id, if it is static.
+    pub instance_id: Option<Str>,
+    /// The client is `vltava-client`.
+    pub is_own_client: bool,
+}
+
+impl DecisionContext<'_> {
+    pub(crate) fn heartbeat(&mut self, ticket: Ticket, command: Heartbeat) {
+        if self.has_consumers(&command.group_id) {
+            self.heartbeat_consumers(ticket, &command);
+            return;
+        }
+        let refusal = if command.group_id.is_empty() {
+            Err(ErrorCode::InvalidGroupId)
+        } else {
+            match self.live_group(&command.group_id) {
+                Some(mut group) => group.heartbeat(ticket, &command),
+                None => Err(ErrorCode::UnknownMemberId),
+            }
+        };
+        if let Err(code) = refusal {
+            self.answer(ticket, Answer::Heartbeat(code));
+        }
+    }
+
+    /// Responds to the member's held heartbeat, if it has this ticket.
+    pub(crate) fn release_heartbeat(&mut self, group_id: &str, member_id: &str, held: Ticket) {
+        if let Some(mut group) = self.live_group(group_id) {
+            let current = group.group.members.get(member_id).and_then(|member| member.held_heartbeat);
+            if current == Some(held) {
+                group.complete_held_heartbeat(member_id, ErrorCode::None);
+            }
+        }
+    }
+}
+
+impl GroupContext<'_> {
+    fn heartbeat(&mut self, ticket: Ticket, command: &Heartbeat) -> Result<(), ErrorCode> {
+        self.group.validate_member(&command.member_id, command.instance_id.as_deref())?;
+        if command.generation != self.group.generation {
+            return Err(ErrorCode::IllegalGeneration);
+        }
+        match self.group.state() {
+            GroupState::Empty | GroupState::Dead => return Err(ErrorCode::UnknownMemberId),
+            GroupState::PreparingRebalance | GroupState::CompletingRebalance | GroupState::Stable => {}
+        }
+        self.restart_session(&command.member_id);
+        self.complete_held_heartbeat(&command.member_id, ErrorCode::None);
+        match self.group.state() {
+            GroupState::PreparingRebalance => Err(ErrorCode::RebalanceInProgress),
+            GroupState::Stable if self.hold(ticket, command) => Ok(()),
+            _ => {
+                self.answer(ticket, Answer::Heartbeat(ErrorCode::None));
+                Ok(())
+            }
+        }
+    }
+
+    /// Holds a heartbeat. Returns false if holding is off, or the session leaves no time for it.
+    fn hold(&mut self, ticket: Ticket, command: &Heartbeat) -> bool {
+        let Some(holding) = self.options.holding(&command.group_id, command.is_own_client) else { return false };
+        let Some(member) = self.group.members.get_mut(command.member_id.as_str()) else { return false };
+        let hold_ms = holding.max_ms().min(member.session_timeout_ms / 3 - HOLD_MARGIN_MS);
+        if std::mem::take(&mut member.is_unheard) || hold_ms <= 0 {
+            return false;
+        }
+        member.held_heartbeat = Some(ticket);
+        let timer = Timer::HeldHeartbeat { group: self.group.id.clone(), member: member.member_id.clone() };
+        self.timers.schedule(timer, self.now.after_ms(hold_ms.into()));
+        true
+    }
+
+    /// Responds to the member's held heartbeat, if it has one.
+    pub(crate) fn complete_held_heartbeat(&mut self, member_id: &str, code: ErrorCode) {
+        let Some(member) = self.group.members.get_mut(member_id) else { return };
+        let Some(ticket) = member.held_heartbeat.take() else { return };
+        let timer = Timer::HeldHeartbeat { group: self.group.id.clone(), member: member.member_id.clone() };
+        self.timers.cancel(timer);
+        self.answer(ticket, Answer::Heartbeat(code));
+    }
+
+    /// Responds to all held heartbeats of the group.
+    pub(crate) fn complete_held_heartbeats(&mut self, code: ErrorCode) {
+        let holding = self.group.members.iter().filter(|member| member.held_heartbeat.is_some());
+        let holding: Vec<Str> = holding.map(|member| member.member_id.clone()).collect();
+        for member_id in holding {
+            self.complete_held_heartbeat(&member_id, code);
+        }
+    }
+}

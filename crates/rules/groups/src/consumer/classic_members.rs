@@ -1,0 +1,306 @@
+//! Classic members in a group of the consumer protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup.
+//!
+//! To such a member the group looks like a classic group with short rebalances. The generation is its member epoch,
+//! joins and syncs get an immediate response, and there is no leader. A heartbeat response requests a rejoin when there
+//! is a new target, when the member must revoke partitions, or when a partition that it waits for is free. It does not
+//! while the target is delayed, because the member would rejoin repeatedly in vain (KAFKA-20272).
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use state_machine::Ticket;
+use types::{ErrorCode, Str};
+
+use super::consumer_protocol::{self, Subscription};
+use super::draft::Draft;
+use super::group::ConsumerGroup;
+use super::heartbeat::{Change, Refusal, check_instance};
+use super::member::{ClassicMember, ConsumerMember, MemberState};
+use super::partitions::{Partitions, collect, holds};
+use super::regex::Viewer;
+use super::topics::Topics;
+use crate::classic::CONSUMER;
+use crate::coordinator::DecisionContext;
+use crate::timers::Timer;
+use crate::{
+    Answer, Heartbeat, JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup, LeavingMember, LeftMember, RebalanceReason,
+    SyncAnswer, SyncGroup,
+};
+
+impl DecisionContext<'_> {
+    /// Whether this is a group of the consumer protocol with members. A classic group can replace an empty one.
+    pub(crate) fn has_consumers(&self, group_id: &str) -> bool {
+        self.consumer_group(group_id).is_some_and(|group| !group.is_empty())
+    }
+
+    pub(crate) fn join_consumers(&mut self, ticket: Ticket, command: JoinGroup) {
+        let member_id = command.member_id.clone();
+        match self.classic_join(&command) {
+            Ok(answer) => self.answer(ticket, Answer::Join(answer)),
+            Err(refusal) => self.answer(ticket, Answer::Join(JoinAnswer::refused(refusal.code, member_id))),
+        }
+    }
+
+    fn classic_join(&mut self, command: &JoinGroup) -> Result<JoinAnswer, Refusal> {
+        let options = self.soft.options.of_group(&command.group_id).clone();
+        let mut draft = self.draft(&command.group_id);
+        let is_unknown = command.member_id.is_empty();
+        let given = if is_unknown { &command.new_member_id } else { &command.member_id };
+        let is_member = draft.group().member(given).is_some();
+        if !is_member && draft.group().len() >= options.max_group_size {
+            self.soft.rejections.note_for(&state_machine::limits::CONSUMER_MEMBERS, &draft.id, 0);
+            return Err(ErrorCode::GroupMaxSizeReached.into());
+        }
+        let names = command.protocols.iter().map(|(name, _)| name);
+        if command.protocol_type.as_str() != CONSUMER || !draft.group().supports_protocols(names) {
+            return Err(ErrorCode::InconsistentGroupProtocol.into());
+        }
+        if is_unknown && command.instance_id.is_none() && command.requires_known_member_id {
+            return Ok(JoinAnswer::refused(ErrorCode::MemberIdRequired, given.detached()));
+        }
+        let said = command.protocols.first().map(|(_, metadata)| consumer_protocol::subscription(metadata));
+        let said = said.and_then(Result::ok).ok_or(ErrorCode::InconsistentGroupProtocol)?;
+        let mut change = find_classic_member(&mut draft, command, given, is_unknown)?;
+        apply_join(&mut change.after, command, &said);
+        // The replaced static member may have been the last one that used the consumer protocol.
+        let may_downgrade = change.replaced.is_some() && self.may_downgrade_with(draft.group(), &change.id);
+        let (names_changed, regex_changed) =
+            self.note_subscription(&mut draft, &change, &Viewer::of_everything(), &options)?;
+        let has_changed = names_changed || regex_changed;
+        let topics = self.soft.topics.clone();
+        if has_changed {
+            draft.bump_epoch(&topics, change.rebalance_reason(is_member), Some(&change.id));
+        }
+        let owned = owned_partitions(&said, &topics);
+        if may_downgrade {
+            return self.downgrade_with(draft, &change, has_changed, &owned, command);
+        }
+        let target = self.retarget(&mut draft)?;
+        let after = self.reconcile(&mut draft, &change, has_changed, Some(&owned))?;
+        let group_id = draft.id.clone();
+        let is_quiet = !draft.has_changed();
+        self.commit_draft(draft)?;
+        if let Some(replaced) = &change.replaced {
+            self.forget_consumer(&group_id, replaced, ErrorCode::FencedInstanceId);
+        }
+        self.soft.timers.cancel(Timer::ClassicJoin { group: group_id.clone(), member: change.id.clone() });
+        self.time_revocation(&group_id, &change.id, &change.before, &after);
+        self.restart_classic_session(&group_id, &change.id, command.session_timeout_ms);
+        let sync = Timer::ClassicSync { group: group_id.clone(), member: change.id.clone() };
+        self.soft.timers.schedule(sync, self.now.after_ms(after.rebalance_timeout_ms.into()));
+        self.expect_target(&group_id, target, !is_quiet);
+        Ok(JoinAnswer {
+            error: ErrorCode::None,
+            generation: after.epoch,
+            protocol_type: Some(Str::from_static(CONSUMER)),
+            protocol_name: after.classic_protocol().map(|(name, _)| name.clone()),
+            ..JoinAnswer::refused(ErrorCode::None, change.id)
+        })
+    }
+
+    pub(crate) fn sync_consumers(&mut self, ticket: Ticket, command: &SyncGroup) {
+        let answer = self.classic_sync(command).unwrap_or_else(|refusal| SyncAnswer::refused(refusal.code));
+        self.answer(ticket, Answer::Sync(answer));
+    }
+
+    fn classic_sync(&mut self, command: &SyncGroup) -> Result<SyncAnswer, Refusal> {
+        let (id, member) = self.classic_member(&command.group_id, &command.member_id, command.instance_id.as_ref())?;
+        let target_epoch = self.consumer_group(&command.group_id).map_or(0, |group| group.target_epoch);
+        if member.epoch != command.generation {
+            return Err(ErrorCode::IllegalGeneration.into());
+        }
+        let (protocol, metadata) = member.classic_protocol().cloned().unwrap_or_default();
+        if command.protocol_type.as_ref().is_some_and(|requested| requested.as_str() != CONSUMER)
+            || command.protocol_name.as_ref().is_some_and(|requested| *requested != protocol)
+        {
+            return Err(ErrorCode::InconsistentGroupProtocol.into());
+        }
+        // A member that is revoking partitions has already rejoined, and rejoins again when it has revoked them.
+        if target_epoch > member.epoch && member.state != MemberState::UnrevokedPartitions {
+            self.expect_classic_join(&command.group_id, &id, &member);
+            return Err(ErrorCode::RebalanceInProgress.into());
+        }
+        let group = self.durable.consumers.get_key_value(command.group_id.as_str());
+        let group_id = group.map_or_else(|| command.group_id.detached(), |(id, _)| id.clone());
+        self.soft.timers.cancel(Timer::ClassicSync { group: group_id.clone(), member: id.clone() });
+        let session_ms = member.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
+        self.restart_classic_session(&group_id, &id, session_ms);
+        let version = consumer_protocol::subscription(&metadata).map_or(0, |said| said.version);
+        Ok(SyncAnswer {
+            error: ErrorCode::None,
+            protocol_type: command.protocol_type.clone(),
+            protocol_name: command.protocol_name.clone(),
+            assignment: named_assignment(&super::member::partitions_of(&member.assigned), version, &self.soft.topics),
+        })
+    }
+
+    pub(crate) fn heartbeat_consumers(&mut self, ticket: Ticket, command: &Heartbeat) {
+        let code = self.classic_heartbeat(command).err().map_or(ErrorCode::None, |refusal| refusal.code);
+        self.answer(ticket, Answer::Heartbeat(code));
+    }
+
+    fn classic_heartbeat(&mut self, command: &Heartbeat) -> Result<(), Refusal> {
+        let (id, member) = self.classic_member(&command.group_id, &command.member_id, command.instance_id.as_ref())?;
+        if member.epoch != command.generation {
+            return Err(ErrorCode::IllegalGeneration.into());
+        }
+        let group_id = command.group_id.detached();
+        let session_ms = member.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
+        self.restart_classic_session(&group_id, &id, session_ms);
+        let Some(group) = self.consumer_group(&group_id) else { return Ok(()) };
+        let must_rejoin = member.epoch < group.target_epoch
+            || member.state == MemberState::UnrevokedPartitions
+            || (member.state == MemberState::UnreleasedPartitions && !waits_for_others(group, &id, &member));
+        if must_rejoin {
+            self.expect_classic_join(&group_id, &id, &member);
+            return Err(ErrorCode::RebalanceInProgress.into());
+        }
+        Ok(())
+    }
+
+    pub(crate) fn leave_consumers(&mut self, ticket: Ticket, command: LeaveGroup) {
+        let draft = self.draft(&command.group_id);
+        let found = command.members.iter().map(|leaving| leaving_member(draft.group(), leaving));
+        let found: Vec<Result<Str, ErrorCode>> = found.collect();
+        let mut leaving: Vec<Str> = found.iter().filter_map(|found| found.as_ref().ok().cloned()).collect();
+        leaving.sort();
+        leaving.dedup();
+        let removed = match leaving.is_empty() {
+            true => Ok(()),
+            false => self.remove_consumers(draft, &leaving, RebalanceReason::Left),
+        };
+        let answer = match removed {
+            Ok(()) => {
+                let members = command.members.into_iter().zip(found).map(|(leaving, found)| LeftMember {
+                    error: found.as_ref().err().copied().unwrap_or(ErrorCode::None),
+                    member_id: leaving.member_id,
+                    instance_id: leaving.instance_id,
+                });
+                LeaveAnswer { error: ErrorCode::None, members: members.collect() }
+            }
+            Err(refusal) => LeaveAnswer { error: refusal.code, members: Vec::new() },
+        };
+        self.answer(ticket, Answer::Leave(answer));
+    }
+
+    /// A member that uses the classic protocol.
+    fn classic_member(
+        &self,
+        group_id: &str,
+        member_id: &Str,
+        instance_id: Option<&Str>,
+    ) -> Result<(Str, ConsumerMember), Refusal> {
+        let group = self.consumer_group(group_id).ok_or(ErrorCode::UnknownMemberId)?;
+        let id = match instance_id {
+            None => group.member_id(member_id).ok_or(ErrorCode::UnknownMemberId)?,
+            Some(instance_id) => {
+                let current = group.of_instance(instance_id).ok_or(ErrorCode::UnknownMemberId)?;
+                check_instance(current, instance_id, member_id)?;
+                current
+            }
+        };
+        let member = group.member(id).filter(|member| member.is_classic()).ok_or(ErrorCode::UnknownMemberId)?;
+        Ok((id.clone(), member.clone()))
+    }
+
+    pub(super) fn restart_classic_session(&mut self, group_id: &Str, member_id: &Str, session_ms: i32) {
+        let timer = Timer::Session { group: group_id.clone(), member: member_id.clone() };
+        self.soft.timers.schedule(timer, self.now.after_ms(session_ms.into()));
+    }
+
+    /// The member must rejoin within its rebalance timeout, counted from the first response that requested it.
+    fn expect_classic_join(&mut self, group_id: &Str, member_id: &Str, member: &ConsumerMember) {
+        let timer = Timer::ClassicJoin { group: group_id.detached(), member: member_id.clone() };
+        self.soft.timers.schedule_once(timer, self.now.after_ms(member.rebalance_timeout_ms.into()));
+    }
+
+    pub(super) fn cancel_classic_timers(&mut self, group_id: &Str, member_id: &Str) {
+        let (group, member) = (group_id.clone(), member_id.clone());
+        self.soft.timers.cancel(Timer::ClassicJoin { group: group.clone(), member: member.clone() });
+        self.soft.timers.cancel(Timer::ClassicSync { group, member });
+    }
+}
+
+fn find_classic_member(
+    draft: &mut Draft<'_>,
+    command: &JoinGroup,
+    given: &Str,
+    is_unknown: bool,
+) -> Result<Change, Refusal> {
+    let group = draft.group();
+    let id = group.member_id(given).cloned().unwrap_or_else(|| given.detached());
+    let known = group.member(&id).cloned().unwrap_or_else(ConsumerMember::new);
+    let same = |id: Str, member: ConsumerMember| Change { id, after: member.clone(), before: member, replaced: None };
+    let Some(instance_id) = &command.instance_id else { return Ok(same(id, known)) };
+    let current_id = group.of_instance(instance_id).cloned();
+    match current_id {
+        None if is_unknown => Ok(same(id, known)),
+        None => Err(ErrorCode::UnknownMemberId.into()),
+        Some(current_id) if !is_unknown => {
+            check_instance(&current_id, instance_id, &id)?;
+            let current = group.member(&current_id).cloned().unwrap_or_else(ConsumerMember::new);
+            Ok(same(current_id, current))
+        }
+        Some(current_id) => {
+            let current = group.member(&current_id).cloned().unwrap_or_else(ConsumerMember::new);
+            let member = draft.replace_static(&current_id, &id, current);
+            Ok(Change { id, after: member.clone(), before: member, replaced: Some(current_id) })
+        }
+    }
+}
+
+fn apply_join(member: &mut ConsumerMember, command: &JoinGroup, said: &Subscription) {
+    member.instance_id = command.instance_id.as_ref().map(Str::detached).or_else(|| member.instance_id.clone());
+    member.rack_id = said.rack_id.clone().or_else(|| member.rack_id.clone());
+    member.rebalance_timeout_ms = match command.rebalance_timeout_ms {
+        -1 => command.session_timeout_ms,
+        given => given,
+    };
+    member.topics = said.topics.clone();
+    // Classic members subscribe to names only.
+    member.regex = Some(Str::EMPTY);
+    member.client_id = command.client_id.detached();
+    member.client_host = command.client_host.detached();
+    let protocols = command.protocols.iter();
+    member.classic = Some(ClassicMember {
+        session_timeout_ms: command.session_timeout_ms,
+        protocols: protocols.map(|(name, metadata)| (name.detached(), Bytes::copy_from_slice(metadata))).collect(),
+    });
+}
+
+pub(super) fn owned_partitions(said: &Subscription, topics: &Topics) -> Partitions {
+    collect(said.owned.iter().filter_map(|(name, numbers)| Some((topics.topic(name)?.id, numbers.clone()))))
+}
+
+/// Whether another member still owns a partition of this member's target.
+fn waits_for_others(group: &ConsumerGroup, id: &Str, member: &ConsumerMember) -> bool {
+    let target = group.target(id);
+    let wanted = target.into_iter().flatten().flat_map(|(topic, numbers)| numbers.iter().map(|it| (*topic, *it)));
+    wanted
+        .filter(|&(topic, partition)| !holds(&member.assigned, topic, partition))
+        .any(|(topic, partition)| group.is_held(topic, partition) && !holds(&member.revoking, topic, partition))
+}
+
+fn leaving_member(group: &ConsumerGroup, leaving: &LeavingMember) -> Result<Str, ErrorCode> {
+    let id = match &leaving.instance_id {
+        None => group.member_id(&leaving.member_id).ok_or(ErrorCode::UnknownMemberId)?,
+        Some(instance_id) => {
+            let current = group.of_instance(instance_id).ok_or(ErrorCode::UnknownMemberId)?;
+            // An administrator names the instance alone.
+            if !leaving.member_id.is_empty() && *current != leaving.member_id {
+                return Err(ErrorCode::FencedInstanceId);
+            }
+            current
+        }
+    };
+    Ok(id.clone())
+}
+
+/// An assignment by topic name, as classic members expect it. Deleted topics are omitted.
+pub(super) fn named_assignment(partitions: &Partitions, version: i16, topics: &Topics) -> Bytes {
+    let named = partitions
+        .iter()
+        .filter_map(|(topic, numbers)| Some((topics.name(*topic)?, numbers.iter().copied().collect())));
+    let named: BTreeMap<Str, Vec<i32>> = named.collect();
+    consumer_protocol::assignment_bytes(version, &named)
+}

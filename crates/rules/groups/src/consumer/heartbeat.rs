@@ -1,0 +1,495 @@
+//! ConsumerGroupHeartbeat (68), versions 0-1: a member joins, reports its subscription and owned partitions, and
+//! receives its assignment.
+//!
+//! ```text
+//!  check the request ─▶ the group ─▶ the member ─▶ its new metadata ─▶ epoch ─▶ target ─▶ the member's next step ─▶ response
+//!                       (upgraded,                 (patterns are      (if any of it
+//!                        or new)                    resolved)          is new)
+//! ```
+//!
+//! The previous member epoch is accepted if the member owns only assigned partitions, because the response with the new
+//! epoch was probably lost. A response without changes can be held (`holding.rs`) until there is one (`refresh.rs`).
+//! The heartbeat of a member that must revoke partitions, or confirm its assignment, is never held.
+
+use std::collections::BTreeSet;
+
+use state_machine::Ticket;
+use types::{ErrorCode, Str, Uuid};
+
+use super::draft::Draft;
+use super::member::{AWAY, ConsumerMember, JOINS, LEAVES, MemberState, partitions_of};
+use super::partitions::{Partitions, collect, contains};
+use super::record::ConsumerEntry;
+use super::regex::{ResolvedRegex, Viewer, compile, resolve};
+use super::target::INITIAL_EPOCH;
+use super::{Assignor, ConsumerOptions};
+use crate::coordinator::DecisionContext;
+use crate::timers::Timer;
+use crate::{Answer, RebalanceReason};
+
+/// A member's heartbeat. `None` means unchanged.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ConsumerHeartbeat {
+    /// The group.
+    pub group_id: Str,
+    /// The member id; empty only when a client of version 0 joins.
+    pub member_id: Str,
+    /// The member epoch; 0 joins, -1 leaves, and -2 leaves temporarily.
+    pub member_epoch: i32,
+    /// Its instance id, if it is static.
+    pub instance_id: Option<Str>,
+    /// Its rack.
+    pub rack_id: Option<Str>,
+    /// Its rebalance timeout: how long it may take to revoke partitions.
+    pub rebalance_timeout_ms: Option<i32>,
+    /// The topics that it subscribes to by name.
+    pub topics: Option<Vec<Str>>,
+    /// The pattern it subscribes to.
+    pub regex: Option<Str>,
+    /// Its preferred assignor.
+    pub assignor: Option<Str>,
+    /// The partitions that it owns.
+    pub owned: Option<Vec<(Uuid, Vec<i32>)>>,
+    /// The client id of the request.
+    pub client_id: Str,
+    /// "/" and the client's address.
+    pub client_host: Str,
+    /// The id it gets if it has none.
+    pub new_member_id: Str,
+    /// Version 1 and later: the member generates its own id.
+    pub requires_member_id: bool,
+    /// The client is `vltava-client`.
+    pub is_own_client: bool,
+    /// Which topics it may describe.
+    pub viewer: Viewer,
+}
+
+/// The ConsumerGroupHeartbeat response.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ConsumerHeartbeatAnswer {
+    /// The error code.
+    pub error: ErrorCode,
+    /// The error message.
+    pub message: Option<Str>,
+    /// The member id.
+    pub member_id: Option<Str>,
+    /// The member's epoch from now on.
+    pub member_epoch: i32,
+    /// The time until its next heartbeat.
+    pub heartbeat_interval_ms: i32,
+    /// Its assignment; `None` if that is unchanged.
+    pub assignment: Option<Partitions>,
+}
+
+/// The error with which a request is rejected.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Refusal {
+    pub(crate) code: ErrorCode,
+    pub(crate) message: Option<String>,
+}
+
+impl Refusal {
+    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Refusal {
+        Refusal { code, message: Some(message.into()) }
+    }
+}
+
+impl From<ErrorCode> for Refusal {
+    fn from(code: ErrorCode) -> Refusal {
+        Refusal { code, message: None }
+    }
+}
+
+impl ConsumerHeartbeatAnswer {
+    pub(crate) fn refused(refusal: Refusal) -> ConsumerHeartbeatAnswer {
+        ConsumerHeartbeatAnswer {
+            error: refusal.code,
+            message: refusal.message.map(Str::from),
+            member_id: None,
+            member_epoch: 0,
+            heartbeat_interval_ms: 0,
+            assignment: None,
+        }
+    }
+
+    pub(crate) fn for_member(
+        member_id: &Str,
+        member_epoch: i32,
+        heartbeat_interval_ms: i32,
+        assignment: Option<Partitions>,
+    ) -> ConsumerHeartbeatAnswer {
+        ConsumerHeartbeatAnswer {
+            error: ErrorCode::None,
+            message: None,
+            member_id: Some(member_id.clone()),
+            member_epoch,
+            heartbeat_interval_ms,
+            assignment,
+        }
+    }
+}
+
+/// A member before and after its heartbeat.
+pub(super) struct Change {
+    pub(super) id: Str,
+    pub(super) before: ConsumerMember,
+    pub(super) after: ConsumerMember,
+    /// The static member that it replaces.
+    pub(super) replaced: Option<Str>,
+}
+
+impl Change {
+    /// Why the member's topics are different now.
+    pub(super) fn rebalance_reason(&self, is_known: bool) -> RebalanceReason {
+        if !is_known && self.replaced.is_none() {
+            RebalanceReason::Joined
+        } else if self.before.topics == self.after.topics && self.before.pattern() == self.after.pattern() {
+            RebalanceReason::TopicsChanged
+        } else {
+            RebalanceReason::SubscriptionChanged
+        }
+    }
+}
+
+impl DecisionContext<'_> {
+    pub(crate) fn consumer_heartbeat(&mut self, ticket: Ticket, command: ConsumerHeartbeat) {
+        let done = check_request(&command, self.soft.options.of_group(&command.group_id));
+        let done = done.and_then(|()| match command.member_epoch {
+            LEAVES | AWAY => self.consumer_leave(ticket, &command),
+            _ => self.consumer_beat(ticket, command),
+        });
+        if let Err(refusal) = done {
+            self.answer(ticket, Answer::ConsumerHeartbeat(ConsumerHeartbeatAnswer::refused(refusal)));
+        }
+    }
+
+    fn consumer_beat(&mut self, ticket: Ticket, command: ConsumerHeartbeat) -> Result<(), Refusal> {
+        if self.soft.is_being_deleted(&command.group_id) {
+            return Err(ErrorCode::CoordinatorLoadInProgress.into());
+        }
+        let (mut draft, is_upgraded) = self.open_consumers(&command.group_id, command.member_epoch == JOINS)?;
+        let options = self.soft.options.of_group(&draft.id).clone();
+        let is_known = draft.group().member(&command.member_id).is_some();
+        if !is_known && draft.group().len() >= options.max_group_size {
+            self.soft.rejections.note_for(&state_machine::limits::CONSUMER_MEMBERS, &draft.id, 0);
+            let message =
+                format!("The consumer group has reached its maximum capacity of {} members.", options.max_group_size);
+            return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
+        }
+        let mut change = find_member(&mut draft, &command)?;
+        apply_heartbeat(&mut change.after, &command);
+        let (names_changed, regex_changed) = self.note_subscription(&mut draft, &change, &command.viewer, &options)?;
+        let topics = self.soft.topics.clone();
+        if names_changed || regex_changed {
+            draft.bump_epoch(&topics, change.rebalance_reason(is_known), Some(&change.id));
+        } else if draft.group().epoch == 0 {
+            draft.write(ConsumerEntry::epoch(INITIAL_EPOCH, topics.hash_of(&draft.group().subscribed_topics())));
+        }
+        let target = self.retarget(&mut draft)?;
+        let owned = command.owned.clone().map(collect);
+        let after = self.reconcile(&mut draft, &change, names_changed || regex_changed, owned.as_ref())?;
+        let group_id = draft.id.clone();
+        let is_quiet = !draft.has_changed();
+        self.commit_draft(draft)?;
+        if is_upgraded {
+            self.remove_upgraded_group(&group_id);
+        }
+        if let Some(replaced) = &change.replaced {
+            self.forget_consumer(&group_id, replaced, ErrorCode::FencedInstanceId);
+        }
+        self.after_heartbeat(&group_id, &change, &after, &options);
+        self.expect_target(&group_id, target, !is_quiet);
+        let is_full = command.rebalance_timeout_ms.is_some()
+            && (command.topics.is_some() || command.regex.is_some())
+            && command.owned.is_some();
+        let has_news = command.member_epoch == JOINS
+            || is_full
+            || partitions_of(&after.assigned) != partitions_of(&change.before.assigned);
+        self.release_consumer(&group_id, &change.id);
+        let live = self.soft.consumers.entry(group_id.clone()).or_default().entry(change.id.clone()).or_default();
+        live.viewer = after.pattern().is_some().then_some(command.viewer);
+        live.is_own_client = command.is_own_client;
+        // A full heartbeat alone is no change, because every member sends one to a new coordinator.
+        let has_changed =
+            command.member_epoch == JOINS || partitions_of(&after.assigned) != partitions_of(&change.before.assigned);
+        if has_changed || !is_quiet {
+            live.recent_change.note(self.now);
+        }
+
+        let is_confirmed = match &owned {
+            Some(owned) => *owned == partitions_of(&after.assigned),
+            None => live.unconfirmed_since.is_none() && !has_changed,
+        };
+        let since = live.unconfirmed_since.filter(|_| !has_changed).unwrap_or(self.now.monotonic);
+        live.unconfirmed_since = (!is_confirmed).then_some(since);
+        // A client may drop a response that takes longer than the interval, and then never requests the assignment
+        // again.
+        let unconfirmed_ms = self.now.monotonic.saturating_sub(since).as_millis();
+        let is_overdue = !is_confirmed && unconfirmed_ms >= options.heartbeat_interval_ms as u128;
+        let has_news = has_news || is_overdue;
+
+        let may_hold = is_confirmed
+            && is_quiet
+            && !has_news
+            && command.member_epoch == after.epoch
+            && matches!(after.state, MemberState::Stable | MemberState::UnreleasedPartitions);
+        if may_hold && self.hold_consumer(ticket, &group_id, &change.id, &options) {
+            return Ok(());
+        }
+        let assignment = has_news.then(|| partitions_of(&after.assigned));
+        let interval_ms = self.next_interval_ms(&group_id, &change.id);
+        let answer = ConsumerHeartbeatAnswer::for_member(&change.id, after.epoch, interval_ms, assignment);
+        self.answer(ticket, Answer::ConsumerHeartbeat(answer));
+        Ok(())
+    }
+
+    /// Writes the member's current metadata. Returns whether its topic names changed, and whether its pattern or the
+    /// pattern's matches changed.
+    pub(super) fn note_subscription(
+        &mut self,
+        draft: &mut Draft<'_>,
+        change: &Change,
+        viewer: &Viewer,
+        options: &ConsumerOptions,
+    ) -> Result<(bool, bool), Refusal> {
+        let is_new = draft.group().member(&change.id).is_none();
+        if is_new || change.after.metadata_value() != change.before.metadata_value() {
+            draft.write(ConsumerEntry::member(&change.id, &change.after));
+        }
+        let (old, new) = (change.before.pattern(), change.after.pattern());
+        if let Some(old) = old.filter(|old| Some(*old) != new && draft.group().subscribers_of(old) == 0) {
+            draft.write(ConsumerEntry::Regex(old.clone(), None));
+        }
+        let mut matches_others = false;
+        if let Some(pattern) = new {
+            let resolved_ms = draft.group().regex(pattern).map(|resolved| resolved.timestamp);
+            if resolved_ms.is_none() {
+                compile(pattern).map_err(|reason| {
+                    let message =
+                        format!("SubscribedTopicRegex `{pattern}` is not a valid regular expression: {reason}.");
+                    Refusal::new(ErrorCode::InvalidRegularExpression, message)
+                })?;
+            }
+            let refresh_ms = i64::from(options.regex_refresh_interval_ms);
+            let is_old = resolved_ms.is_none_or(|at| !(0..refresh_ms).contains(&self.now.wall_ms.saturating_sub(at)));
+            // Since the coordinator started, it may have had no subscriber with whose permissions it could match new
+            // topics.
+            let live = self.soft.consumers.get(draft.id.as_str()).and_then(|all| all.get(change.id.as_str()));
+            if is_old || (!is_new && !change.after.is_classic() && live.is_none_or(|it| it.viewer.is_none())) {
+                let mut tried = draft.clone();
+                let are_others = self.resolve_pattern(&mut tried, pattern, viewer);
+                // If more topics do not fit into memory, the pattern keeps its previous ones.
+                if resolved_ms.is_none() || self.check_memory(&tried).is_ok() {
+                    (*draft, matches_others) = (tried, are_others);
+                }
+            }
+            // As in Kafka, a member's first pattern starts no rebalance if it is new to the group and matches no topic.
+            let matches_nothing = || draft.group().regex(pattern).is_some_and(|resolved| resolved.topics.is_empty());
+            if old.is_none() && resolved_ms.is_none() && matches_nothing() {
+                return Ok((change.before.topics != change.after.topics, false));
+            }
+        }
+        Ok((change.before.topics != change.after.topics, old != new || matches_others))
+    }
+
+    /// Resolves a pattern against the current topics and writes the result. Returns whether the matches changed.
+    pub(super) fn resolve_pattern(&self, draft: &mut Draft<'_>, pattern: &Str, viewer: &Viewer) -> bool {
+        let topics = resolve(pattern, &self.soft.topics, viewer);
+        let are_others = draft.group().regex(pattern).is_none_or(|resolved| resolved.topics != topics);
+        let version = draft.group().regexes().map(|(_, resolved)| resolved.version).max().unwrap_or(0) + 1;
+        let resolved = ResolvedRegex { topics, version, timestamp: self.now.wall_ms };
+        draft.write(ConsumerEntry::regex(pattern, &resolved));
+        are_others
+    }
+
+    fn after_heartbeat(&mut self, group_id: &Str, change: &Change, after: &ConsumerMember, options: &ConsumerOptions) {
+        let session = Timer::Session { group: group_id.clone(), member: change.id.clone() };
+        self.soft.timers.schedule(session, self.now.after_ms(options.session_timeout_ms.into()));
+        if change.before.is_classic() {
+            self.cancel_classic_timers(group_id, &change.id);
+        }
+        self.time_revocation(group_id, &change.id, &change.before, after);
+    }
+
+    /// Holds a heartbeat. Returns false if holding is off, or the interval leaves no time for it.
+    fn hold_consumer(&mut self, ticket: Ticket, group_id: &Str, member_id: &Str, options: &ConsumerOptions) -> bool {
+        let member =
+            self.soft.consumers.get_mut(group_id.as_str()).and_then(|members| members.get_mut(member_id.as_str()));
+        let Some(member) = member else { return false };
+        let Some(holding) = self.soft.options.holding(group_id, member.is_own_client) else { return false };
+        let hold_ms = holding.ms_within(member.interval_ms).min(options.session_timeout_ms / 3);
+        if hold_ms <= 0 {
+            return false;
+        }
+        member.held = Some(ticket);
+        let timer = Timer::HeldHeartbeat { group: group_id.clone(), member: member_id.clone() };
+        self.soft.timers.schedule(timer, self.now.after_ms(hold_ms.into()));
+        true
+    }
+}
+
+/// The checks of a request that do not depend on the group.
+fn check_request(command: &ConsumerHeartbeat, options: &ConsumerOptions) -> Result<(), Refusal> {
+    let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    let is_blank = |text: &Option<Str>| text.as_ref().is_some_and(|text| text.trim().is_empty());
+    let epoch = command.member_epoch;
+    if (command.requires_member_id || epoch > JOINS || epoch == LEAVES) && command.member_id.trim().is_empty() {
+        return invalid("MemberId can't be empty.");
+    }
+    if command.group_id.trim().is_empty() {
+        return invalid("GroupId can't be empty.");
+    }
+    if is_blank(&command.instance_id) {
+        return invalid("InstanceId can't be empty.");
+    }
+    if is_blank(&command.rack_id) {
+        return invalid("RackId can't be empty.");
+    }
+    if epoch == JOINS {
+        if command.rebalance_timeout_ms.is_none() {
+            return invalid("RebalanceTimeoutMs must be provided in first request.");
+        }
+        if command.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
+            return invalid("TopicPartitions must be empty when (re-)joining.");
+        }
+        if command.topics.is_none() && command.regex.is_none() {
+            return invalid("Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.");
+        }
+    } else if epoch == AWAY {
+        if command.instance_id.is_none() {
+            return invalid("InstanceId can't be null.");
+        }
+    } else if epoch < AWAY {
+        return invalid("MemberEpoch is invalid.");
+    }
+    match &command.assignor {
+        Some(name) if !Assignor::named(name).is_some_and(|assignor| options.assignors.contains(&assignor)) => {
+            let known: Vec<&str> = options.assignors.iter().map(|assignor| assignor.name()).collect();
+            let message = format!("ServerAssignor {name} is not supported. Supported assignors: {}.", known.join(", "));
+            Err(Refusal::new(ErrorCode::UnsupportedAssignor, message))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn find_member(draft: &mut Draft<'_>, command: &ConsumerHeartbeat) -> Result<Change, Refusal> {
+    let group = draft.group();
+    let joins = command.member_epoch == JOINS;
+    let given = if command.member_id.is_empty() { &command.new_member_id } else { &command.member_id };
+    let id = group.member_id(given).cloned().unwrap_or_else(|| given.detached());
+    let Some(instance_id) = &command.instance_id else {
+        let member = match group.member(&id) {
+            Some(member) => member.clone(),
+            None if joins => ConsumerMember::new(),
+            None => return Err(unknown_member(&draft.id, &id)),
+        };
+        check_epoch(&member, command)?;
+        return Ok(Change { id, after: member.clone(), before: member, replaced: None });
+    };
+    let Some(current_id) = group.of_instance(instance_id).cloned() else {
+        if !joins {
+            let message = format!("Instance id {instance_id} is unknown.");
+            return Err(Refusal::new(ErrorCode::UnknownMemberId, message));
+        }
+        let member = group.member(&id).cloned().unwrap_or_else(ConsumerMember::new);
+        return Ok(Change { id, after: member.clone(), before: member, replaced: None });
+    };
+    let current = group.member(&current_id).cloned().unwrap_or_else(ConsumerMember::new);
+    if !joins {
+        check_instance(&current_id, instance_id, &id)?;
+        check_epoch(&current, command)?;
+        return Ok(Change { id, after: current.clone(), before: current, replaced: None });
+    }
+    if current_id == id {
+        return Ok(Change { id, after: current.clone(), before: current, replaced: None });
+    }
+    if current.epoch != AWAY && !current.is_classic() {
+        let message = format!(
+            "Static member {id} with instance id {instance_id} cannot join the group because the instance id is owned by \
+             {current_id} member."
+        );
+        return Err(Refusal::new(ErrorCode::UnreleasedInstanceId, message));
+    }
+    let member = draft.replace_static(&current_id, &id, current);
+    Ok(Change { id, after: member.clone(), before: member, replaced: Some(current_id) })
+}
+
+impl Draft<'_> {
+    /// Replaces a static member with the new id, which inherits its assignment and its target.
+    pub(super) fn replace_static(&mut self, old_id: &Str, new_id: &Str, mut member: ConsumerMember) -> ConsumerMember {
+        member.epoch = JOINS;
+        member.previous_epoch = JOINS;
+        let target = self.group().target(old_id).cloned().unwrap_or_default();
+        ConsumerEntry::member_tombstones(old_id).into_iter().for_each(|entry| self.write(entry));
+        self.write(ConsumerEntry::member(new_id, &member));
+        self.write(ConsumerEntry::target(new_id, &target));
+        self.write(ConsumerEntry::assignment(new_id, &member));
+        member
+    }
+}
+
+pub(super) fn unknown_member(group_id: &Str, member_id: &Str) -> Refusal {
+    Refusal::new(ErrorCode::UnknownMemberId, format!("Member {member_id} is not a member of group {group_id}."))
+}
+
+/// Checks that the request comes from the current member for its instance id.
+pub(super) fn check_instance(current_id: &Str, instance_id: &Str, member_id: &Str) -> Result<(), Refusal> {
+    if current_id == member_id {
+        return Ok(());
+    }
+    let message =
+        format!("Static member {member_id} with instance id {instance_id} was fenced by member {current_id}.");
+    Err(Refusal::new(ErrorCode::FencedInstanceId, message))
+}
+
+fn check_epoch(member: &ConsumerMember, command: &ConsumerHeartbeat) -> Result<(), Refusal> {
+    let (received, ours) = (command.member_epoch, member.epoch);
+    let fenced = |word: &str| {
+        let message = format!(
+            "The consumer group member has a {word} member epoch ({received}) than the one known by the group coordinator \
+             ({ours}). The member must abandon all its partitions and rejoin."
+        );
+        Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
+    };
+    if received == JOINS || received == ours {
+        Ok(())
+    } else if received > ours {
+        fenced("greater")
+    } else if received == member.previous_epoch && owns_no_more(command, member) {
+        Ok(())
+    } else {
+        fenced("smaller")
+    }
+}
+
+fn owns_no_more(command: &ConsumerHeartbeat, member: &ConsumerMember) -> bool {
+    let assigned = partitions_of(&member.assigned);
+    command.owned.as_ref().is_some_and(|owned| {
+        owned.iter().all(|(topic, numbers)| {
+            assigned.contains_key(topic) && numbers.iter().all(|number| contains(&assigned, *topic, *number))
+        })
+    })
+}
+
+/// Updates the member's metadata from the heartbeat. The member uses the consumer protocol from now on.
+fn apply_heartbeat(member: &mut ConsumerMember, command: &ConsumerHeartbeat) {
+    let text = |said: &Option<Str>, before: &Option<Str>| said.as_ref().map(Str::detached).or_else(|| before.clone());
+    member.instance_id = text(&command.instance_id, &member.instance_id);
+    member.rack_id = text(&command.rack_id, &member.rack_id);
+    member.assignor = text(&command.assignor, &member.assignor);
+    member.regex = text(&command.regex, &member.regex);
+    member.rebalance_timeout_ms = command.rebalance_timeout_ms.unwrap_or(member.rebalance_timeout_ms);
+    if let Some(topics) = &command.topics {
+        let said: BTreeSet<&str> = topics.iter().map(Str::as_str).collect();
+        if !said.iter().copied().eq(member.topics.iter().map(Str::as_str)) {
+            member.topics = said.into_iter().map(Str::from).collect();
+        }
+    }
+    if member.client_id != command.client_id {
+        member.client_id = command.client_id.detached();
+    }
+    if member.client_host != command.client_host {
+        member.client_host = command.client_host.detached();
+    }
+    member.classic = None;
+}

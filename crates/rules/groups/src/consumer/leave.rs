@@ -1,0 +1,109 @@
+//! Removes members that leave, or that miss their session or rebalance timeout.
+//!
+//! If all remaining members use the classic protocol, the group becomes a classic one: see `downgrade.rs`.
+
+use state_machine::Ticket;
+use types::{ErrorCode, Str};
+
+use super::ConsumerHeartbeatAnswer;
+use super::draft::Draft;
+use super::heartbeat::{ConsumerHeartbeat, Refusal, check_instance, unknown_member};
+use super::member::{AWAY, ConsumerMember};
+use super::partitions::HeldPartitions;
+use super::record::ConsumerEntry;
+use crate::coordinator::DecisionContext;
+use crate::timers::Timer;
+use crate::{Answer, EventKind, RebalanceReason, Timeout};
+
+impl DecisionContext<'_> {
+    pub(super) fn consumer_leave(&mut self, ticket: Ticket, command: &ConsumerHeartbeat) -> Result<(), Refusal> {
+        let (draft, _) = self.open_consumers(&command.group_id, false)?;
+        let group = draft.group();
+        let member_id = match &command.instance_id {
+            None => group.member_id(&command.member_id).cloned(),
+            Some(instance_id) => {
+                let current = group.of_instance(instance_id).ok_or_else(|| {
+                    Refusal::new(ErrorCode::UnknownMemberId, format!("Instance id {instance_id} is unknown."))
+                })?;
+                check_instance(current, instance_id, &command.member_id)?;
+                Some(current.clone())
+            }
+        };
+        let member_id = member_id.ok_or_else(|| unknown_member(&draft.id, &command.member_id))?;
+        let answer = ConsumerHeartbeatAnswer {
+            member_id: Some(member_id.clone()),
+            member_epoch: command.member_epoch,
+            ..ConsumerHeartbeatAnswer::refused(ErrorCode::None.into())
+        };
+        if command.member_epoch == AWAY {
+            self.leave_temporarily(draft, &member_id)?;
+        } else {
+            self.remove_consumers(draft, &[member_id], RebalanceReason::Left)?;
+        }
+        self.answer(ticket, Answer::ConsumerHeartbeat(answer));
+        Ok(())
+    }
+
+    /// A static member leaves temporarily. It keeps its assignment until its session expires.
+    fn leave_temporarily(&mut self, mut draft: Draft<'_>, member_id: &Str) -> Result<(), Refusal> {
+        let mut member = draft.group().member(member_id).cloned().unwrap_or_else(ConsumerMember::new);
+        member.epoch = AWAY;
+        // Leaving completes its revocation, for which other members may be waiting.
+        member.revoking = HeldPartitions::new();
+        draft.write(ConsumerEntry::assignment(member_id, &member));
+        let (group_id, target) = (draft.id.clone(), super::target::Target::Current);
+        self.commit_draft(draft)?;
+        self.soft.timers.cancel(Timer::Revocation { group: group_id.clone(), member: member_id.clone() });
+        self.release_consumer(&group_id, member_id);
+        self.expect_target(&group_id, target, true);
+        Ok(())
+    }
+
+    /// Takes members out of the group. Their held heartbeats fail with UNKNOWN_MEMBER_ID.
+    pub(super) fn remove_consumers(
+        &mut self,
+        mut draft: Draft<'_>,
+        member_ids: &[Str],
+        reason: RebalanceReason,
+    ) -> Result<(), Refusal> {
+        let group_id = draft.id.clone();
+        if let [member_id] = member_ids
+            && self.may_downgrade_without(draft.group(), member_id)
+        {
+            return self.downgrade_without(draft, member_id, reason);
+        }
+        for member_id in member_ids {
+            let pattern = draft.group().member(member_id).and_then(|member| member.pattern().cloned());
+            ConsumerEntry::member_tombstones(member_id).into_iter().for_each(|entry| draft.write(entry));
+            if let Some(pattern) = pattern.filter(|pattern| draft.group().subscribers_of(pattern) == 0) {
+                draft.write(ConsumerEntry::Regex(pattern, None));
+            }
+        }
+        let topics = self.soft.topics.clone();
+        draft.bump_epoch(&topics, reason, member_ids.first());
+        let target = self.retarget(&mut draft)?;
+        self.commit_draft(draft)?;
+        for member_id in member_ids {
+            self.forget_consumer(&group_id, member_id, ErrorCode::UnknownMemberId);
+        }
+        self.expect_target(&group_id, target, true);
+        Ok(())
+    }
+
+    /// Removes a member that has missed its session or rebalance timeout.
+    pub(crate) fn fence_consumer(&mut self, group_id: &Str, member_id: &Str, timeout: Timeout) {
+        let draft = self.draft(group_id);
+        if draft.group().member(member_id).is_some() {
+            let removed =
+                self.remove_consumers(draft, std::slice::from_ref(member_id), RebalanceReason::TimedOut(timeout));
+            if removed.is_ok() {
+                self.soft.events.push(group_id, Some(member_id), EventKind::MemberTimedOut(timeout));
+            } else {
+                // The records do not fit into a batch now. Try again after another session timeout, when the group may
+                // be smaller.
+                let session_ms = self.soft.options.of_group(group_id).session_timeout_ms;
+                self.restart_classic_session(group_id, member_id, session_ms);
+            }
+        }
+    }
+}

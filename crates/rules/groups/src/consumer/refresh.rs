@@ -1,0 +1,139 @@
+//! Reconciles a group between heartbeats: topics change, a target becomes due, and held heartbeats get their responses.
+//!
+//! A member with a held heartbeat is reconciled as if it had just sent it. So a change reaches all such members in one
+//! decision, or in a few if the records do not fit into one.
+
+use state_machine::Ticket;
+use types::{ErrorCode, Str};
+
+use super::ConsumerHeartbeatAnswer;
+use super::draft::Draft;
+use super::heartbeat::Change;
+use super::member::{ConsumerMember, partitions_of};
+use super::target::Target;
+use crate::Answer;
+use crate::coordinator::DecisionContext;
+use crate::timers::Timer;
+
+/// The delay before a topic change is retried that did not fit into memory or into a batch.
+const RETRY_MS: i64 = 5_000;
+
+/// A member whose held heartbeat gets a changed assignment or epoch.
+struct MemberUpdate {
+    member_id: Str,
+    before: ConsumerMember,
+    after: ConsumerMember,
+}
+
+impl DecisionContext<'_> {
+    /// These topics were created, extended or deleted. Schedules the reconciliation of the groups that may read them.
+    pub(crate) fn topics_changed(&mut self, ticket: Ticket, names: &[Str]) {
+        let durable = self.durable;
+        for (group_id, group) in &durable.consumers {
+            let has_patterns = group.regexes().next().is_some();
+            if !group.is_empty() && (has_patterns || names.iter().any(|name| group.is_subscribed_to(name))) {
+                self.soft.stale_groups.insert(group_id.clone());
+                self.soft.timers.schedule(Timer::Consumers(group_id.clone()), self.now.monotonic);
+            }
+        }
+        self.answer(ticket, Answer::Done(ErrorCode::None));
+    }
+
+    /// Updates the group's epoch and target, and responds to the held heartbeats that this affects.
+    pub(crate) fn reconcile_consumers(&mut self, group_id: &Str) {
+        let is_stale = self.soft.stale_groups.remove(group_id.as_str());
+        if self.consumer_group(group_id).is_none() {
+            return;
+        }
+        let topics = self.soft.topics.clone();
+        let mut draft = self.draft(group_id);
+        if is_stale && !draft.group().is_empty() {
+            self.refresh_patterns(&mut draft);
+            draft.follow_topics(&topics);
+        }
+        let target = self.retarget(&mut draft).unwrap_or(Target::Current);
+        let (updates, is_complete) = self.reconcile_held_members(&mut draft);
+        let has_changed = draft.has_changed();
+        if self.commit_draft(draft).is_err() {
+            // Heartbeats retry the target by themselves, but the topic change is not reported again.
+            if is_stale {
+                self.soft.stale_groups.insert(group_id.clone());
+                self.soft.timers.schedule(Timer::Consumers(group_id.clone()), self.now.after_ms(RETRY_MS));
+            }
+            return;
+        }
+        for it in &updates {
+            self.time_revocation(group_id, &it.member_id, &it.before, &it.after);
+            self.send_update(group_id, it);
+        }
+        let timer = Timer::Consumers(group_id.clone());
+        match target {
+            // Other members may be waiting for the partitions that were just released.
+            _ if !is_complete || (has_changed && !updates.is_empty()) => {
+                self.soft.timers.schedule(timer, self.now.monotonic);
+            }
+            Target::DueInMs(ms) => self.soft.timers.schedule(timer, self.now.after_ms(ms)),
+            Target::Current => {}
+        }
+    }
+
+    /// Resolves again each pattern that has had a heartbeat from a subscriber since the coordinator started. The other
+    /// patterns wait for one.
+    fn refresh_patterns(&self, draft: &mut Draft<'_>) {
+        let Some(live) = self.soft.consumers.get(draft.id.as_str()) else { return };
+        let patterns: Vec<Str> = draft.group().regexes().map(|(pattern, _)| pattern.clone()).collect();
+        for pattern in patterns {
+            let subscribes =
+                |id: &Str| draft.group().member(id).is_some_and(|member| member.pattern() == Some(&pattern));
+            let viewer = live.iter().filter(|(id, _)| subscribes(id)).find_map(|(_, member)| member.viewer.as_ref());
+            let Some(viewer) = viewer else { continue };
+            let topics = super::regex::resolve(&pattern, &self.soft.topics, viewer);
+            if draft.group().regex(&pattern).is_none_or(|resolved| resolved.topics != topics) {
+                self.resolve_pattern(draft, &pattern, viewer);
+            }
+        }
+    }
+
+    /// Reconciles the members with held heartbeats, as far as one decision can write. The second value is true if it
+    /// covered all.
+    fn reconcile_held_members(&self, draft: &mut Draft<'_>) -> (Vec<MemberUpdate>, bool) {
+        let mut updates = Vec::new();
+        let target_epoch = draft.group().target_epoch;
+        let live = self.soft.consumers.get(draft.id.as_str()).into_iter().flatten();
+        for (member_id, _) in live.filter(|(_, member)| member.held.is_some()) {
+            if draft.estimated_bytes() > self.soft.options.max_record_bytes / 2 {
+                return (updates, false);
+            }
+            // When one of many members sends a change, nearly all others already have their target.
+            let waiting = draft.group().member(member_id).filter(|member| !member.is_reconciled_to(target_epoch));
+            let Some(before) = waiting.cloned() else { continue };
+            let change = Change { id: member_id.clone(), after: before.clone(), before, replaced: None };
+            // A member in an unknown state cannot be held. It gets the error at its next heartbeat.
+            let Ok(after) = self.reconcile(draft, &change, false, None) else { continue };
+            if after != change.before {
+                updates.push(MemberUpdate { member_id: member_id.clone(), before: change.before, after });
+            }
+        }
+        (updates, true)
+    }
+
+    fn send_update(&mut self, group_id: &Str, update: &MemberUpdate) {
+        let live = self.soft.consumers.get_mut(group_id.as_str());
+        let member = live.and_then(|members| members.get_mut(update.member_id.as_str()));
+        let Some((member, ticket)) = member.and_then(|member| member.held.take().map(|ticket| (member, ticket))) else {
+            return;
+        };
+        member.recent_change.note(self.now);
+        let timer = Timer::HeldHeartbeat { group: group_id.clone(), member: update.member_id.clone() };
+        self.soft.timers.cancel(timer);
+        let (before, after) = (partitions_of(&update.before.assigned), partitions_of(&update.after.assigned));
+        if before != after {
+            member.unconfirmed_since = Some(self.now.monotonic);
+        }
+        let assignment = (before != after).then_some(after);
+        let interval_ms = self.next_interval_ms(group_id, &update.member_id);
+        let answer =
+            ConsumerHeartbeatAnswer::for_member(&update.member_id, update.after.epoch, interval_ms, assignment);
+        self.answer(ticket, Answer::ConsumerHeartbeat(answer));
+    }
+}

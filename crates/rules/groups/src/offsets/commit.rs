@@ -1,0 +1,300 @@
+//! OffsetCommit (8), versions 2-10, and TxnOffsetCommit (28): a group stores its positions.
+//!
+//! A member commits with its generation. A client without a member id may commit only while the group is empty, and
+//! creates the group if it does not exist. Offsets are stored by topic name, so the caller resolves the topic ids of
+//! version 10.
+
+use state_machine::{Ticket, for_newcomers};
+use types::{ErrorCode, LeaderEpoch, Offset, Str, Uuid};
+
+use super::by_partition::MAX_ENTRY_BYTES;
+use super::{OffsetAndMetadata, PartitionResult};
+use crate::classic::GroupState;
+use crate::consumer::HeldSince;
+use crate::coordinator::DecisionContext;
+use crate::streams::TasksSince;
+use crate::{Answer, GroupRecord, Producer};
+
+/// A request to commit offsets.
+#[derive(Clone, Debug, PartialEq)]
+pub struct CommitOffsets {
+    /// The group.
+    pub group_id: Str,
+    /// The generation of the member that commits; -1 for none.
+    pub generation: i32,
+    /// The member that commits; empty for none.
+    pub member_id: Str,
+    /// Its instance id, if it is static.
+    pub instance_id: Option<Str>,
+    /// The retention of the offsets, if the request has one (versions 2 to 4).
+    pub retention_ms: Option<i64>,
+    /// OffsetCommit 9 and TxnOffsetCommit 6 and later: a missing group is reported as such.
+    pub reports_missing_group: bool,
+    /// The transaction that the commit is part of.
+    pub transaction: Option<Producer>,
+    /// The offsets.
+    pub topics: Vec<CommitTopic>,
+}
+
+impl CommitOffsets {
+    /// The error for an old member epoch. Before TxnOffsetCommit 6, producers treat STALE_MEMBER_EPOCH as fatal.
+    fn stale_epoch(&self) -> ErrorCode {
+        if self.transaction.is_some() && !self.reports_missing_group {
+            ErrorCode::IllegalGeneration
+        } else {
+            ErrorCode::StaleMemberEpoch
+        }
+    }
+}
+
+/// The offsets of one topic.
+#[derive(Clone, Debug, PartialEq)]
+pub struct CommitTopic {
+    /// Its name.
+    pub name: Str,
+    /// Its id, or zero.
+    pub topic_id: Uuid,
+    /// The offsets by partition.
+    pub partitions: Vec<CommitPartition>,
+}
+
+/// The offset of one partition.
+#[derive(Clone, Debug, PartialEq)]
+pub struct CommitPartition {
+    /// The partition.
+    pub partition: i32,
+    /// The next record to read.
+    pub offset: Offset,
+    /// The leader epoch of the last record read, or -1.
+    pub leader_epoch: LeaderEpoch,
+    /// The client's metadata for the offset.
+    pub metadata: Option<Str>,
+}
+
+impl CommitPartition {
+    /// As the leader epoch, this is stored as -1 and sets [`OffsetAndMetadata::is_local`].
+    pub const LOCAL: LeaderEpoch = LeaderEpoch::MIN;
+    /// The same, and it sets [`OffsetAndMetadata::is_reset`].
+    pub const RESET: LeaderEpoch = LeaderEpoch::MIN + 1;
+}
+
+/// The results for one topic.
+#[derive(Clone, Debug, PartialEq)]
+pub struct CommittedTopic {
+    /// Its name.
+    pub name: Str,
+    /// Its id, as in the request.
+    pub topic_id: Uuid,
+    /// Partition by partition, in request order.
+    pub partitions: Vec<PartitionResult>,
+}
+
+impl CommittedTopic {
+    pub(crate) fn failed(mut self, code: ErrorCode) -> CommittedTopic {
+        for partition in &mut self.partitions {
+            partition.error = code;
+        }
+        self
+    }
+}
+
+/// The partitions that a commit with an older member epoch may include.
+#[derive(Clone, Debug)]
+enum Held {
+    Partitions(Box<HeldSince>),
+    Tasks(TasksSince),
+}
+
+impl Held {
+    fn admits(&self, topic: &str, topic_id: Uuid, partition: i32) -> bool {
+        match self {
+            Held::Partitions(held) => held.admits(topic_id, partition),
+            Held::Tasks(held) => held.admits(topic, partition),
+        }
+    }
+}
+
+impl DecisionContext<'_> {
+    pub(crate) fn commit_offsets(&mut self, ticket: Ticket, command: CommitOffsets) {
+        let mut records = Vec::new();
+        let checked = self.check_commit(&command);
+        let held = checked.as_ref().ok().cloned().flatten();
+        let mut topics: Vec<CommittedTopic> = command
+            .topics
+            .iter()
+            .map(|topic| self.commit_topic(&command, topic, held.as_ref(), &mut records))
+            .collect();
+        let size: usize = records.iter().map(GroupRecord::estimated_bytes).sum();
+        let refusal = match checked {
+            Ok(_) if self.check_size(&command.group_id, &records).is_err() => Some(ErrorCode::InvalidCommitOffsetSize),
+            Ok(_) if !self.has_memory_for(&command, &records, size) => {
+                self.soft.rejections.note(&state_machine::limits::OFFSET_MEMORY);
+                Some(ErrorCode::PolicyViolation)
+            }
+            Ok(_) => None,
+            Err(ErrorCode::StaleMemberEpoch) => Some(command.stale_epoch()),
+            Err(code) => Some(code),
+        };
+        match refusal {
+            None => self.out.records.append(&mut records),
+            Some(code) => topics = topics.into_iter().map(|topic| topic.failed(code)).collect(),
+        }
+        self.answer(ticket, Answer::CommitOffsets(topics));
+    }
+
+    /// Whether these offsets fit into the memory limit. One that replaces an offset and has no longer metadata needs no
+    /// memory, except while its transaction is open. New offsets have a lower limit, which reserves memory for that.
+    fn has_memory_for(&self, command: &CommitOffsets, records: &[GroupRecord], size: usize) -> bool {
+        let most = self.soft.usage.offset_bytes().saturating_add(size + records.len() * MAX_ENTRY_BYTES);
+        let limit = self.soft.options.max_offset_bytes;
+        let takes_place = |record: &GroupRecord| match record {
+            GroupRecord::OffsetCommit { key, value: Some(value) }
+            | GroupRecord::TransactionalOffsetCommit { key, value, .. } => {
+                let standing = self.durable.offsets.get(&key.group, &key.topic, key.partition);
+                standing.is_some_and(|standing| value.metadata.len() <= standing.metadata.len())
+            }
+            _ => false,
+        };
+        most <= for_newcomers(limit)
+            || (records.iter().all(takes_place) && (command.transaction.is_none() || most <= limit))
+    }
+
+    /// Checks a commit. A commit also shows that its member is alive, and must not wait behind the member's held
+    /// heartbeat.
+    fn check_commit(&mut self, command: &CommitOffsets) -> Result<Option<Held>, ErrorCode> {
+        if command.transaction.is_some() && command.group_id.is_empty() {
+            return Err(ErrorCode::InvalidGroupId);
+        }
+        if self.soft.is_being_deleted(&command.group_id) {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
+        if let Some(consumers) = self.consumer_group(&command.group_id) {
+            let scope = consumers.check_commit(command);
+            self.release_consumer(&command.group_id, &command.member_id);
+            return Ok(scope?.map(Box::new).map(Held::Partitions));
+        }
+        if let Some(streams) = self.streams_group(&command.group_id) {
+            return Ok(streams.check_commit(command)?.map(Held::Tasks));
+        }
+        if self.share_group(&command.group_id).is_some() {
+            return Err(ErrorCode::GroupIdNotFound);
+        }
+        self.check_classic_commit(command).map(|()| None)
+    }
+
+    fn check_classic_commit(&mut self, command: &CommitOffsets) -> Result<(), ErrorCode> {
+        let is_transactional = command.transaction.is_some();
+        let Some(mut group) = self.live_group(&command.group_id) else { return self.check_empty_commit(command) };
+        let state = group.group.state();
+        if command.generation < 0 && state == GroupState::Empty {
+            return Ok(());
+        }
+        let has_identity = command.generation >= 0 || !command.member_id.is_empty() || command.instance_id.is_some();
+        if !has_identity {
+            // Old producers commit in transactions without a member id.
+            return if is_transactional { Ok(()) } else { Err(ErrorCode::UnknownMemberId) };
+        }
+        group.group.validate_member(&command.member_id, command.instance_id.as_deref())?;
+        if command.generation != group.group.generation && !types::canary::planted("stale-commit-taken") {
+            return Err(ErrorCode::IllegalGeneration);
+        }
+        if is_transactional {
+            return Ok(());
+        }
+        group.complete_held_heartbeat(&command.member_id, ErrorCode::None);
+        match state {
+            GroupState::CompletingRebalance => Err(ErrorCode::RebalanceInProgress),
+            _ => {
+                group.restart_session(&command.member_id);
+                Ok(())
+            }
+        }
+    }
+
+    /// The same for a group without members, or one that does not exist.
+    fn check_empty_commit(&self, command: &CommitOffsets) -> Result<(), ErrorCode> {
+        let exists = self.has_group(&command.group_id);
+        if command.generation < 0 {
+            let has_capacity = exists || self.has_capacity_for_group();
+            return if has_capacity { Ok(()) } else { Err(ErrorCode::PolicyViolation) };
+        }
+        Err(match (exists, command.reports_missing_group) {
+            (true, _) => ErrorCode::UnknownMemberId,
+            (false, true) => ErrorCode::GroupIdNotFound,
+            (false, false) => ErrorCode::IllegalGeneration,
+        })
+    }
+
+    fn commit_topic(
+        &self,
+        command: &CommitOffsets,
+        topic: &CommitTopic,
+        held: Option<&Held>,
+        records: &mut Vec<GroupRecord>,
+    ) -> CommittedTopic {
+        let mut results = Vec::with_capacity(topic.partitions.len());
+        // A request without a topic id refers to the topic that has the name now.
+        let known = held.filter(|_| topic.topic_id.is_zero()).and_then(|_| self.soft.topics.topic(&topic.name));
+        let topic_id = known.map_or(topic.topic_id, |topic| topic.id);
+        for partition in &topic.partitions {
+            let mut error = ErrorCode::None;
+            if held.is_some_and(|held| !held.admits(&topic.name, topic_id, partition.partition)) {
+                error = command.stale_epoch();
+            } else if is_longer_than(partition.metadata.as_deref(), self.soft.options.offset_metadata_max_bytes) {
+                let needed = partition.metadata.as_ref().map_or(0, |it| it.len());
+                self.soft.rejections.note_for(&state_machine::limits::OFFSET_METADATA, &command.group_id, needed);
+                error = ErrorCode::OffsetMetadataTooLarge;
+            } else {
+                records.push(self.commit_record(command, topic, partition));
+            }
+            results.push(PartitionResult { partition: partition.partition, error });
+        }
+        CommittedTopic { name: topic.name.clone(), topic_id: topic.topic_id, partitions: results }
+    }
+
+    fn commit_record(&self, command: &CommitOffsets, topic: &CommitTopic, partition: &CommitPartition) -> GroupRecord {
+        let now_ms = self.now.wall_ms;
+        let offset = OffsetAndMetadata {
+            offset: partition.offset,
+            leader_epoch: partition.leader_epoch.max(types::NO_EPOCH),
+            metadata: partition.metadata.clone().unwrap_or_default(),
+            commit_timestamp: now_ms,
+            expire_timestamp: match command.transaction {
+                Some(_) => None,
+                None => command.retention_ms.map(|retention_ms| now_ms.saturating_add(retention_ms)),
+            },
+            topic_id: topic.topic_id,
+            is_local: matches!(partition.leader_epoch, CommitPartition::LOCAL | CommitPartition::RESET),
+            is_reset: partition.leader_epoch == CommitPartition::RESET,
+            order: 0,
+        };
+        match command.transaction {
+            Some(producer) => GroupRecord::transactional_offset(
+                producer,
+                &command.group_id,
+                &topic.name,
+                partition.partition,
+                &offset,
+            ),
+            None => GroupRecord::offset(&command.group_id, &topic.name, partition.partition, &offset),
+        }
+    }
+}
+
+/// Whether the text has more than `limit` UTF-16 units. Kafka counts those, although its setting says bytes.
+fn is_longer_than(text: Option<&str>, limit: usize) -> bool {
+    text.is_some_and(|text| text.len() > limit && text.encode_utf16().count() > limit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metadata_is_measured_in_utf16_units() {
+        assert!(!is_longer_than(None, 0));
+        assert!(!is_longer_than(Some("ééé"), 3));
+        assert!(is_longer_than(Some("éééé"), 3));
+        assert!(is_longer_than(Some("😀😀"), 3));
+    }
+}

@@ -1,0 +1,113 @@
+//! OffsetDelete (47), version 0: an administrator removes committed offsets of topics that the group does not read.
+
+use std::collections::BTreeSet;
+
+use state_machine::Ticket;
+use types::{ErrorCode, Str};
+
+use super::PartitionResult;
+use crate::classic::GroupState;
+use crate::coordinator::DecisionContext;
+use crate::{Answer, GroupCoordinator, GroupRecord};
+
+/// A request to delete offsets.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DeleteOffsets {
+    /// The group.
+    pub group_id: Str,
+    /// Topics and their partitions.
+    pub topics: Vec<(Str, Vec<i32>)>,
+}
+
+/// The OffsetDelete response.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DeleteOffsetsAnswer {
+    /// The error code of the whole request.
+    pub error: ErrorCode,
+    /// Topic by topic, in request order.
+    pub topics: Vec<DeletedOffsets>,
+}
+
+/// The results for one topic.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DeletedOffsets {
+    /// Its name.
+    pub name: Str,
+    /// Partition by partition, in request order.
+    pub partitions: Vec<PartitionResult>,
+}
+
+impl DecisionContext<'_> {
+    pub(crate) fn delete_offsets(&mut self, ticket: Ticket, command: DeleteOffsets) {
+        let answer = match self.check_delete_offsets(&command.group_id).and_then(|()| self.delete_unread(&command)) {
+            Ok(topics) => DeleteOffsetsAnswer { error: ErrorCode::None, topics },
+            Err(error) => DeleteOffsetsAnswer { error, topics: Vec::new() },
+        };
+        self.answer(ticket, Answer::DeleteOffsets(answer));
+    }
+
+    /// Only consumers report which topics they read. In other groups with members, any offset may be in use.
+    fn check_delete_offsets(&self, group_id: &Str) -> Result<(), ErrorCode> {
+        if group_id.is_empty() {
+            return Err(ErrorCode::InvalidGroupId);
+        }
+        // Groups of the consumer protocol always report their subscriptions.
+        match self.soft.groups.get(group_id.as_str()) {
+            Some(group) if group.state() != GroupState::Empty && !group.uses_consumer_protocol() => {
+                Err(ErrorCode::NonEmptyGroup)
+            }
+            None if !self.has_group(group_id) || self.share_group(group_id).is_some() => {
+                Err(ErrorCode::GroupIdNotFound)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// One tombstone for each offset, however often it is named.
+    fn delete_unread(&mut self, command: &DeleteOffsets) -> Result<Vec<DeletedOffsets>, ErrorCode> {
+        let (group_id, durable) = (&command.group_id, self.durable);
+        let named = command.topics.iter().map(|(name, _)| name);
+        let read = self.soft.groups.get(group_id.as_str()).map(|group| group.read_among(named)).unwrap_or_default();
+        let (consumers, streams) = (self.consumer_group(group_id), self.streams_group(group_id));
+        let (committed, pending) = (durable.offsets.group(group_id), durable.pending.group(group_id));
+        let mut gone = BTreeSet::new();
+        let mut topics = Vec::with_capacity(command.topics.len());
+        for (name, partitions) in &command.topics {
+            let is_read = read.contains(name.as_bytes())
+                || consumers.is_some_and(|group| group.is_subscribed_to(name))
+                || streams.is_some_and(|group| group.is_subscribed_to(name));
+            let committed = committed.and_then(|topics| topics.get(name.as_str()));
+            let pending = pending.and_then(|topics| topics.get(name.as_str()));
+            let is_there = |partition: &&i32| {
+                committed.is_some_and(|it| it.contains_key(partition))
+                    || pending.is_some_and(|it| it.contains_key(partition))
+            };
+            if !is_read {
+                gone.extend(partitions.iter().filter(is_there).map(|&partition| (name, partition)));
+            }
+            let error = if is_read { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
+            let partitions = partitions.iter().map(|&partition| PartitionResult { partition, error }).collect();
+            topics.push(DeletedOffsets { name: name.clone(), partitions });
+        }
+        let tombstone = |(name, partition)| GroupRecord::offset_tombstone(group_id, name, partition);
+        let records: Vec<GroupRecord> = gone.into_iter().map(tombstone).collect();
+        self.check_size(group_id, &records).map_err(|refusal| refusal.code)?;
+        self.out.records.extend(records);
+        Ok(topics)
+    }
+}
+
+impl GroupCoordinator {
+    /// The tombstones for all offsets of a group, including pending ones.
+    pub(crate) fn offset_tombstones<'t>(&'t self, group_id: &'t Str) -> impl Iterator<Item = GroupRecord> + 't {
+        let committed = self.offsets.group(group_id).into_iter().flatten().flat_map(move |(topic, offsets)| {
+            offsets.keys().map(move |&partition| GroupRecord::offset_tombstone(group_id, topic, partition))
+        });
+        let pending = self.pending.group(group_id).into_iter().flatten().flat_map(move |(topic, open)| {
+            let uncommitted = move |&&partition: &&i32| self.offsets.get(group_id, topic, partition).is_none();
+            let open = open.keys().filter(uncommitted);
+            open.map(move |&partition| GroupRecord::offset_tombstone(group_id, topic, partition))
+        });
+        committed.chain(pending)
+    }
+}

@@ -1,0 +1,68 @@
+//! Removes the committed offsets of a deleted topic from every group.
+
+use state_machine::Ticket;
+use types::{ErrorCode, Str, Uuid};
+
+use crate::budget::WriteBudget;
+use crate::coordinator::DecisionContext;
+use crate::timers::Timer;
+use crate::{Answer, GroupCoordinator, GroupRecord};
+
+/// A topic that was deleted from the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeletedTopic {
+    /// Its name.
+    pub name: Str,
+    /// Its id: offsets of a new topic of the same name stay.
+    pub topic_id: Uuid,
+}
+
+impl DecisionContext<'_> {
+    /// Queues the removal of the topics' offsets. If the queue is full, the offsets of further topics are left to
+    /// expire.
+    pub(crate) fn topics_deleted(&mut self, ticket: Ticket, topics: Vec<DeletedTopic>) {
+        self.soft.deleted_topics.extend(topics);
+        self.remove_deleted_topics();
+        let limit = self.soft.options.max_deleted_topics;
+        let fits = self.soft.deleted_topics.len() <= limit;
+        if !fits {
+            self.soft.rejections.note(&state_machine::limits::DELETED_TOPICS);
+        }
+        self.soft.deleted_topics.truncate(limit);
+        self.answer(ticket, Answer::Done(if fits { ErrorCode::None } else { ErrorCode::PolicyViolation }));
+    }
+
+    /// Removes as many offsets of deleted topics as one decision may write; the rest follows at once.
+    pub(crate) fn remove_deleted_topics(&mut self) {
+        let mut budget = WriteBudget::new(&self.soft.options);
+        while let Some(topic) = self.soft.deleted_topics.front().cloned() {
+            for record in self.durable.topic_tombstones(&topic) {
+                if !budget.admits(&record) {
+                    self.soft.timers.schedule(Timer::DeletedTopics, self.now.monotonic);
+                    return;
+                }
+                self.out.records.push(record);
+            }
+            self.soft.deleted_topics.pop_front();
+            self.soft.cleared_topics.push(topic);
+        }
+    }
+}
+
+impl GroupCoordinator {
+    /// The tombstones for all offsets of a topic, including pending ones.
+    fn topic_tombstones<'t>(&'t self, topic: &'t DeletedTopic) -> impl Iterator<Item = GroupRecord> + 't {
+        let committed = self.offsets.of_topic(&topic.name).flat_map(move |(group_id, offsets)| {
+            offsets.iter().filter_map(move |(&partition, offset)| {
+                let is_gone = offset.topic_id.is_zero() || offset.topic_id == topic.topic_id;
+                is_gone.then(|| GroupRecord::offset_tombstone(group_id, &topic.name, partition))
+            })
+        });
+        let pending = self.pending.of_topic(&topic.name).flat_map(move |(group_id, open)| {
+            open.keys()
+                .filter(move |&&partition| self.offsets.get(group_id, &topic.name, partition).is_none())
+                .map(move |&partition| GroupRecord::offset_tombstone(group_id, &topic.name, partition))
+        });
+        committed.chain(pending)
+    }
+}

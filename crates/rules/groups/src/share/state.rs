@@ -1,0 +1,264 @@
+//! Initializes and deletes a group's state at the share coordinators.
+//!
+//! The group first records its intent (`initializing`, `deleting`), then the driver carries out an order, then the
+//! group records the result. A new coordinator continues from the records. A group has one order at a time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use state_machine::{DRIVER, Ticket};
+use types::{Backoff, ErrorCode, NO_OFFSET, Offset, Str, Uuid};
+
+use super::ShareAnswer;
+use super::context::{Draft, LiveShareGroup};
+use super::group::StateTopics;
+use crate::consumer::Refusal;
+use crate::coordinator::DecisionContext;
+use crate::timers::Timer;
+use crate::{Answer, Soft, TopicFacts, Topics};
+
+/// The backoff after the first failed order. It doubles with each further one.
+const FIRST_BACKOFF: Duration = Duration::from_millis(100);
+/// The deleted topics whose names a group remembers.
+const MAX_DELETED_TOPICS: usize = 100;
+
+/// The partitions for which an order failed.
+pub type StateFailures = BTreeMap<(Uuid, i32), ErrorCode>;
+
+/// An order: requests that the driver sends to the share coordinators, for as long as [`Soft::awaits`] the result.
+#[derive(Debug, PartialEq)]
+pub struct StateOrder {
+    /// The group.
+    pub group_id: Str,
+    /// The state epoch for initialized partitions.
+    pub state_epoch: i32,
+    /// The change for each partition.
+    pub changes: BTreeMap<(Uuid, i32), StateChange>,
+}
+
+/// A change to the state of one share partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StateChange {
+    /// Creates or resets it with this start offset.
+    Initialize(Offset),
+    /// Deletes it.
+    Delete,
+}
+
+#[derive(Debug)]
+pub(super) struct PendingOrder {
+    order: Arc<StateOrder>,
+    /// The administrator's request, with the failures that were known before the order.
+    request: Option<(Ticket, StateFailures)>,
+}
+
+impl LiveShareGroup {
+    /// The request that waits for the order's result.
+    pub(crate) fn waiting(&self) -> Option<Ticket> {
+        Some(self.pending.as_ref()?.request.as_ref()?.0)
+    }
+}
+
+impl Soft {
+    /// Whether this very order is still the current one of its group.
+    pub fn awaits(&self, order: &Arc<StateOrder>) -> bool {
+        self.pending_order(&order.group_id).is_some_and(|it| Arc::ptr_eq(&it.order, order))
+    }
+
+    pub(super) fn pending_order(&self, group_id: &str) -> Option<&PendingOrder> {
+        self.shares.get(group_id)?.pending.as_ref()
+    }
+}
+
+impl DecisionContext<'_> {
+    /// Finishes deletions, and then initializes the subscribed and the added partitions that have no state.
+    pub(crate) fn reconcile_share_state(&mut self, group_id: &Str) {
+        let Ok(draft) = self.share_draft(group_id) else { return };
+        if self.soft.pending_order(group_id).is_some() {
+            return;
+        }
+        let state = draft.group.topics.clone();
+        let subscribed = draft.group.subscribed_topics().into_iter().filter_map(|name| self.soft.topics.topic(name));
+        let mut missing = BTreeMap::new();
+        for topic in subscribed {
+            let numbers = (0..topic.partitions).filter(|&number| !state.is_initialized(topic.id, number));
+            missing.extend(numbers.map(|number| ((topic.id, number), state.initial_offset(&topic, number))));
+        }
+        missing.extend(state.added_partitions(&self.soft.topics).map(|partition| (partition, 0)));
+        missing.extend(state.arriving().map(|(id, number)| ((id, number), state.first_offset(id, number))));
+        let result = if !state.deleting.is_empty() {
+            self.order_deletion(draft, &state.deleting, None)
+        } else if !missing.is_empty() {
+            self.order_initialization(draft, missing, None)
+        } else {
+            if draft.group.members.is_empty() {
+                self.soft.shares.remove(group_id);
+            }
+            Ok(())
+        };
+        self.soft.note_assignment(group_id, result.is_ok());
+        if result.is_err() {
+            self.retry_share_state(group_id);
+        }
+    }
+
+    pub(super) fn order_initialization(
+        &mut self,
+        mut draft: Draft,
+        offsets: BTreeMap<(Uuid, i32), Offset>,
+        ticket: Option<Ticket>,
+    ) -> Result<(), Refusal> {
+        draft.change_topics(|state| {
+            // The first order for a topic records all its partitions. That tells them from those that are added later.
+            for &(id, _) in offsets.keys() {
+                if state.names.contains_key(&id) {
+                    continue;
+                }
+                let name = self.soft.topics.name(id).unwrap_or_default();
+                let count = self.soft.topics.topic(&name).map_or(0, |topic| topic.partitions);
+                let ordered = offsets.range((id, 0)..=(id, i32::MAX)).map(|((_, number), _)| *number);
+                state.initializing.insert(id, (0..count).chain(ordered).collect());
+                state.names.insert(id, name);
+            }
+        });
+        let changes = offsets.into_iter().map(|(partition, offset)| (partition, StateChange::Initialize(offset)));
+        self.order(draft, changes.collect(), ticket.map(|ticket| (ticket, StateFailures::new())))
+    }
+
+    pub(super) fn order_deletion(
+        &mut self,
+        mut draft: Draft,
+        ids: &BTreeSet<Uuid>,
+        ticket: Option<Ticket>,
+    ) -> Result<(), Refusal> {
+        let (mut changes, mut unknown) = (BTreeMap::new(), StateFailures::new());
+        draft.change_topics(|state| {
+            for &id in ids {
+                let topics = &self.soft.topics;
+                if state.remove(&id).is_none() {
+                    unknown.insert((id, 0), ErrorCode::UnknownTopicOrPartition);
+                } else if let Some(topic) = topics.name(id).and_then(|name| topics.topic(&name)) {
+                    // The share coordinators remove the state of a deleted topic by themselves.
+                    changes.extend((0..topic.partitions).map(|number| ((id, number), StateChange::Delete)));
+                    state.deleting.insert(id);
+                    state.deleted.retain(|name| *name != topic.name);
+                    state.names.insert(id, topic.name);
+                }
+            }
+        });
+        self.order(draft, changes, ticket.map(|ticket| (ticket, unknown)))
+    }
+
+    fn order(
+        &mut self,
+        draft: Draft,
+        changes: BTreeMap<(Uuid, i32), StateChange>,
+        request: Option<(Ticket, StateFailures)>,
+    ) -> Result<(), Refusal> {
+        let order = Arc::new(StateOrder { group_id: draft.id.clone(), state_epoch: draft.group.epoch, changes });
+        self.commit_share(draft, false)?;
+        let live = self.soft.shares.entry(order.group_id.clone()).or_default();
+        live.pending = Some(PendingOrder { order: order.clone(), request });
+        self.answer(DRIVER, Answer::Share(ShareAnswer::Order(order)));
+        Ok(())
+    }
+
+    pub(super) fn finish_order(&mut self, order: &Arc<StateOrder>, mut failures: StateFailures) {
+        let group_id = &order.group_id;
+        let Some(live) = self.soft.shares.get_mut(group_id) else { return };
+        let Some(pending) = live.pending.take_if(|it| Arc::ptr_eq(&it.order, order)) else { return };
+        if pending.request.is_none() {
+            // Such a partition has state already, left by an earlier group of this name.
+            failures.retain(|_, code| *code != ErrorCode::FencedStateEpoch);
+        }
+        let result = self.share_draft(group_id).and_then(|mut draft| {
+            draft.change_topics(|state| state.record_result(order, &failures));
+            self.commit_share(draft, false)
+        });
+        self.recheck_share(group_id);
+        if result.is_ok() && failures.is_empty() {
+            self.soft.shares.entry(group_id.clone()).or_default().failures = 0;
+        } else {
+            self.retry_share_state(group_id);
+        }
+        if let Some((ticket, known)) = pending.request {
+            failures.extend(known);
+            self.answer(ticket, Answer::Share(result.map_or_else(Into::into, |()| ShareAnswer::Changed(failures))));
+        }
+    }
+
+    fn retry_share_state(&mut self, group_id: &Str) {
+        let max_ms = self.soft.options.of_share_group(group_id).max_retry_backoff_ms;
+        let live = self.soft.shares.entry(group_id.clone()).or_default();
+        live.failures = live.failures.saturating_add(1);
+        // A ledger has no source of randomness.
+        let backoff = Backoff::new(FIRST_BACKOFF, Duration::from_millis(max_ms.max(0) as u64));
+        let backoff_ms = backoff.exact_delay(live.failures).as_millis() as i64;
+        self.soft.timers.schedule(Timer::ShareState(group_id.clone()), self.now.after_ms(backoff_ms));
+    }
+
+    /// Schedules `forget_deleted_share_topics` for the groups that need it, so that no decision grows too large.
+    pub(crate) fn find_deleted_share_topics(&mut self) {
+        for (group_id, group) in &self.durable.shares {
+            if group.topics.names.keys().any(|&id| self.soft.topics.name(id).is_none()) {
+                self.soft.timers.schedule(Timer::ShareTopicsDeleted(group_id.clone()), self.now.monotonic);
+            }
+        }
+    }
+
+    pub(crate) fn forget_deleted_share_topics(&mut self, group_id: &Str) {
+        let Ok(mut draft) = self.share_draft(group_id) else { return };
+        let before = draft.group.topics.clone();
+        let deleted = before.names.keys().filter(|&&id| self.soft.topics.name(id).is_none());
+        draft.change_topics(|state| deleted.for_each(|id| state.note_deleted(id)));
+        // After a failure, the next cleanup finds the group again.
+        let _ = self.commit_share(draft, false);
+    }
+}
+
+impl StateTopics {
+    /// Where the group starts in a partition. `share.auto.offset.reset` applies only to those that a topic had when the
+    /// group first subscribed. All records of an added partition or a recreated topic are newer than that choice.
+    fn initial_offset(&self, topic: &TopicFacts, number: i32) -> Offset {
+        let is_recreated = self.deleted.contains(&topic.name)
+            || self.names.iter().any(|(id, name)| *name == topic.name && *id != topic.id);
+        let is_original = self.initializing.get(&topic.id).is_some_and(|numbers| numbers.contains(&number));
+        let is_new = is_recreated || (self.names.contains_key(&topic.id) && !is_original);
+        self.first_offset(topic.id, number).max(if is_new { 0 } else { NO_OFFSET })
+    }
+
+    /// The partitions that were added to the topics which the group has read. They get their state without a member, so
+    /// that their lag and deleted records are reported. A carried topic may still receive their start offsets.
+    pub(super) fn added_partitions(&self, topics: &Topics) -> impl Iterator<Item = (Uuid, i32)> {
+        let read = self.initialized.keys().filter(|id| !self.carried.contains_key(*id));
+        let read = read.filter_map(|&id| topics.topic(&topics.name(id)?));
+        let all = read.flat_map(|topic| (0..topic.partitions).map(move |number| (topic.id, number)));
+        all.filter(|&(id, number)| {
+            !self.is_initialized(id, number) && !self.initializing.get(&id).is_some_and(|it| it.contains(&number))
+        })
+    }
+
+    fn note_deleted(&mut self, id: &Uuid) {
+        let was_read = !self.deleting.contains(id);
+        let Some(name) = self.remove(id).filter(|name| was_read && !name.is_empty()) else { return };
+        self.deleted.retain(|it| *it != name);
+        self.deleted.push(name);
+        self.deleted.drain(..self.deleted.len().saturating_sub(MAX_DELETED_TOPICS));
+    }
+
+    fn record_result(&mut self, order: &StateOrder, failures: &StateFailures) {
+        let failed_topics: BTreeSet<Uuid> = failures.keys().map(|(id, _)| *id).collect();
+        for (&(id, number), change) in order.changes.iter().filter(|(it, _)| !failures.contains_key(*it)) {
+            if *change == StateChange::Delete {
+                if !failed_topics.contains(&id) {
+                    self.remove(&id);
+                }
+            } else if self.names.contains_key(&id) {
+                self.initializing.entry(id).or_default().remove(&number);
+                self.initialized.entry(id).or_default().insert(number);
+            }
+        }
+        self.initializing.retain(|_, numbers| !numbers.is_empty());
+    }
+}

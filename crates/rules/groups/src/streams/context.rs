@@ -1,0 +1,143 @@
+//! Drafts of streams groups within a decision, their memory limit, and the in-memory state of a group with members.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use state_machine::SharedMap;
+use types::{ErrorCode, Str};
+
+use super::group::{Basis, StreamsGroup};
+use super::member::Progress;
+use super::record::{Entry, StreamsRecord};
+use super::topology::Planned;
+use crate::consumer::Refusal;
+use crate::coordinator::DecisionContext;
+use crate::holding::RecentChange;
+use crate::timers::Timer;
+use crate::{EventKind, GroupRecord, RebalanceReason};
+
+/// The in-memory state of a group with members.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LiveStreamsGroup {
+    /// The plan for the current topics. It is dropped when one of them changes.
+    pub(super) planned: Option<Arc<Planned>>,
+    /// The member that requested the shutdown of the application.
+    pub(super) shutdown_by: Option<Str>,
+    /// The end of the initial rebalance delay.
+    pub(super) delayed_until: Duration,
+    pub(super) recent_change: RecentChange,
+    /// By member, the epoch that came in one response with its current tasks. A member that sends this epoch cannot
+    /// have missed them.
+    pub(super) delivered_with: SharedMap<Str, i32>,
+}
+
+/// A copy of a group to which the records of the current decision are applied at once.
+pub(super) struct Draft {
+    pub(super) id: Str,
+    pub(super) group: StreamsGroup,
+    pub(super) records: Vec<GroupRecord>,
+    /// Why the epoch was raised, and by which member.
+    rebalance: Option<(RebalanceReason, Str)>,
+}
+
+impl Draft {
+    pub(super) fn new(id: Str, group: StreamsGroup) -> Draft {
+        Draft { id, group, records: Vec::new(), rebalance: None }
+    }
+
+    pub(super) fn write(&mut self, entry: Entry) {
+        let record = StreamsRecord { group: self.id.clone(), entry };
+        self.group.apply(&record);
+        self.records.push(GroupRecord::Streams(record));
+    }
+
+    pub(super) fn bump_epoch(&mut self, basis: Basis, reason: RebalanceReason, member_id: &Str) {
+        self.write(basis.to_entry(self.group.epoch.max(self.group.target_epoch).saturating_add(1)));
+        self.rebalance = Some((reason, member_id.clone()));
+    }
+}
+
+impl DecisionContext<'_> {
+    /// A streams group, with the changes of this decision.
+    pub(crate) fn streams_group(&self, group_id: &str) -> Option<&StreamsGroup> {
+        match self.streams_drafts.get(group_id) {
+            Some(changed) => changed.as_ref(),
+            None => self.durable.streams.get(group_id),
+        }
+    }
+
+    pub(crate) fn has_streams_members(&self, group_id: &str) -> bool {
+        self.streams_group(group_id).is_some_and(|group| !group.is_empty())
+    }
+
+    /// A draft of an existing group.
+    pub(super) fn streams_draft(&self, group_id: &str) -> Result<Draft, Refusal> {
+        let stored = self.durable.streams.get_key_value(group_id);
+        match stored.zip(self.streams_group(group_id)) {
+            Some(((id, _), group)) => Ok(Draft::new(id.clone(), group.clone())),
+            None if self.has_group(group_id) => {
+                Err(Refusal::new(ErrorCode::GroupIdNotFound, format!("Group {group_id} is not a streams group.")))
+            }
+            None => Err(Refusal::new(ErrorCode::GroupIdNotFound, format!("Streams group {group_id} not found."))),
+        }
+    }
+
+    /// Adds a draft's records to the decision.
+    pub(super) fn commit_streams(&mut self, mut draft: Draft, is_join: bool) -> Result<(), Refusal> {
+        if draft.records.is_empty() {
+            return Ok(());
+        }
+        let growth = draft.group.bytes().saturating_sub(self.streams_group(&draft.id).map_or(0, StreamsGroup::bytes));
+        self.check_limits(&draft.id, &draft.records, growth, is_join)?;
+        if let Some((reason, member_id)) = &draft.rebalance {
+            let event = EventKind::StreamsRebalance { epoch: draft.group.epoch, reason: *reason };
+            self.soft.events.push(&draft.id, Some(member_id), event);
+            let before = self.streams_group(&draft.id).and_then(|group| group.members.get(member_id));
+            let member = draft.group.members.get(member_id).or(before).map(|member| &member.metadata);
+            let client = member
+                .map(|it| crate::MemberClient::new(&it.client_id, &it.client_host, Some(it.rebalance_timeout_ms)));
+            self.soft.events.identify(member_id, client);
+        }
+        self.out.records.append(&mut draft.records);
+        self.streams_drafts.insert(draft.id, Some(draft.group));
+        Ok(())
+    }
+
+    /// Starts the timers of a group that was loaded from the log.
+    pub(crate) fn resume_streams(&mut self, group_id: &Str, group: &StreamsGroup) {
+        for (id, member) in &group.members {
+            self.restart_streams_session(group_id, id);
+            if member.assignment.progress == Progress::UnrevokedTasks {
+                let timer = Timer::StreamsRevocation { group: group_id.clone(), member: id.clone() };
+                self.soft.timers.schedule(timer, self.now.after_ms(member.metadata.rebalance_timeout_ms.into()));
+            }
+        }
+    }
+
+    pub(super) fn restart_streams_session(&mut self, group_id: &Str, member_id: &Str) {
+        let timeout_ms = self.soft.options.of_streams_group(group_id).session_timeout_ms;
+        let timer = Timer::StreamsSession { group: group_id.clone(), member: member_id.clone() };
+        self.soft.timers.schedule(timer, self.now.after_ms(timeout_ms.into()));
+    }
+
+    /// Drops the plans that depend on these topics. The next heartbeat makes a new one.
+    pub(crate) fn streams_topics_changed(&mut self, names: &[Str]) {
+        for (group_id, live) in &mut self.soft.streams {
+            let topics = self.durable.streams.get(group_id).map(|group| &group.topology.topics);
+            if topics.is_some_and(|topics| names.iter().any(|name| topics.contains(name))) {
+                live.planned = None;
+            }
+        }
+    }
+
+    /// The records that delete an empty streams group.
+    pub(crate) fn streams_tombstones(&self, group_id: &Str) -> Vec<GroupRecord> {
+        let entries = self.streams_group(group_id).into_iter().flat_map(StreamsGroup::tombstones);
+        entries.map(|entry| GroupRecord::Streams(StreamsRecord { group: group_id.clone(), entry })).collect()
+    }
+
+    /// Hides a deleted group from the rest of this decision.
+    pub(crate) fn forget_streams_group(&mut self, group_id: &Str) {
+        self.streams_drafts.insert(group_id.clone(), None);
+    }
+}

@@ -1,0 +1,249 @@
+//! StreamsGroupHeartbeat (88): a member joins, reports its tasks, and gets its next assignment.
+//!
+//! A member that joins with the id of an existing member continues it, with its epoch and tasks. A process that keeps
+//! its member ids therefore gets its tasks back right after a crash.
+
+use std::sync::Arc;
+
+use state_machine::Ticket;
+use state_machine::limits::{self, Rejections};
+use streams_plan::PlanError;
+use types::{ErrorCode, Str};
+
+use super::context::{Draft, LiveStreamsGroup};
+use super::group::{Basis, StreamsGroup};
+use super::member::{Assignment, Member, Progress};
+use super::record::Entry;
+use super::request::{JOINS, LEAVES, LEAVES_TEMPORARILY, StreamsHeartbeat};
+use super::response::{Outcome, StreamsHeartbeatAnswer};
+use super::topology::{Planned, Topology};
+use super::{StreamsOptions, reconcile, static_member};
+use crate::classic::GroupState;
+use crate::consumer::Refusal;
+use crate::coordinator::DecisionContext;
+use crate::timers::Timer;
+use crate::{Answer, GroupRecord, RebalanceReason};
+
+/// The epoch of members that wait for the group's first assignment.
+const INITIAL_EPOCH: i32 = 1;
+
+impl DecisionContext<'_> {
+    pub(crate) fn streams_heartbeat(&mut self, ticket: Ticket, request: &StreamsHeartbeat) {
+        let max_bytes = self.soft.options.max_uncompressed_bytes();
+        let topology_bytes = request.topology.as_ref().map_or(0, super::topology::value_bytes);
+        if topology_bytes > max_bytes {
+            // The validation has a more specific error.
+            crate::batch_size::reject_uncompressed(
+                &self.soft.options,
+                &self.soft.rejections,
+                &request.group_id,
+                topology_bytes,
+            );
+        }
+
+        let result = request.validate(max_bytes).and_then(|()| match request.member_epoch {
+            LEAVES | LEAVES_TEMPORARILY => self.leave_streams(request),
+            _ => self.streams_beat(request),
+        });
+        self.answer(ticket, Answer::StreamsHeartbeat(Box::new(result.unwrap_or_else(Into::into))));
+    }
+
+    fn streams_beat(&mut self, request: &StreamsHeartbeat) -> Result<StreamsHeartbeatAnswer, Refusal> {
+        let joins = request.member_epoch == JOINS;
+        let mut draft = self.open_streams(&request.group_id, joins)?;
+        let options = *self.soft.options.of_streams_group(&draft.id);
+        let member_id = request.member_id.detached();
+        let predecessor = static_member::check_instance(&draft.group, request)?;
+        if let Some(old) = &predecessor {
+            draft.replace_member(old, &member_id);
+        }
+        let replaced = accept_topology(&mut draft, request)?;
+        let mut live = self.live_streams_group(&draft, &options);
+        if !draft.records.is_empty() {
+            // The topology may have changed.
+            live.planned = None;
+        }
+        let planned =
+            live.planned.get_or_insert_with(|| Arc::new(draft.group.topology.plan(&self.soft.topics))).clone();
+        if let Err(PlanError::InvalidTopology(message)) = &planned.result {
+            return Err(Refusal::new(ErrorCode::StreamsInvalidTopology, message));
+        }
+
+        let before = update_member(&mut draft, &member_id, request, &planned, &options, &self.soft.rejections)?;
+        let is_delayed = self.now.monotonic < live.delayed_until;
+        if !is_delayed {
+            draft.update_target(&planned, &options, self.now.wall_ms);
+        }
+        let next = reconcile::next(&draft.group, &member_id, request.owned.as_ref())?;
+        if let Some(next) = next {
+            draft.write(Entry::Assignment(member_id.clone(), Some(next.to_value())));
+        }
+
+        let (group_id, group) = (draft.id.clone(), draft.group.clone());
+        if !draft.records.is_empty() {
+            live.recent_change.note(self.now);
+        }
+        if request.shutdown_application {
+            live.shutdown_by.get_or_insert_with(|| member_id.clone());
+        }
+        self.commit_streams(draft, joins)?;
+        // An empty classic group of this id is converted.
+        self.drop_soft_state(&group_id);
+        replaced.iter().chain(&predecessor).for_each(|id| self.cancel_streams_timers(&group_id, id));
+        let member = group.members.get(&member_id).cloned().unwrap_or_default();
+        self.restart_streams_timers(&group_id, &member_id, &before.assignment, &member);
+        let outcome = Outcome {
+            request,
+            group: &group,
+            member: &member,
+            planned: &planned,
+            live: &live,
+            topics: &self.soft.topics,
+            is_delayed,
+            holding: self.soft.options.holding(&group_id, request.is_own_client),
+        };
+        let response = outcome.response(&before.assignment, &options, self.now);
+        for gone in replaced.iter().chain(&predecessor) {
+            live.delivered_with.remove(gone);
+        }
+        if response.tasks.is_some() && response.member_epoch != request.member_epoch {
+            live.delivered_with.insert(member_id, response.member_epoch);
+        } else if response.tasks.is_some() {
+            live.delivered_with.remove(&member_id);
+        }
+        self.soft.streams.insert(group_id, live);
+        Ok(response)
+    }
+
+    /// A draft of the group. A join creates it, or converts an empty classic group and keeps its offsets.
+    fn open_streams(&self, group_id: &Str, joins: bool) -> Result<Draft, Refusal> {
+        if self.soft.is_being_deleted(group_id) {
+            return Err(ErrorCode::CoordinatorLoadInProgress.into());
+        }
+        let is_other_type = self.consumer_group(group_id).is_some() || self.share_group(group_id).is_some();
+        if !joins || self.streams_group(group_id).is_some() || is_other_type {
+            return self.streams_draft(group_id);
+        }
+        let mut draft = Draft::new(group_id.detached(), StreamsGroup::default());
+        if self.soft.groups.get(group_id).is_some_and(|classic| classic.state() != GroupState::Empty) {
+            let message = format!("Group {group_id} is a classic group with members. Stop them before you convert it.");
+            return Err(Refusal::new(ErrorCode::GroupIdNotFound, message));
+        } else if self.has_group(group_id) {
+            draft.records.push(GroupRecord::group_tombstone(&draft.id));
+        } else if !self.has_capacity_for_group() {
+            return Err(ErrorCode::PolicyViolation.into());
+        }
+        draft.write(Entry::target_epoch(INITIAL_EPOCH, 0));
+        Ok(draft)
+    }
+
+    /// The group's in-memory state. The first member of an empty group starts the initial delay.
+    fn live_streams_group(&self, draft: &Draft, options: &StreamsOptions) -> LiveStreamsGroup {
+        if draft.group.is_empty() {
+            let delayed_until = self.now.after_ms(options.initial_rebalance_delay_ms.into());
+            return LiveStreamsGroup { delayed_until, ..LiveStreamsGroup::default() };
+        }
+        self.soft.streams.get(&draft.id).cloned().unwrap_or_default()
+    }
+
+    fn restart_streams_timers(&mut self, group_id: &Str, member_id: &Str, before: &Assignment, member: &Member) {
+        self.restart_streams_session(group_id, member_id);
+        let timer = Timer::StreamsRevocation { group: group_id.clone(), member: member_id.clone() };
+        if member.assignment.progress != Progress::UnrevokedTasks {
+            self.soft.timers.cancel(timer);
+        } else if before.revoking != member.assignment.revoking {
+            self.soft.timers.schedule(timer, self.now.after_ms(member.metadata.rebalance_timeout_ms.into()));
+        }
+    }
+}
+
+/// Stores the topology of a join, if no running member uses another one. When the only process of a group restarts with
+/// a new topology, its old members are removed; their ids are returned. New topic settings remove no member.
+fn accept_topology(draft: &mut Draft, request: &StreamsHeartbeat) -> Result<Vec<Str>, Refusal> {
+    let Some(value) = &request.topology else { return Ok(Vec::new()) };
+    let group = &draft.group;
+    let is_stale = !group.is_empty() && value.epoch < group.topology.epoch;
+    let topology = Topology::from_value(value);
+    if is_stale || (group.epoch > 0 && topology == *group.topology) {
+        return Ok(Vec::new());
+    }
+    if topology.has_same_tasks(&group.topology) {
+        draft.write(Entry::Topology(Some(value.clone())));
+        return Ok(Vec::new());
+    }
+    let is_restart = group.members.contains_key(&request.member_id)
+        && group.members.values().all(|member| Some(&member.metadata.process_id) == request.process_id.as_ref());
+    if !group.is_empty() && !is_restart {
+        let message = "The topology differs from that of the group's members. Stop all instances of the application \
+                       before you start it with a changed topology.";
+        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    }
+    let replaced: Vec<Str> = group.members.keys().cloned().collect();
+    replaced.iter().flat_map(Entry::member_tombstones).for_each(|entry| draft.write(entry));
+    draft.write(Entry::Topology(Some(value.clone())));
+    Ok(replaced)
+}
+
+/// Stores the member's metadata, and raises the group epoch if the assignment must change. Returns the member as it
+/// was.
+fn update_member(
+    draft: &mut Draft,
+    member_id: &Str,
+    request: &StreamsHeartbeat,
+    planned: &Planned,
+    options: &StreamsOptions,
+    rejections: &Rejections,
+) -> Result<Arc<Member>, Refusal> {
+    let known = draft.group.members.get(member_id).cloned();
+    match &known {
+        Some(member) => check_epoch(&member.assignment, request)?,
+        None if request.member_epoch != JOINS => return Err(unknown_member(request)),
+        None if draft.group.len() >= options.max_group_size => {
+            rejections.note_for(&limits::STREAMS_MEMBERS, &draft.id, 0);
+            let message = format!("The streams group has reached its maximum of {} members.", options.max_group_size);
+            return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
+        }
+        None => {}
+    }
+    let (is_new, before) = (known.is_none(), known.unwrap_or_default());
+    let metadata = request.metadata(&before.metadata);
+    let has_moved = metadata.process_id != before.metadata.process_id;
+    if is_new || metadata != before.metadata {
+        draft.write(Entry::Member(member_id.clone(), Some(metadata)));
+    }
+    let basis = Basis {
+        metadata_hash: planned.metadata_hash,
+        validated_epoch: planned.ready().map(|_| draft.group.topology.epoch),
+        standby_replicas: options.standby_replicas,
+    };
+    if is_new || has_moved {
+        draft.bump_epoch(basis, RebalanceReason::Joined, member_id);
+    } else if basis.standby_replicas != draft.group.basis.standby_replicas {
+        draft.bump_epoch(basis, RebalanceReason::StandbysChanged, member_id);
+    } else if basis != draft.group.basis {
+        draft.bump_epoch(basis, RebalanceReason::TopicsChanged, member_id);
+    }
+    Ok(before)
+}
+
+pub(super) fn unknown_member(request: &StreamsHeartbeat) -> Refusal {
+    let message = format!("Member {} is not a member of group {}.", request.member_id, request.group_id);
+    Refusal::new(ErrorCode::UnknownMemberId, message)
+}
+
+/// The previous epoch is accepted from a member that owns only assigned tasks: it probably missed the last response.
+fn check_epoch(assignment: &Assignment, request: &StreamsHeartbeat) -> Result<(), Refusal> {
+    let (received, tasks) = (request.member_epoch, &assignment.tasks);
+    let owns_no_more = request.owned.as_ref().is_some_and(|owned| {
+        owned.active.is_subset(&tasks.active)
+            && owned.standby.iter().all(|task| tasks.standby.contains(task) || tasks.active.contains(task))
+    });
+    if received == JOINS || received == assignment.epoch || (received == assignment.previous_epoch && owns_no_more) {
+        return Ok(());
+    }
+    let message = format!(
+        "The member sent epoch {received}, but its epoch is {}. It must abandon all its tasks and rejoin.",
+        assignment.epoch
+    );
+    Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
+}

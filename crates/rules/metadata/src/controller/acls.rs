@@ -1,0 +1,145 @@
+//! Creates and deletes ACLs (CreateAcls, key 30; DeleteAcls, key 31).
+//!
+//! Creating an ACL that already exists succeeds and writes no record. Each entry and each filter succeeds or fails
+//! independently; only a request that is too large is rejected as a whole. The rules are those of Kafka's
+//! `AclControlManager`.
+
+use std::collections::BTreeSet;
+
+use internal_records::{AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord};
+use security::{Acl, AclFilter, AclHost, CLUSTER_NAME, ResourceType};
+use types::{ErrorCode, Uuid};
+
+use super::draft::Draft;
+use super::random::Random;
+use crate::Refusal;
+use crate::image::acl::{entry, record};
+
+/// The most entries that one request may create or delete.
+pub const MAX_ACLS_PER_REQUEST: usize = 10_000;
+/// A DeleteAcls response lists an ACL once for each filter that matches it. This limits the bytes of the repetitions.
+const MAX_REPEATED_BYTES: usize = 4 * 1024 * 1024;
+/// The most ACLs that the filters of one deletion may visit, while everything else waits for the controller.
+const MAX_VISITS: usize = 2_000_000;
+/// A look-up of a name searches the index, so it counts as several visits, even if it finds nothing.
+const VISITS_PER_LOOKUP: usize = 8;
+/// The approximate size of an ACL in a response, excluding its strings.
+const RESPONSE_ENTRY_BYTES: usize = 256;
+
+/// Creates ACLs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CreateAcls {
+    /// The entries.
+    pub acls: Vec<Acl>,
+    /// The random seed from which the ACL ids are derived.
+    pub seed: u128,
+}
+
+/// Deletes ACLs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeleteAcls {
+    /// An ACL is deleted if any of these filters matches it.
+    pub filters: Vec<AclFilter>,
+}
+
+pub(super) fn create(draft: &mut Draft<'_>, command: CreateAcls) -> Vec<Result<(), Refusal>> {
+    let mut random = Random::new(command.seed);
+    let asked = command.acls.len();
+    let mut results = Vec::with_capacity(asked);
+    let before = draft.mark();
+    let mut created = 0;
+    for acl in command.acls {
+        let checked = check(&acl);
+        let new = record(Uuid::ZERO, &acl);
+        if checked.is_ok() && draft.image().acl_id(&new).is_none() {
+            created += 1;
+            if created > MAX_ACLS_PER_REQUEST {
+                draft.roll_back(before);
+                let message = "Unable to perform excessively large batch operation.";
+                return vec![Err(Refusal::new(ErrorCode::PolicyViolation, message)); asked];
+            }
+            let id = new_id(draft, &mut random);
+            draft.push(MetadataRecord::AccessControlEntry(AccessControlEntryRecord { id, ..new }));
+        }
+        results.push(checked);
+    }
+    results
+}
+
+pub(super) fn new_id(draft: &Draft<'_>, random: &mut Random) -> Uuid {
+    loop {
+        let id = random.uuid();
+        if !draft.image().acls().contains_key(&id) {
+            return id;
+        }
+    }
+}
+
+fn check(acl: &Acl) -> Result<(), Refusal> {
+    let refuse = |code, message: String| Err(Refusal::new(code, message));
+    if acl.name.is_empty() {
+        return refuse(ErrorCode::InvalidRequest, "Resource name should not be empty".to_owned());
+    }
+    if acl.kind == ResourceType::Cluster && acl.name != CLUSTER_NAME {
+        let message = format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}");
+        return refuse(ErrorCode::InvalidRequest, message);
+    }
+    if acl.principal().is_none() {
+        let message = format!(
+            "Could not parse principal from `{}` (no colon is present separating the principal type from the principal name)",
+            acl.principal
+        );
+        return refuse(ErrorCode::InvalidRequest, message);
+    }
+    if acl.host.is_empty() {
+        return refuse(ErrorCode::InvalidRequest, "Host pattern cannot be null or empty".to_owned());
+    }
+    AclHost::parse(&acl.host).map(|_| ()).or_else(|malformed| refuse(ErrorCode::InvalidRequest, malformed.to_string()))
+}
+
+/// Counts the look-ups of the filters and the ACLs that these find, and stops at the limit.
+fn visits_too_many(draft: &Draft<'_>, filters: &[AclFilter]) -> bool {
+    let limit = MAX_VISITS.max(draft.image().acls().len());
+    let after_lookups = filters.iter().try_fold(limit, |left, filter| {
+        let lookups = filter.names().map_or(1, |names| names.len());
+        left.checked_sub(lookups * VISITS_PER_LOOKUP)
+    });
+    let Some(left) = after_lookups else { return true };
+
+    let candidates = filters.iter().flat_map(|filter| draft.image().acl_candidates(filter));
+    candidates.take(left + 1).count() > left
+}
+
+pub(super) fn delete(draft: &mut Draft<'_>, command: &DeleteAcls) -> Vec<Result<Vec<Acl>, Refusal>> {
+    // One filter is always allowed, whatever it visits.
+    if command.filters.len() > 1 && visits_too_many(draft, &command.filters) {
+        let message = "Too many filters for the current number of ACLs: send fewer filters per request, or give each \
+                       a resource name and a principal.";
+        return vec![Err(Refusal::new(ErrorCode::InvalidRequest, message)); command.filters.len()];
+    }
+
+    let mut gone = BTreeSet::new();
+    let mut repeated = 0;
+    let mut results = Vec::new();
+    for filter in &command.filters {
+        let candidates = draft.image().acl_candidates(filter).filter_map(|it| Some((it.id, entry(it)?)));
+        let meant: Vec<(Uuid, Acl)> = candidates.filter(|(_, acl)| filter.matches(acl)).collect();
+        let again = meant.iter().filter(|(id, _)| !gone.insert(*id));
+        repeated += again
+            .map(|(_, acl)| RESPONSE_ENTRY_BYTES + acl.name.len() + acl.principal.len() + acl.host.len())
+            .sum::<usize>();
+        if gone.len() > MAX_ACLS_PER_REQUEST || repeated > MAX_REPEATED_BYTES {
+            let message = match gone.len() > MAX_ACLS_PER_REQUEST {
+                true => format!("Cannot remove more than {MAX_ACLS_PER_REQUEST} acls in a single delete operation."),
+                false => "Too many filters match the same ACLs: send fewer filters per request.".to_owned(),
+            };
+            return vec![Err(Refusal::new(ErrorCode::InvalidRequest, message)); command.filters.len()];
+        }
+        results.push(Ok(meant.into_iter().map(|(_, acl)| acl).collect()));
+    }
+    for id in gone {
+        let record = RemoveAccessControlEntryRecord { id, ..Default::default() };
+        draft.push(MetadataRecord::RemoveAccessControlEntry(record));
+    }
+    results
+}

@@ -1,0 +1,147 @@
+//! Applies `vltava.backup.all.topics`: to a new topic when it is created, and to existing topics on a timer.
+
+use std::time::Duration;
+
+use state_machine::Now;
+use types::Str;
+
+use super::alter_configs;
+use super::draft::Draft;
+use super::options::ControllerOptions;
+use super::soft::Soft;
+use crate::image::{ClusterImage, ConfigResource, Configs, ResourceType};
+use crate::state::all_topics;
+
+/// The interval between two checks of all topics.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Limits the size of a batch of metadata records.
+const MAX_TOPICS_AT_ONCE: usize = 200;
+
+/// The value of a broker key for the whole cluster, or else in the controller's file.
+pub(super) fn broker_value(image: &ClusterImage, options: &ControllerOptions, key: &str) -> Option<Str> {
+    let dynamic = image.config(&ConfigResource::cluster(), key).cloned();
+    dynamic.or_else(|| options.configs.default_value(ResourceType::BROKER, key))
+}
+
+pub(super) fn is_on(image: &ClusterImage, options: &ControllerOptions) -> bool {
+    options.configs.has_backup()
+        && broker_value(image, options, all_topics::KEY).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+}
+
+/// The configs that put this topic into the backup, if the setting is on.
+pub(super) fn added_configs(draft: &Draft<'_>, name: &str, configs: &Configs) -> Vec<(Str, Str)> {
+    if !is_on(draft.image(), draft.options()) {
+        return Vec::new();
+    }
+    let local_time = broker_value(draft.image(), draft.options(), "log.local.retention.ms");
+    all_topics::added_configs(name, configs, local_time.is_some_and(|it| it.trim() != "-2"))
+}
+
+/// Puts existing topics into the backup. A topic that cannot be changed raises the condition `topic-not-backed-up`.
+pub(super) fn add_existing_topics(draft: &mut Draft<'_>, soft: &mut Soft, now: Now) {
+    if now.monotonic < soft.next_backup_check {
+        return;
+    }
+    let checked = soft.backup_checked.take();
+    if !is_on(draft.image(), draft.options()) {
+        return;
+    }
+    soft.next_backup_check = now.monotonic + CHECK_INTERVAL;
+
+    let before = draft.image().clone();
+    if checked.is_some_and(|it| it.has_same_topics_and_configs(&before)) {
+        soft.backup_checked = Some(Box::new(before));
+        return;
+    }
+
+    let no_configs = Configs::new();
+    let mut changed_topics = 0;
+    for name in before.topic_names() {
+        let resource = ConfigResource::topic(name);
+        let configs = before.configs_of(&resource).map_or(&no_configs, |it| &**it);
+        if !all_topics::is_undecided(name, configs) {
+            continue;
+        }
+
+        let changes = added_configs(draft, name, configs).into_iter().map(|(key, value)| (key, Some(value))).collect();
+        let mark = draft.mark();
+        if alter_configs::change(draft, &resource, changes).is_err() {
+            draft.roll_back(mark);
+            continue;
+        }
+        if draft.check_growth(&before).is_err() {
+            draft.roll_back(mark);
+            return;
+        }
+
+        changed_topics += 1;
+        if changed_topics == MAX_TOPICS_AT_ONCE {
+            soft.next_backup_check = now.monotonic;
+            return;
+        }
+    }
+    // Changes are checked again, because their records may not be committed.
+    soft.backup_checked = (changed_topics == 0).then(|| Box::new(before));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use internal_records::{MetadataRecord, TopicRecord};
+    use types::{ErrorCode, Uuid};
+
+    use super::super::config_rules::{ConfigRules, EffectiveConfig};
+    use super::*;
+    use crate::Refusal;
+
+    /// Has the setting on, and rejects and counts every change.
+    #[derive(Default)]
+    struct Rejecting(AtomicUsize);
+
+    impl ConfigRules for Rejecting {
+        fn check(&self, _: &ConfigResource, _: &Configs) -> Result<(), Refusal> {
+            self.0.fetch_add(1, Ordering::Relaxed);
+            Err(Refusal::new(ErrorCode::InvalidConfig, "a conflict"))
+        }
+
+        fn has_backup(&self) -> bool {
+            true
+        }
+
+        fn is_list(&self, _: ResourceType, _: &str) -> bool {
+            false
+        }
+
+        fn default_value(&self, _: ResourceType, name: &str) -> Option<Str> {
+            (name == all_topics::KEY).then(|| Str::from_static("true"))
+        }
+
+        fn effective_topic_configs(&self, _: &Configs, _: &ClusterImage) -> Vec<EffectiveConfig> {
+            Vec::new()
+        }
+    }
+
+    #[test]
+    fn topics_are_checked_again_only_after_a_change() {
+        let rules = Arc::new(Rejecting::default());
+        let options = ControllerOptions { configs: rules.clone(), ..ControllerOptions::default() };
+        let mut image = ClusterImage::default();
+        let mut soft = Soft::default();
+        let mut now = Now::default();
+
+        for (number, name, expected_checks) in [(1, "orders", 1), (2, "later", 3)] {
+            let topic_id = Uuid::from_random([number; 16]);
+            let record = TopicRecord { name: name.into(), topic_id, ..Default::default() };
+            image.apply(&MetadataRecord::Topic(record)).unwrap();
+            for _ in 0..3 {
+                now.monotonic += CHECK_INTERVAL;
+                let mut draft = Draft::new(&image, &options, Vec::new());
+                add_existing_topics(&mut draft, &mut soft, now);
+                assert!(draft.into_records().is_empty());
+                assert_eq!(rules.0.load(Ordering::Relaxed), expected_checks);
+            }
+        }
+    }
+}

@@ -1,0 +1,511 @@
+//! Elects the replica with the best log when no live ISR member is left (unclean recovery in KIP-966).
+//!
+//! The metadata alone cannot tell what a power failure or an operator has left on the disks. So the partition stays
+//! without a leader, which freezes its logs, and each replica reports its last epoch and end offset with its broker's
+//! heartbeats. The highest epoch wins, then the longest log. The reports decide how long the election waits:
+//!
+//! | An eligible replica reports | The election waits for |
+//! |---|---|
+//! | [`Completeness::Complete`] | no other replica |
+//! | [`Completeness::Intact`] | the replicas on unfenced brokers, and a second one of three if writes need two or its machine has restarted |
+//! | neither | every replica that could hold more |
+//!
+//! Without a complete or intact replica, an operator must decide in three cases. Every replica that was given all
+//! committed records (`image/holders.rs`) has a new disk or is unregistered. Or `min.insync.replicas` replicas have new
+//! disks, among them the last leader. Or two logs diverge, and either may be the committed one.
+//!
+//! These waits use the `min.insync.replicas` that applied when the partition lost its leader, not the present one.
+//!
+//! A winner that is not eligible is elected cleanly if its log continues that of an eligible replica, and neither can
+//! have lost records. After a power failure, the best log may lack what all replicas had only in their page caches, so
+//! that election is unclean.
+//!
+//! A log that lacks segments leads by itself only if it lacks just its first ones, and has all that any other replica
+//! has.
+//!
+//! A broker that reports says so in its registration. Kafka's rules apply to a partition with a replica on any other.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use state_machine::SharedMap;
+use types::{LeaderEpoch, NO_EPOCH, NO_NODE, NodeId, Offset, Str, Uuid};
+
+use super::draft::Draft;
+use super::elections::{Candidates, Elected, Election, elect_where_leaderless};
+use super::rebuilt::awaits_first_leader;
+use super::soft::Soft;
+use crate::image::{Broker, ClusterImage, FeatureRange, Partition};
+
+/// The feature with which a broker registers that it reports its logs. It is never finalized, and Kafka's controller
+/// accepts any feature whose range includes 0.
+const FEATURE: &str = "vltava.log.reports";
+
+/// What a replica knows about the records that it held when it was last in the ISR.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Completeness {
+    /// The log is corrupt or its disk has failed. Its end offset is 0 if it is unknown.
+    Unreadable,
+    /// It may have lost some.
+    Doubtful,
+    /// Its process was killed, and the files pass their checks.
+    Intact,
+    /// Its process has run ever since, or was shut down cleanly.
+    Complete,
+    /// It is being fetched again, and the corrupt log that it replaces may hold more.
+    Partial,
+    /// As `Intact`, but its broker has just started. It counts as `Doubtful` until all replicas have reported logs that
+    /// pass their checks.
+    JustStarted,
+}
+
+impl Completeness {
+    /// Is there no sign that the log has lost records?
+    fn passes_checks(self) -> bool {
+        matches!(self, Completeness::Intact | Completeness::Complete | Completeness::JustStarted)
+    }
+
+    /// Can an election rely on the log without the other replicas?
+    fn is_trusted(self) -> bool {
+        matches!(self, Completeness::Intact | Completeness::Complete)
+    }
+}
+
+/// Which segments an incomplete log lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Missing {
+    /// Only those before its start offset.
+    Start,
+    /// Some between two others.
+    Middle,
+}
+
+/// The log of one replica of a partition without a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReportedLog {
+    /// The partition's leader epoch. The log does not change in it.
+    pub leader_epoch: LeaderEpoch,
+    /// The leader epoch of the last batch, or -1.
+    pub last_epoch: LeaderEpoch,
+    /// The offset at which that epoch starts. It may be -1 if it is below the high watermark.
+    pub last_epoch_start: Offset,
+    /// The high watermark that the replica knows.
+    pub high_watermark: Offset,
+    /// The log start offset.
+    pub start_offset: Offset,
+    /// The log end offset.
+    pub end_offset: Offset,
+    /// Whether it has lost records.
+    pub completeness: Completeness,
+}
+
+/// A broker's replicas that have no leader. Each report replaces the one before.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogReport {
+    /// The logs, by topic id and partition.
+    pub logs: BTreeMap<(Uuid, i32), ReportedLog>,
+    /// The logs that start where DeleteRecords moved their start, with the highest leader epoch that it deleted.
+    pub deletions: BTreeMap<(Uuid, i32), LeaderEpoch>,
+    /// The unreadable logs that lack segments, and that the broker serves as they are if they are elected.
+    pub incomplete: BTreeMap<(Uuid, i32), Missing>,
+    /// Fenced brokers, with their epochs, whose committed records this broker has fsynced.
+    pub covered: Vec<(NodeId, i64)>,
+    /// The machine has restarted since the intact logs were written, so they may be a restored block snapshot.
+    pub has_rebooted: bool,
+}
+
+impl LogReport {
+    /// The entry for the registration of a broker that sends reports.
+    pub fn feature() -> FeatureRange {
+        FeatureRange { name: Str::from_static(FEATURE), minimum: 0, maximum: 1 }
+    }
+}
+
+/// The latest report of each broker, with the broker's epoch.
+pub(super) type Reports = SharedMap<NodeId, (i64, Arc<LogReport>)>;
+
+/// Do elections among these replicas compare their logs?
+pub(super) fn are_compared(image: &ClusterImage, replicas: &[NodeId]) -> bool {
+    let reports = |id: &NodeId| image.broker(*id).is_none_or(|it| it.features.iter().any(|it| it.name == FEATURE));
+    replicas.len() > 1 && replicas.iter().all(reports) && !types::canary::planted("elects-without-comparing")
+}
+
+/// Stores the report of a heartbeat, and holds the elections that it completes.
+pub(super) fn receive(draft: &mut Draft<'_>, soft: &mut Soft, broker: NodeId, epoch: i64, mut report: LogReport) {
+    if draft.broker_with_epoch(broker, epoch).is_err() {
+        return;
+    }
+    report.logs.retain(|(topic_id, number), _| {
+        let partition = draft.image().topic_by_id(*topic_id).and_then(|topic| topic.partitions.get(number));
+        partition.is_some_and(|it| !it.has_leader() && it.replicas.contains(&broker))
+    });
+    report.deletions.retain(|key, _| report.logs.contains_key(key));
+    report.incomplete.retain(|key, _| report.logs.contains_key(key));
+    let concerned: Vec<_> = report.logs.keys().copied().collect();
+    soft.reports.insert(broker, (epoch, Arc::new(report)));
+    draft.reports = soft.reports.clone();
+    elect_where_leaderless(draft, &concerned);
+}
+
+/// A replica whose current log is known.
+struct Known<'c> {
+    id: NodeId,
+    log: ReportedLog,
+    covered: &'c [(NodeId, i64)],
+    has_rebooted: bool,
+    is_eligible: bool,
+    /// See [`LogReport::deletions`].
+    deleted_epoch: Option<LeaderEpoch>,
+    is_last_leader: bool,
+    /// The broker no longer has the directory of this replica. Its disk may only be unmounted.
+    lacks_directory: bool,
+}
+
+impl Known<'_> {
+    fn position(&self) -> (LeaderEpoch, Offset) {
+        (self.log.last_epoch, self.log.end_offset)
+    }
+
+    /// Is this log's later epoch an abandoned branch? A leader can commit records of an earlier epoch without writing
+    /// in its own, so the last epoch alone does not show which log is newer.
+    fn is_superseded_by(&self, other: &Known<'_>) -> bool {
+        let (own, theirs) = (&self.log, &other.log);
+        // Checkpointed high watermarks lag, and the last leader may have committed all of its log.
+        let committed = if other.is_last_leader { theirs.end_offset } else { theirs.high_watermark };
+        let lacks_committed = (own.high_watermark..committed).contains(&own.last_epoch_start);
+        let is_overruled =
+            other.has_committed_records() && !self.is_eligible && own.high_watermark <= theirs.end_offset;
+        own.last_epoch > theirs.last_epoch && theirs.last_epoch != NO_EPOCH && (lacks_committed || is_overruled)
+    }
+
+    /// Does `other` have records of an earlier epoch where this log has a later one that may be uncommitted?
+    fn is_disputed_by(&self, other: &Known<'_>) -> bool {
+        let (own, theirs) = (&self.log, &other.log);
+        // Only a leader between that epoch and the current one can have committed the other records.
+        (theirs.last_epoch.saturating_add(1)..own.leader_epoch - 1).contains(&own.last_epoch)
+            && theirs.last_epoch != NO_EPOCH
+            && (own.high_watermark..theirs.end_offset).contains(&own.last_epoch_start)
+    }
+
+    /// Does this log add nothing to `other` but records that were deleted? As the leader it would serve them again.
+    fn has_missed_deletion_of(&self, other: &Known<'_>) -> bool {
+        let (own, theirs) = (&self.log, &other.log);
+        let is_prefix = own.last_epoch == theirs.last_epoch && own.end_offset <= theirs.end_offset;
+        let is_deleted = |epoch: LeaderEpoch| own.last_epoch <= epoch && own.end_offset <= theirs.start_offset;
+        !self.is_eligible
+            && own.start_offset < theirs.start_offset
+            && other.deleted_epoch.is_some_and(|epoch| is_prefix || is_deleted(epoch))
+    }
+
+    /// Does this log have every record of `other`? It must have no hole.
+    fn includes(&self, other: &Known<'_>) -> bool {
+        let (own, theirs) = (&self.log, &other.log);
+        let is_empty = theirs.start_offset >= theirs.end_offset;
+        (is_empty || own.start_offset <= theirs.start_offset)
+            && own.end_offset >= theirs.end_offset
+            && (is_empty || own.last_epoch >= theirs.last_epoch)
+            && !self.is_disputed_by(other)
+            && !self.is_superseded_by(other)
+    }
+
+    /// Is this log that of `other` with further records? Logs with the same last epoch agree up to the shorter end.
+    fn continues(&self, other: &Known<'_>) -> bool {
+        let has_missed_deletion = other.deleted_epoch.is_some() && self.log.start_offset < other.log.start_offset;
+        self.log.last_epoch == other.log.last_epoch
+            && self.log.end_offset >= other.log.end_offset
+            && !has_missed_deletion
+    }
+
+    fn has_committed_records(&self) -> bool {
+        self.is_eligible && self.log.completeness.is_trusted()
+    }
+}
+
+/// Is this log in the directory that the metadata names, and is its end known?
+fn is_original(log: &ReportedLog, broker: &Broker, partition: &Partition) -> bool {
+    let has_records = log.end_offset > 0;
+    match partition.directory_of(broker.id) {
+        // A lost log no longer names its directory, so only its emptiness shows that the disk was replaced.
+        Some(Uuid::DIRECTORY_LOST) => has_records,
+        Some(directory) if !broker.has_online_directory(directory) => false,
+        _ => has_records || log.completeness != Completeness::Unreadable,
+    }
+}
+
+/// The replicas of one partition. An unregistered broker is not expected to return, so it is not among them.
+pub(super) struct Comparison<'c> {
+    candidates: &'c Candidates<'c>,
+    known: Vec<Known<'c>>,
+    /// The unreadable logs that can be elected without the segments that they lack.
+    incomplete: Vec<(Known<'c>, Missing)>,
+    /// Brokers that have not reported, or cannot read their logs.
+    unknown: Vec<&'c Broker>,
+    /// An unfenced broker has not reported yet.
+    is_report_due: bool,
+    /// The highest high watermark of the logs that cannot be read.
+    unreadable_committed: Offset,
+    /// The replicas that have reported the log which the metadata knows, and not one on a new disk.
+    original: Vec<NodeId>,
+    /// The `min.insync.replicas` of the last leader.
+    min_in_sync: usize,
+}
+
+impl<'c> Comparison<'c> {
+    pub fn new(
+        candidates: &'c Candidates<'c>,
+        reports: &'c Reports,
+        key: (Uuid, i32),
+        min_in_sync: usize,
+        election: Election,
+    ) -> Comparison<'c> {
+        let mut comparison = Comparison {
+            candidates,
+            known: Vec::new(),
+            incomplete: Vec::new(),
+            unknown: Vec::new(),
+            is_report_due: false,
+            unreadable_committed: 0,
+            original: Vec::new(),
+            min_in_sync,
+        };
+        let partition = candidates.partition;
+        let is_unclean = matches!(election, Election::Unclean | Election::Forced);
+        let mut unreadable = Vec::new();
+        for broker in candidates.replicas.iter().filter_map(|id| candidates.image.broker(*id)) {
+            // A broker that departs in this change may be registering a new process.
+            let report = reports.get(&broker.id).filter(|(epoch, _)| {
+                *epoch == broker.epoch && !partition.has_leader() && !candidates.never.contains(&Some(broker.id))
+            });
+            let reported = report.and_then(|(_, report)| Some((*report.logs.get(&key)?, &**report)));
+            let reported = reported.filter(|(log, _)| log.leader_epoch == partition.leader_epoch);
+            if reported.is_some_and(|(log, _)| is_original(&log, broker, partition)) {
+                comparison.original.push(broker.id);
+            }
+            match reported {
+                Some((log, _)) if log.completeness == Completeness::Partial && !is_unclean => {
+                    comparison.unknown.push(broker)
+                }
+                Some((log, report)) if log.completeness != Completeness::Unreadable => {
+                    let is_eligible = comparison.is_eligible(broker.id);
+                    let is_last_leader = partition.last_known_elr == [broker.id] || partition.isr == [broker.id];
+                    let is_absent = |id| id != Uuid::DIRECTORY_LOST && !broker.has_online_directory(id);
+                    let lacks_directory =
+                        log.end_offset == 0 && partition.directory_of(broker.id).is_some_and(is_absent);
+                    comparison.known.push(Known {
+                        deleted_epoch: report.deletions.get(&key).copied(),
+                        id: broker.id,
+                        log,
+                        covered: &report.covered,
+                        has_rebooted: report.has_rebooted,
+                        is_eligible,
+                        is_last_leader,
+                        lacks_directory,
+                    });
+                }
+                Some((log, report)) if log.end_offset > 0 => {
+                    let is_lost = partition.directory_of(broker.id) == Some(Uuid::DIRECTORY_LOST);
+                    if let Some(missing) = report.incomplete.get(&key).filter(|_| is_lost) {
+                        let replica = Known {
+                            id: broker.id,
+                            log,
+                            covered: &[],
+                            has_rebooted: false,
+                            is_eligible: false,
+                            deleted_epoch: None,
+                            is_last_leader: partition.last_known_elr == [broker.id] || partition.isr == [broker.id],
+                            lacks_directory: false,
+                        };
+                        comparison.incomplete.push((replica, *missing));
+                    }
+                    comparison.unreadable_committed = comparison.unreadable_committed.max(log.high_watermark);
+                    unreadable.push((broker, (log.last_epoch, log.end_offset)));
+                }
+                reported => {
+                    comparison.is_report_due |= reported.is_none() && broker.is_active();
+                    comparison.unknown.push(broker);
+                }
+            }
+        }
+        let has_all_logs = comparison.unknown.is_empty() && unreadable.is_empty();
+        if has_all_logs && comparison.known.iter().all(|it| it.log.completeness.passes_checks()) {
+            for it in comparison.known.iter_mut().filter(|it| it.log.completeness == Completeness::JustStarted) {
+                it.log.completeness = Completeness::Intact;
+            }
+        }
+        let furthest = comparison.known.iter().map(Known::position).max();
+        comparison.unknown.extend(unreadable.into_iter().filter(|it| Some(it.1) > furthest).map(|it| &**it.0));
+        comparison
+    }
+
+    fn is_eligible(&self, id: NodeId) -> bool {
+        self.candidates.partition.isr.contains(&id) || self.candidates.eligible.contains(&id)
+    }
+
+    /// Chooses the leader, or none if the election must wait.
+    pub fn elect(&self, election: Election) -> Elected {
+        let can_lead = |it: &Known<'_>| self.candidates.can(it.id);
+        let is_complete = |it: &Known<'_>| it.is_eligible && it.log.completeness == Completeness::Complete;
+        let accepts_loss = election == Election::Forced || election == Election::Unclean && !self.is_report_due;
+        let winner = self.best(&|it| can_lead(it) && is_complete(it)).or_else(|| {
+            self.best(&|_| true).filter(|best| can_lead(best) && !self.must_wait() && !self.needs_operator(best))
+        });
+        let last_resort = || self.best(&can_lead).filter(|_| accepts_loss);
+        let winner = winner
+            .or_else(|| self.incomplete_with_all_records())
+            .or_else(|| self.best_incomplete().filter(|_| election == Election::Forced))
+            .or_else(last_resort);
+        winner.map_or(Elected { leader: NO_NODE, unclean: false }, |it| Elected {
+            leader: it.id,
+            unclean: !it.is_eligible && !self.continues_eligible_log(it),
+        })
+    }
+
+    /// Does this replica have all committed records, because it has all records of an intact eligible replica?
+    fn continues_eligible_log(&self, winner: &Known<'_>) -> bool {
+        // An eligible log that ends below any high watermark is an old snapshot, although it passes its checks.
+        let committed = self.known.iter().map(|it| it.log.high_watermark).fold(self.unreadable_committed, Ord::max);
+        let is_whole =
+            |it: &&Known<'_>| it.is_eligible && it.log.completeness.passes_checks() && it.log.end_offset >= committed;
+        winner.log.completeness.passes_checks()
+            && !self.must_wait()
+            && self.known.iter().filter(is_whole).any(|it| winner.continues(it))
+    }
+
+    /// Does this replica lack segments?
+    pub fn is_incomplete(&self, id: NodeId) -> bool {
+        self.incomplete.iter().any(|(it, _)| it.id == id)
+    }
+
+    /// The known logs and the incomplete ones.
+    fn all(&self) -> impl Iterator<Item = &Known<'c>> {
+        self.known.iter().chain(self.incomplete.iter().map(|(it, _)| it))
+    }
+
+    /// A log without its first segments that has all records that any replica has left.
+    fn incomplete_with_all_records(&self) -> Option<&Known<'c>> {
+        let registered = self.candidates.replicas.iter().filter(|id| self.candidates.image.broker(**id).is_some());
+        if self.all().count() < registered.count()
+            || self.known.iter().any(|it| it.lacks_directory)
+            || self.lacks_all_holders()
+        {
+            return None;
+        }
+        let candidates = self.incomplete.iter().filter(|(_, missing)| *missing == Missing::Start);
+        candidates.map(|(it, _)| it).find(|it| {
+            // A whole log that is as long starts later only because of retention or a deletion.
+            let is_needed = self.known.iter().all(|whole| whole.position() < it.position());
+            is_needed && self.candidates.image.is_active(it.id) && self.all().all(|other| it.includes(other))
+        })
+    }
+
+    /// The incomplete log for an operator's election, if it ends after the whole ones that can lead.
+    fn best_incomplete(&self) -> Option<&Known<'c>> {
+        let whole = self.best(&|it| self.candidates.can(it.id)).filter(|it| it.log.end_offset > 0);
+        // A hole would hide records that the whole log has.
+        let is_better = |it: &Known<'_>, missing: Missing| {
+            whole.is_none_or(|whole| missing == Missing::Start && it.position() > whole.position())
+        };
+        let candidates = self
+            .incomplete
+            .iter()
+            .rev()
+            .filter(|(it, missing)| self.candidates.image.is_active(it.id) && is_better(it, *missing));
+        let best = candidates.max_by_key(|(it, missing)| {
+            let is_superseded = self.all().any(|other| it.is_superseded_by(other));
+            (!is_superseded, it.position(), *missing == Missing::Start, Reverse(it.log.start_offset))
+        });
+        best.map(|(it, _)| it)
+    }
+
+    /// Could a replica whose log is unknown hold committed records that the known ones lack?
+    fn must_wait(&self) -> bool {
+        let is_covered = |broker: &&Broker| {
+            let covers = |it: &Known<'_>| it.covered.contains(&(broker.id, broker.epoch));
+            // A replica that was itself down when another covered the broker knows nothing newer, unless it has led.
+            let was_down = |it: &Known<'_>| {
+                let has_outlived =
+                    |other: &Known<'_>| covers(other) && other.covered.iter().any(|(id, _)| *id == it.id);
+                !it.is_eligible && !it.is_last_leader && self.known.iter().any(has_outlived)
+            };
+            // A broker that registers in this change has just lost its eligibility, and is about to report.
+            let is_absent = broker.fenced && !self.candidates.never.contains(&Some(broker.id));
+            // The others must agree, because one that was down has not seen whether the broker returned meanwhile.
+            is_absent && !self.is_eligible(broker.id) && self.known.iter().all(|it| covers(it) || was_down(it))
+        };
+        let has_unreadable = self.unknown.iter().any(|broker| broker.is_active());
+        // One log waits for a second if it could not accept writes alone, or if its disk may have been restored.
+        let needs_second = |it: &Known<'_>| self.min_in_sync > 1 || it.has_rebooted;
+        let is_alone = matches!(&self.known[..], [it] if needs_second(it)) && self.candidates.replicas.len() > 2;
+        let is_known = self.known.iter().any(Known::has_committed_records)
+            && (!has_unreadable || self.is_confirmed())
+            && !is_alone;
+        self.is_report_due || !is_known && !self.unknown.iter().all(is_covered)
+    }
+
+    /// A snapshot of a disk can pass for intact. So against an unreadable log, an eligible one must reach that log's
+    /// high watermark, and a second one must be intact and no longer.
+    fn is_confirmed(&self) -> bool {
+        let is_doubtful =
+            |it: &Known<'_>| matches!(it.log.completeness, Completeness::Doubtful | Completeness::JustStarted);
+        let trusted = || self.known.iter().filter(|it| !is_doubtful(it));
+        let is_confirmed = |it: &Known<'_>| {
+            it.has_committed_records()
+                && it.log.end_offset >= self.unreadable_committed
+                && trusted().any(|other| other.id != it.id && other.position() <= it.position())
+        };
+        self.known.iter().any(is_confirmed)
+    }
+
+    /// Could electing `best` lose committed records although all replicas have reported?
+    fn needs_operator(&self, best: &Known<'_>) -> bool {
+        let replaced = || self.known.iter().filter(|it| it.lacks_directory);
+        // After a power failure, the last leader's old disk may have flushed what the other holders have lost.
+        let lacks_newest_copies = replaced().count() >= self.min_in_sync && replaced().any(|it| it.is_last_leader);
+        let lacks_all_copies = self.lacks_all_holders() || lacks_newest_copies;
+        let confirms = |it: &Known<'_>| {
+            it.log.last_epoch == best.log.last_epoch
+                && (it.is_last_leader || it.log.high_watermark > best.log.last_epoch_start)
+        };
+        let is_disputed = self.known.iter().any(|it| best.is_disputed_by(it)) && !self.known.iter().any(confirms);
+        (lacks_all_copies || is_disputed) && !self.known.iter().any(Known::has_committed_records)
+    }
+
+    /// Are the logs of all replicas absent that were given every committed record? The present `min.insync.replicas`
+    /// cannot tell, because the records may have been committed under another value or with other replicas.
+    fn lacks_all_holders(&self) -> bool {
+        let partition = self.candidates.partition;
+        let are_known = partition.holders().next().is_some() && !awaits_first_leader(partition);
+        are_known
+            && !partition.holders().any(|id| self.original.contains(&id))
+            && !types::canary::planted("election-forgets-holders")
+    }
+
+    /// Among equal logs, the first replica of the assignment wins.
+    fn best(&self, is_wanted: &dyn Fn(&Known<'_>) -> bool) -> Option<&Known<'c>> {
+        // A log that restarted at its leader's log start offset has no epoch. A log that ends before it is older.
+        let without_epoch = self.known.iter().filter(|it| it.log.last_epoch == NO_EPOCH);
+        let min_end = without_epoch.map(|it| it.log.end_offset).max().unwrap_or(0);
+        self.known.iter().rev().filter(|it| is_wanted(it)).max_by_key(|it| {
+            let preference = (self.candidates.can(it.id), it.has_committed_records(), Reverse(it.log.start_offset));
+            let is_superseded = self.known.iter().any(|other| it.is_superseded_by(other));
+            let is_outdated =
+                self.known.iter().any(|other| it.has_missed_deletion_of(other) && self.candidates.can(other.id));
+            (it.log.end_offset >= min_end, !is_superseded, !is_outdated, it.position(), preference)
+        })
+    }
+
+    /// Does this replica certainly have all committed records? An intact one may be a snapshot of an older state.
+    pub fn is_complete(&self, id: NodeId) -> bool {
+        self.known.iter().any(|it| it.id == id && it.is_eligible && it.log.completeness == Completeness::Complete)
+    }
+
+    /// The replicas that cannot stay eligible beside this leader, because what they lack may have been committed.
+    pub fn behind(&self, leader: NodeId) -> Vec<NodeId> {
+        let Some(leader) = self.known.iter().find(|it| it.id == leader) else { return Vec::new() };
+        let uncertain = self.known.iter().filter(|it| it.log.completeness != Completeness::Complete);
+        uncertain.filter(|it| it.position() < leader.position()).map(|it| it.id).collect()
+    }
+}

@@ -1,0 +1,204 @@
+//! Chooses the next leader of a partition.
+//!
+//! A replica *can* lead if its broker is registered, unfenced, not shutting down, and has the replica's directory
+//! online. It *may* lead if it is in the ISR or, when the ISR is empty, among the eligible leader replicas. Then no
+//! acknowledged record is lost. The order of preference:
+//!
+//! | election  | 1st | then | then | at last |
+//! |-----------|-----|------|------|---------|
+//! | preferred | the first replica | the current leader | the first that can and may | the last known leader |
+//! | online    | the current leader | the first that can and may | | the last known leader |
+//! | unclean   | the current leader | the first that can and may | the last known leader | the first that can |
+//!
+//! The last known leader and the first replica that merely can lead are *unclean* choices: records may be lost, the ISR
+//! shrinks to the leader, and the leader is marked as recovering. The last known leader is considered only if eligible
+//! replicas are enabled, both sets are empty, and exactly one is known.
+//!
+//! Unclean choices wait while a broker that only a hint has fenced could do better (`hints.rs`).
+//!
+//! Where all replicas report their logs, `best_log.rs` replaces every choice outside the live ISR.
+
+use state_machine::Now;
+use types::{NO_NODE, NodeId};
+
+use super::best_log::are_compared;
+use super::draft::Draft;
+use super::soft::Soft;
+use crate::image::{ClusterImage, Partition};
+
+/// The maximum number of partitions that one periodic pass changes. The next pass handles the rest.
+pub(super) const MAX_ELECTIONS_PER_PASS: usize = 1_000;
+
+/// Which replicas an election considers, and in which order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Election {
+    /// The first replica if it can, otherwise as `Online`.
+    Preferred,
+    /// Keep the leader, otherwise the first that can and may.
+    Online,
+    /// As `Online`, otherwise the first that can.
+    Unclean,
+    /// An unclean election that an operator has requested. It waits for no replica.
+    Forced,
+}
+
+/// The replicas from which a leader is chosen.
+pub(super) struct Candidates<'e> {
+    pub image: &'e ClusterImage,
+    pub partition: &'e Partition,
+    pub replicas: &'e [NodeId],
+    pub unreachable: &'e [NodeId],
+    pub isr: &'e [NodeId],
+    pub eligible: &'e [NodeId],
+    pub never: [Option<NodeId>; 2],
+    pub may_elect_last_known_leader: bool,
+}
+
+/// The chosen leader, or -1 for none, and whether its election may lose records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Elected {
+    pub leader: NodeId,
+    pub unclean: bool,
+}
+
+impl Candidates<'_> {
+    pub fn can(&self, replica: NodeId) -> bool {
+        if self.never.contains(&Some(replica)) {
+            return false;
+        }
+        let Some(broker) = self.image.broker(replica) else { return false };
+        // A replica that the partition does not have yet is in no lost directory.
+        let online = self.partition.directory_of(replica).is_none_or(|dir| broker.has_online_directory(dir));
+        broker.is_active() && online
+    }
+
+    fn is_clean_candidate(&self, replica: NodeId) -> bool {
+        self.isr.contains(&replica) || (self.isr.is_empty() && self.eligible.contains(&replica))
+    }
+
+    fn is_electable(&self, replica: &NodeId) -> bool {
+        self.is_clean_candidate(*replica) && self.can(*replica)
+    }
+
+    fn last_known_leader(&self) -> Option<NodeId> {
+        match self.partition.last_known_elr[..] {
+            [leader] if self.may_elect_last_known_leader && self.isr.is_empty() && self.eligible.is_empty() => {
+                self.can(leader).then_some(leader)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Chooses a leader by the table above.
+pub(super) fn elect(election: Election, candidates: &Candidates<'_>) -> Elected {
+    let preferred = match election {
+        Election::Preferred => candidates.replicas.first(),
+        Election::Online | Election::Unclean | Election::Forced => None,
+    };
+    let clean = preferred.into_iter().chain(std::iter::once(&candidates.partition.leader)).chain(candidates.replicas);
+    let clean = clean.copied().filter(|replica| candidates.is_electable(replica));
+    if let Some(leader) = clean.min_by_key(|replica| candidates.unreachable.contains(replica)) {
+        return Elected { leader, unclean: false };
+    }
+    let last_resort = || candidates.replicas.iter().copied().find(|replica| candidates.can(*replica));
+    let unclean = candidates
+        .last_known_leader()
+        .or_else(|| matches!(election, Election::Unclean | Election::Forced).then(last_resort).flatten());
+    match unclean {
+        Some(leader) => Elected { leader, unclean: true },
+        None => Elected { leader: NO_NODE, unclean: false },
+    }
+}
+
+/// How the broker that is being removed from its partitions has left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Departure {
+    /// It keeps all its records.
+    Clean,
+    /// It did not shut down cleanly, but its files pass their checks. That counts only where logs are compared.
+    Intact,
+    /// It may have lost records that were not flushed to disk.
+    Unclean,
+}
+
+/// Removes a broker from every ISR, and from the eligible replicas if it may have lost data. Elects new leaders for the
+/// partitions that it led.
+pub(super) fn remove_from_isrs(draft: &mut Draft<'_>, broker: NodeId, departure: Departure) {
+    let unclean = departure != Departure::Clean;
+    let concerned = draft.partitions_where(|partition| {
+        partition.isr.contains(&broker) || (unclean && partition.eligible_leader_replicas.contains(&broker))
+    });
+    remove_from_partitions(draft, broker, departure, &concerned);
+}
+
+/// The same for the partitions named.
+pub(super) fn remove_from_partitions(
+    draft: &mut Draft<'_>,
+    broker: NodeId,
+    departure: Departure,
+    concerned: &[(types::Uuid, i32)],
+) {
+    for (topic_id, number) in concerned {
+        let Some(topic) = draft.image().topic_by_id(*topic_id).cloned() else { continue };
+        let Some(partition) = topic.partitions.get(number) else { continue };
+        let mut change = draft.change(&topic, *number, partition);
+        change.isr.retain(|replica| *replica != broker);
+        change.never = Some(broker);
+        let is_compared = || are_compared(draft.image(), &partition.replicas);
+        let is_trusted = departure == Departure::Clean || departure == Departure::Intact && is_compared();
+        change.unclean_shutdown = (!is_trusted).then_some(broker);
+        // If the brokers failed together, all of them are complete. A smaller ISR would leave only the last eligible.
+        let are_silent = change.isr.iter().all(|id| draft.silent.contains(id));
+        if are_silent && draft.keeps_eligible_replicas() && is_compared() {
+            change.isr.clear();
+        }
+        let record = change.into_record();
+        draft.push_partition_change(record);
+    }
+}
+
+/// Elects leaders for the partitions that have none, after a broker has become available.
+pub(super) fn elect_for_leaderless_partitions(draft: &mut Draft<'_>) {
+    let leaderless = draft.partitions_where(|partition| !partition.has_leader());
+    elect_where_leaderless(draft, &leaderless);
+}
+
+/// The same among the partitions named.
+pub(super) fn elect_where_leaderless(draft: &mut Draft<'_>, concerned: &[(types::Uuid, i32)]) {
+    for (topic_id, number) in concerned {
+        let Some(topic) = draft.image().topic_by_id(*topic_id).cloned() else { continue };
+        let Some(partition) = topic.partitions.get(number).filter(|partition| !partition.has_leader()) else {
+            continue;
+        };
+        let record = draft.change(&topic, *number, partition).into_record();
+        draft.push_partition_change(record);
+    }
+}
+
+/// The periodic elections: first unclean ones for leaderless partitions that allow them, then preferred ones.
+pub(super) fn run_periodic_elections(draft: &mut Draft<'_>, soft: &mut Soft, now: Now) {
+    let interval = draft.options().election_interval_ms;
+    if !soft.elections_due(now, interval) {
+        return;
+    }
+    elect_for_leaderless_partitions(draft);
+    if !draft.options().leader_rebalance {
+        return;
+    }
+    let unbalanced =
+        |partition: &Partition| partition.has_leader() && Some(partition.leader) != partition.preferred_leader();
+    let mut elected = 0;
+    for (topic_id, number) in draft.partitions_where(unbalanced) {
+        if elected == MAX_ELECTIONS_PER_PASS {
+            soft.reschedule_elections(now);
+            return;
+        }
+        let Some(topic) = draft.image().topic_by_id(topic_id).cloned() else { continue };
+        let Some(partition) = topic.partitions.get(&number) else { continue };
+        let mut change = draft.change(&topic, number, partition);
+        change.election = Election::Preferred;
+        let record = change.into_record();
+        elected += usize::from(draft.push_partition_change(record));
+    }
+}

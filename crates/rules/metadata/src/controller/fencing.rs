@@ -1,0 +1,42 @@
+//! Fencing: a broker whose session has expired loses its leaderships and leaves the ISRs until it returns.
+//!
+//! The controller fences stale brokers one at a time, starting with the one that has been silent longest, so that each
+//! decision sees the effect of the previous one. `hints.rs` fences a broker before its session expires.
+
+use internal_records::{BrokerRegistrationChangeRecord, MetadataRecord};
+use state_machine::Now;
+use types::NodeId;
+
+use super::broker_heartbeat::change_of;
+use super::draft::Draft;
+use super::elections::{Departure, remove_from_isrs};
+use super::soft::Soft;
+
+/// A hint that a broker is down before its session expires. It may be false, and never causes an unclean election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FenceBroker {
+    /// Its node id.
+    pub broker_id: NodeId,
+    /// The incarnation that seems to be down.
+    pub broker_epoch: i64,
+}
+
+/// Fences the broker that has been silent longest, if its session has expired.
+pub(super) fn fence_one_stale_broker(draft: &mut Draft<'_>, soft: &mut Soft, now: Now) {
+    if let Some(stale) = soft.stale_broker(draft.image(), draft.options(), now) {
+        draft.silent = soft.silent_brokers(draft.options(), now);
+        fence(draft, stale);
+        soft.forget(stale);
+    }
+}
+
+/// Removes a registered broker from its leaderships and ISRs, and marks it as fenced.
+pub(super) fn fence(draft: &mut Draft<'_>, broker: NodeId) {
+    let Some(registered) = draft.image().broker(broker).cloned() else { return };
+    remove_from_isrs(draft, broker, Departure::Clean);
+    if registered.fenced {
+        return;
+    }
+    let record = BrokerRegistrationChangeRecord { fenced: 1, ..change_of(&registered) };
+    draft.push(MetadataRecord::BrokerRegistrationChange(record));
+}

@@ -1,0 +1,179 @@
+//! Changes of a mirror and its topics. Brokers decide them. The controller applies each as a whole, and only to the
+//! version of the mirror that the broker has seen.
+
+use internal_records::{AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord};
+use types::{ErrorCode, Str, Uuid};
+use wire::MirrorUpdate;
+use wire::mirror_update::Topic;
+
+use super::allocate_producer_ids::leave_common_range;
+use super::alter_configs::{self, check_value};
+use super::create_partitions::{self, MorePartitions};
+use super::create_topics::{self, MAX_PARTITIONS_PER_REQUEST, NewTopic};
+use super::draft::Draft;
+use super::random::Random;
+use crate::Refusal;
+use crate::image::mirror::{ADOPTED_ACL, acls_resource, group_resource, key, settings_resource, topic_resource};
+use crate::image::{ConfigResource, Partition};
+
+pub(super) fn update(draft: &mut Draft<'_>, update: &MirrorUpdate) -> Result<(), Refusal> {
+    let before = draft.mark();
+    let result = apply(draft, update);
+    if result.is_err() || update.validate_only {
+        draft.roll_back(before);
+    }
+    result
+}
+
+fn apply(draft: &mut Draft<'_>, update: &MirrorUpdate) -> Result<(), Refusal> {
+    if draft.image().mirror_version(&update.mirror) != update.expected_version {
+        return Err(outdated());
+    }
+    let (resource, mut random) =
+        (settings_resource(&update.mirror), Random::new(u128::from_be_bytes(update.seed.to_bytes())));
+    set(draft, &resource, key::VERSION, Some(update.new_version.to_string().into()))?;
+    for setting in &update.settings {
+        set(draft, &resource, &setting.name, setting.value.clone())?;
+    }
+    let mut left = MAX_PARTITIONS_PER_REQUEST;
+    for topic in &update.topics {
+        update_topic(draft, topic, &mut left, &mut random)
+            .map_err(|error| Refusal::new(error.code, format!("topic {}: {}", topic.name, error.message)))?;
+    }
+    for group in &update.groups {
+        update_group(draft, &update.mirror, group)?;
+    }
+    update_acls(draft, update, &mut random)?;
+    if update.new_version == 0 {
+        let groups: Vec<Str> = draft.image().mirrored_groups(&update.mirror).map(|(id, _)| id.into()).collect();
+        groups.iter().for_each(|id| clear(draft, &group_resource(&update.mirror, id)));
+        clear(draft, &acls_resource(&update.mirror));
+        clear(draft, &resource);
+        // Apache Kafka may start on this cluster's nodes from now on.
+        leave_common_range(draft, &mut random);
+    }
+    Ok(())
+}
+
+fn outdated() -> Refusal {
+    Refusal::new(ErrorCode::InvalidUpdateVersion, "the mirror was changed at the same time; try again")
+}
+
+fn update_topic(draft: &mut Draft<'_>, topic: &Topic, left: &mut usize, random: &mut Random) -> Result<(), Refusal> {
+    let (name, resource) = (&topic.name, topic_resource(&topic.name));
+    let mirror = topic.entries.iter().find(|it| it.name == key::MIRROR).and_then(|it| it.value.as_ref());
+    let is_taken = mirror.is_some() && draft.image().read_only_topic(name).is_some();
+    if is_taken || draft.image().topic_id(name).unwrap_or(Uuid::ZERO) != topic.topic_id {
+        return Err(outdated());
+    }
+    if mirror.is_some() {
+        clear(draft, &resource);
+    }
+    // The state comes first. A large decision takes several batches, and the topic must not be writable in between.
+    for entry in &topic.entries {
+        set(draft, &resource, &entry.name, entry.value.clone())?;
+    }
+    let configs: Vec<_> = topic.configs.iter().map(|it| (it.name.clone(), it.value.clone())).collect();
+    if let Some(present) = draft.image().topic(name).map(|it| it.partitions.len() as i32) {
+        if !configs.is_empty() {
+            alter_configs::change(draft, &ConfigResource::topic(name), configs)?;
+        }
+        if topic.partition_count > present {
+            let more = MorePartitions { name: name.clone(), count: topic.partition_count, assignments: None };
+            create_partitions::extend(draft, &more, left, random)?;
+        }
+    } else {
+        let (num_partitions, replication_factor) = (topic.partition_count, topic.replication_factor);
+        let new = NewTopic { name: name.clone(), num_partitions, replication_factor, assignments: Vec::new(), configs };
+        create_topics::create_topic(draft, &new, left, random)?;
+    }
+    let Some((local, state)) = draft.image().topic(name).cloned().zip(draft.image().read_only_topic(name)) else {
+        return Ok(());
+    };
+    set(draft, &resource, key::TOPIC_ID, Some(local.id.to_string().into()))?;
+    // A PartitionChangeRecord can only add 1 to the leader epoch.
+    let (leader_epoch, version) = (state.first_local_epoch(), draft.image().metadata_version());
+    for (number, partition) in local.partitions.iter().filter(|(_, it)| it.leader_epoch < leader_epoch) {
+        let partition_epoch = partition.partition_epoch.wrapping_add(1);
+        let raised = Partition { leader_epoch, partition_epoch, ..Partition::clone(partition) };
+        draft.push(MetadataRecord::Partition(raised.to_record(local.id, *number, version)));
+    }
+    Ok(())
+}
+
+/// Changes a group's configs, and what the mirror stores about the group.
+fn update_group(draft: &mut Draft<'_>, mirror: &str, group: &wire::mirror_update::Group) -> Result<(), Refusal> {
+    let (configs, entries): (Vec<_>, Vec<_>) = group.changes.iter().partition(|it| it.is_config);
+    for entry in entries {
+        set(draft, &group_resource(mirror, &group.group_id), &entry.name, entry.value.clone())?;
+    }
+    if configs.is_empty() {
+        return Ok(());
+    }
+    let changes = configs.iter().map(|it| (it.name.clone(), it.value.clone())).collect();
+    alter_configs::change(draft, &ConfigResource::group(group.group_id.clone()), changes)
+}
+
+fn update_acls(draft: &mut Draft<'_>, update: &MirrorUpdate, random: &mut Random) -> Result<(), Refusal> {
+    let resource = acls_resource(&update.mirror);
+    let before = draft.image().clone();
+    for acl in &update.acls {
+        let mut record = AccessControlEntryRecord {
+            resource_type: acl.resource_type,
+            resource_name: acl.resource_name.detached(),
+            pattern_type: acl.pattern_type,
+            principal: acl.principal.detached(),
+            host: acl.host.detached(),
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+            ..Default::default()
+        };
+        if let Some(id) = draft.image().acl_id(&record) {
+            // An update may name an ACL twice. One that the mirror has just created is not adopted.
+            if before.acls().contains_key(&id) {
+                set(draft, &resource, &id.to_string(), Some(ADOPTED_ACL.into()))?;
+            }
+            continue;
+        }
+
+        record.id = super::acls::new_id(draft, random);
+        set(draft, &resource, &record.id.to_string(), Some(Str::EMPTY))?;
+        draft.push(MetadataRecord::AccessControlEntry(record));
+    }
+    for &id in &update.removed_acl_ids {
+        if draft.image().config(&resource, &id.to_string()).is_some() && draft.image().acls().contains_key(&id) {
+            let record = RemoveAccessControlEntryRecord { id, ..Default::default() };
+            draft.push(MetadataRecord::RemoveAccessControlEntry(record));
+        }
+        set(draft, &resource, &id.to_string(), None)?;
+    }
+    Ok(())
+}
+
+fn set(draft: &mut Draft<'_>, resource: &ConfigResource, name: &str, value: Option<Str>) -> Result<(), Refusal> {
+    check_value(name, value.as_deref().unwrap_or(""))?;
+    if draft.image().config(resource, name) != value.as_ref() {
+        draft.push_config(resource, &name.into(), value);
+    }
+    Ok(())
+}
+
+fn clear(draft: &mut Draft<'_>, resource: &ConfigResource) {
+    for name in draft.image().configs_of(resource).cloned().unwrap_or_default().keys() {
+        draft.push_config(resource, name, None);
+    }
+}
+
+/// Removes the state of a deleted topic.
+pub(super) fn forget_topic(draft: &mut Draft<'_>, name: &str) {
+    clear(draft, &topic_resource(name));
+}
+
+/// Rejects a change of a topic that is being mirrored.
+pub(super) fn check_not_mirrored(draft: &Draft<'_>, topic: &str, remedy: &str) -> Result<(), Refusal> {
+    draft.image().read_only_topic(topic).map_or(Ok(()), |state| {
+        let message =
+            format!("Topic '{topic}' is a read-only copy that mirror '{}' maintains: {remedy}.", state.mirror());
+        Err(Refusal::new(ErrorCode::PolicyViolation, message))
+    })
+}

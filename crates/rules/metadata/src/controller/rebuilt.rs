@@ -1,0 +1,67 @@
+//! Elections for partitions whose leaders can rebuild their logs from an object store.
+
+use internal_records::PartitionChangeRecord;
+use types::{LeaderEpoch, Uuid};
+
+use super::draft::Draft;
+use super::elections::Election;
+use crate::image::{Partition, Topic};
+
+/// A restore raises each leader epoch to a multiple of this number, and resets the partition epoch.
+pub const RESTORED_EPOCH_STEP: LeaderEpoch = 1_000;
+
+/// Has the partition its first leader since a restore? That is whichever replica started first. Only a restore makes
+/// the leader epoch exceed the partition epoch.
+fn has_first_leader(partition: &Partition) -> bool {
+    partition.leader_epoch > partition.partition_epoch.max(RESTORED_EPOCH_STEP)
+        && partition.leader_epoch % RESTORED_EPOCH_STEP == 1
+}
+
+/// Has the partition had no leader since a restore? Then no replica has any of its records.
+pub(super) fn awaits_first_leader(partition: &Partition) -> bool {
+    partition.leader_epoch > partition.partition_epoch && partition.leader_epoch % RESTORED_EPOCH_STEP == 0
+}
+
+/// Follows a change of the ISR. Returns true if the preferred replica has replaced the first leader.
+pub(super) fn elect_preferred(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &Partition) -> bool {
+    if !(draft.options().leader_rebalance && has_first_leader(partition)) {
+        return false;
+    }
+    let mut change = draft.change(topic, number, partition);
+    change.election = Election::Preferred;
+    let record = change.into_record().filter(|it| it.leader >= 0);
+    draft.push_partition_change(record)
+}
+
+/// The last resort of an operator's unclean election: a replica whose disk was replaced leads from an empty log.
+pub(super) fn elect_on_new_disk(
+    draft: &Draft<'_>,
+    topic: &Topic,
+    number: i32,
+    partition: &Partition,
+) -> Option<PartitionChangeRecord> {
+    let is_on = |key| draft.topic_config(&topic.name, key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+    // Leaders add the segments in the store to an empty catalog again.
+    if !(is_on("remote.storage.enable") || is_on("diskless.enable") || topic.name.as_str() == "__remote_log_metadata") {
+        return None;
+    }
+    let mut replaced = Vec::new();
+    for (index, (id, directory)) in partition.replicas.iter().zip(&partition.directories).enumerate() {
+        let Some(broker) = draft.image().broker(*id) else { continue };
+        // This replica may have more than the bucket, even if its broker is down.
+        if broker.has_online_directory(*directory) {
+            return None;
+        }
+        let new = broker.log_dirs.iter().min_by_key(|it| broker.cordoned_log_dirs.contains(it));
+        replaced.extend(new.filter(|_| *directory != Uuid::DIRECTORY_LOST).map(|new| (index, *new)));
+    }
+    replaced.into_iter().find_map(|(index, directory)| {
+        let mut moved = partition.clone();
+        moved.directories[index] = directory;
+        let mut change = draft.change(topic, number, &moved);
+        change.election = Election::Forced;
+        let mut record = change.into_record().filter(|it| it.leader >= 0)?;
+        record.directories.get_or_insert(moved.directories);
+        Some(record)
+    })
+}

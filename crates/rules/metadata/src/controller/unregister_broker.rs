@@ -1,0 +1,24 @@
+//! Removes a broker's registration permanently (UnregisterBroker, key 64).
+//!
+//! The broker stays in the replica lists of its partitions until a reassignment moves those replicas.
+
+use internal_records::{MetadataRecord, UnregisterBrokerRecord};
+use types::{ErrorCode, NodeId};
+
+use super::draft::Draft;
+use super::elections::{Departure, remove_from_isrs};
+use super::soft::Soft;
+use crate::Refusal;
+
+pub(super) fn unregister(draft: &mut Draft<'_>, soft: &mut Soft, broker_id: NodeId) -> Result<(), Refusal> {
+    let Some(broker) = draft.image().broker(broker_id).cloned() else {
+        return Err(Refusal::new(ErrorCode::BrokerIdNotRegistered, format!("Broker {broker_id} is not registered.")));
+    };
+    soft.hints.release(draft, broker_id);
+    remove_from_isrs(draft, broker_id, Departure::Unclean);
+    let record = UnregisterBrokerRecord { broker_id, broker_epoch: broker.epoch, ..Default::default() };
+    draft.push(MetadataRecord::UnregisterBroker(record));
+    super::balance::forget_drain(draft, broker_id);
+    soft.forget(broker_id);
+    Ok(())
+}

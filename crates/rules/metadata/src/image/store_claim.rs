@@ -1,0 +1,71 @@
+//! The object store that the cluster uses. It is one ConfigRecord of the resource type UNKNOWN, like the state of
+//! mirrors.
+
+use internal_records::{ConfigRecord, MetadataRecord};
+
+use super::mirror::RESOURCE_TYPE;
+use super::{ClusterImage, ConfigResource};
+
+/// No topic has a colon in its name.
+const RESOURCE: &str = "store:claim";
+const KEY: &str = "claim";
+
+/// Which store the cluster uses, and under which number.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoreClaim {
+    /// The cluster. An earlier release's restore copies the record of another one.
+    pub cluster_id: String,
+    /// Rises with every restore and every `vltava store claim`.
+    pub incarnation: u64,
+    /// `vltava.store.url`.
+    pub url: String,
+    /// The same with an absolute path.
+    pub location: String,
+    /// `vltava.store.endpoint` of the node that made the claim. Other nodes may reach the store by another one.
+    pub endpoint: String,
+    /// The cluster rehearses a restore, and never changes the store.
+    pub is_read_only: bool,
+}
+
+impl StoreClaim {
+    /// The stored text: lines of `key=value`.
+    pub fn encode(&self) -> String {
+        let StoreClaim { cluster_id, incarnation, url, location, endpoint, is_read_only } = self;
+        format!(
+            "cluster.id={cluster_id}\nincarnation={incarnation}\nurl={url}\nlocation={location}\nendpoint={endpoint}\n\
+             read.only={is_read_only}"
+        )
+    }
+
+    /// Reads that text. Unknown lines are ignored.
+    pub fn decode(text: &str) -> Option<StoreClaim> {
+        let value = |key: &str| text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+        Some(StoreClaim {
+            cluster_id: value("cluster.id")?.to_owned(),
+            incarnation: value("incarnation")?.parse().ok()?,
+            url: value("url")?.to_owned(),
+            location: value("location")?.to_owned(),
+            endpoint: value("endpoint")?.to_owned(),
+            is_read_only: value("read.only")? == "true",
+        })
+    }
+
+    /// The record that stores it.
+    pub fn to_record(&self) -> MetadataRecord {
+        MetadataRecord::Config(ConfigRecord {
+            resource_type: RESOURCE_TYPE.0,
+            resource_name: RESOURCE.into(),
+            name: KEY.into(),
+            value: Some(self.encode().into()),
+            ..Default::default()
+        })
+    }
+}
+
+impl ClusterImage {
+    /// The store that the cluster uses. There is none until a broker has used one under a controller that knows this
+    /// record.
+    pub fn store_claim(&self) -> Option<StoreClaim> {
+        StoreClaim::decode(self.config(&ConfigResource { kind: RESOURCE_TYPE, name: RESOURCE.into() }, KEY)?)
+    }
+}

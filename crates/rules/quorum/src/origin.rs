@@ -1,0 +1,185 @@
+//! Detects peers with an unrelated log. Raft assumes that equal offsets and epochs mean equal records. That does not
+//! hold after a node was formatted by mistake, or after a majority has lost records, so replicas compare a `LogSummary`
+//! in every message.
+//!
+//! | A peer's log is unrelated if | Typical cause |
+//! |---|---|
+//! | its origin, the checksum of its first batch, differs | `format --standalone`; a majority with new disks |
+//! | its committed position conflicts with this replica's | the same causes, if the origin is unknown |
+//! | a committed epoch starts with a different batch | a majority that was restored from old copies |
+//!
+//! A message from such a peer changes nothing, not even the epoch. Only committed batches are compared, so a first
+//! batch that is truncated later does not split a new cluster.
+
+use std::collections::BTreeMap;
+
+use state_machine::{Machine, Now};
+use types::{ErrorCode, LeaderEpoch, Offset};
+
+use crate::eligibility::Completeness;
+use crate::io::{Alarm, Input, Output};
+use crate::log_view::{EpochEnd, LogView, RecoveredLog};
+use crate::message::{LogSummary, Request, Response};
+use crate::quorum::Quorum;
+
+/// The maximum number of epoch checksums to keep. The oldest are dropped first.
+const MAX_CHECKSUMS: usize = 64;
+/// The top-level error for a peer with an unrelated log. Only peers that send a summary get it.
+const UNRELATED: ErrorCode = ErrorCode::InconsistentTopicId;
+
+/// The persistent state that describes a replica's log. When it changes, the driver stores it durably before it
+/// executes the outputs of that step.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogIdentity {
+    /// The checksum of the log's first batch, once that is committed.
+    pub origin: Option<u64>,
+    /// Whether the log contains every record that this replica has acknowledged.
+    pub completeness: Completeness,
+}
+
+/// The origin, end and epoch checksums of the committed part of the log.
+#[derive(Debug)]
+pub(crate) struct History {
+    pub(crate) origin: Option<u64>,
+    /// The highest known committed position, including commits before the last restart. It never decreases.
+    pub(crate) committed: EpochEnd,
+    /// The checksum of the first batch of recent committed epochs; `None` if the log no longer has that batch.
+    checksums: BTreeMap<LeaderEpoch, Option<u64>>,
+    /// The epoch in which the leader was found to have an unrelated log.
+    pub(crate) rejected_epoch: Option<LeaderEpoch>,
+}
+
+impl History {
+    pub(crate) fn new(recovered: &RecoveredLog, log: &LogView) -> History {
+        let stored = recovered.committed.iter().copied().filter(|end| log.position_at(end.end_offset) == Some(*end));
+        let snapshot = log.latest_snapshot().map(|id| EpochEnd { epoch: id.epoch, end_offset: id.end_offset });
+        History {
+            origin: recovered.identity.and_then(|it| it.origin).filter(|_| log.end_offset() > 0),
+            committed: stored.chain(snapshot).max().unwrap_or_default(),
+            checksums: BTreeMap::new(),
+            rejected_epoch: None,
+        }
+    }
+
+    fn checksum(&self, epoch: LeaderEpoch) -> Option<u64> {
+        self.checksums.get(&epoch).copied().flatten()
+    }
+}
+
+impl Quorum {
+    /// The summary to send with each request and response.
+    pub fn log_summary(&self) -> LogSummary {
+        LogSummary {
+            node_id: self.options.local.id,
+            origin: self.history.origin,
+            end: self.log.end(),
+            committed: self.history.committed,
+            epoch_checksum: self.history.checksum(self.history.committed.epoch),
+            voters: self.voters().ids().collect(),
+            election_write: self.write_times.own,
+            slow_fsync: None,
+        }
+    }
+
+    /// The value for `RecoveredLog::identity` at the next start.
+    pub fn log_identity(&self) -> LogIdentity {
+        LogIdentity { origin: self.history.origin, completeness: self.eligibility.completeness }
+    }
+
+    /// A value for `RecoveredLog::committed` at the next start. Storing it needs no fsync.
+    pub fn committed_position(&self) -> Option<EpochEnd> {
+        let durable = if self.must_sync() { self.log.synced_end_offset() } else { Offset::MAX };
+        self.log.position_at(self.history.committed.end_offset.min(durable))
+    }
+
+    /// Returns true if the leader of the current epoch was found to have an unrelated log.
+    pub fn rejects_leader(&self) -> bool {
+        self.history.rejected_epoch == Some(self.election.epoch)
+    }
+
+    /// Reads the checksums of newly committed epochs. The driver calls this at startup and for each `Commit`. `read`
+    /// returns the checksum of the batch at an offset, if that batch starts with a LeaderChange record.
+    pub fn read_checksums(&mut self, read: impl Fn(Offset) -> Option<u64>) {
+        let history = &mut self.history;
+        let reads_before_commit = types::canary::planted("origin-before-commit");
+        let committed = if reads_before_commit { self.log.end_offset() } else { history.committed.end_offset };
+        if history.origin.is_none() && committed > 0 && self.log.start_offset() == 0 {
+            history.origin = read(0);
+        }
+
+        for start in self.log.epochs().iter().rev().filter(|it| it.start_offset < committed).take(MAX_CHECKSUMS) {
+            if history.checksums.contains_key(&start.epoch) {
+                break;
+            }
+            history.checksums.insert(start.epoch, read(start.start_offset));
+        }
+
+        while history.checksums.len() > MAX_CHECKSUMS {
+            history.checksums.pop_first();
+        }
+    }
+
+    /// Like `step`, for a request or a response that may have come with its sender's summary.
+    pub fn step_from(&mut self, now: Now, sender: Option<&LogSummary>, input: Input, out: &mut Vec<Output>) {
+        let is_this_cluster =
+            !matches!(&input, Input::Request { request, .. } if !self.is_this_cluster(request.cluster_id()));
+        let Some(sender) = sender.filter(|_| is_this_cluster) else { return self.step(now, input, out) };
+        if self.is_unrelated(sender) || matches!(input, Input::Response { result: Err(UNRELATED), .. }) {
+            let input = self.reject(sender, input, out);
+            return self.step(now, input, out);
+        }
+
+        // An empty replica adopts the sender's origin with its epoch, so that it never spreads the epoch without the
+        // origin.
+        let is_first_contact = self.log.end_offset() == 0 && sender.voters.contains(&sender.node_id);
+        let continues_log = matches!(&input, Input::Response { result: Ok(Response::Fetch(fetch)), .. }
+            if fetch.error.is_none() && fetch.diverging.is_none());
+        if is_first_contact || continues_log {
+            self.history.origin = self.history.origin.or(sender.origin);
+        }
+
+        self.record_summary(sender);
+        self.record_write_time(sender);
+        self.eligibility.sender_voters = Some(sender.voters.clone());
+        self.step(now, input, out);
+        self.eligibility.sender_voters = None;
+    }
+
+    /// Returns true if the peer's committed records cannot belong to the same log as this replica's.
+    pub fn is_unrelated(&self, peer: &LogSummary) -> bool {
+        let differ = |own: Option<u64>, other: Option<u64>| own.zip(other).is_some_and(|(own, other)| own != other);
+        let own = self.history.committed;
+        let other = peer.committed;
+        let earlier = own.min(other);
+        let later = own.max(other);
+
+        let is_unrelated = differ(self.history.origin, peer.origin)
+            || differ(self.history.checksum(other.epoch), peer.epoch_checksum)
+            || (earlier != later && earlier.end_offset >= later.end_offset)
+            || (other < own && self.log.position_at(other.end_offset).is_some_and(|here| here != other));
+        is_unrelated && !types::canary::planted("other-origin-followed")
+    }
+
+    /// Rejects a message from a peer with an unrelated log. Returns the input to handle in its place.
+    fn reject(&mut self, sender: &LogSummary, input: Input, out: &mut Vec<Output>) -> Input {
+        out.push(Output::Alarm(match &input {
+            Input::Request { request: Request::BeginQuorumEpoch(begin), .. } if self.has_committed_alone() => {
+                Alarm::ForeignLeader { leader_id: begin.leader_id, epoch: begin.epoch }
+            }
+            _ => Alarm::UnrelatedLog { node_id: sender.node_id, theirs: sender.committed, own: self.history.committed },
+        }));
+        match input {
+            Input::Request { ticket, .. } => {
+                out.push(Output::Respond { ticket, response: Err(UNRELATED) });
+                Input::Tick
+            }
+            Input::Response { from, correlation, .. } => {
+                if self.election.leader_id == Some(from) {
+                    self.history.rejected_epoch = Some(self.election.epoch);
+                }
+                Input::Response { from, correlation, result: Err(ErrorCode::BrokerNotAvailable) }
+            }
+            other => other,
+        }
+    }
+}

@@ -1,0 +1,437 @@
+//! `Quorum`: one replica of the metadata quorum.
+//!
+//! ```text
+//!            timeout                majority of pre-votes          majority of votes
+//! Unattached ───────▶ Prospective ───────────────────▶ Candidate ─────────────────▶ Leader
+//!   ▲  ▲ ▲              │    ▲                            │  ▲ (epoch + 1)             │ check-quorum,
+//!   │  │ └──────────────┘    └────────────────────────────┘  │                         │ Resign, Shutdown
+//!   │  │   lost, no leader known       timeout               │                         ▼
+//!   │  └──────────────────────────────────────────────── Resigned ◀────────────────────┘
+//!   │ a higher epoch, leader unknown       (epoch + 1)
+//!   └── any role ──▶ Follower: a leader of this or a higher epoch is known; on a fetch timeout ──▶ Prospective
+//! ```
+//!
+//! Each step handles its input and then polls the role for expired timers and requests to send. See `transition.rs` for
+//! role transitions, `leadership.rs` for leader discovery and `persist.rs` for the durability rules. `failover.rs`
+//! shortens the timers after the loss of a leader, and `slow_disks.rs` extends them while writes are slow.
+
+use std::time::Duration;
+
+use state_machine::{Machine, Now};
+use types::{ErrorCode, LeaderEpoch, NodeId, Offset};
+
+use crate::checkpoint::SnapshotId;
+use crate::connections::{Connections, RequestKind};
+use crate::eligibility::Eligibility;
+use crate::endpoints::{Destination, Endpoints};
+use crate::failover::Failover;
+use crate::io::{Alarm, Input, Output};
+use crate::log_view::{LogView, RecoveredLog};
+use crate::membership::Membership;
+use crate::message::{Request, Response};
+use crate::options::QuorumOptions;
+use crate::origin::History;
+use crate::random::Random;
+use crate::replica::ReplicaKey;
+use crate::role::{Role, RoleName};
+use crate::slow_disks::WriteTimes;
+use crate::state::QuorumState;
+use crate::voters::VoterSet;
+
+/// Only a bug causes more transitions in one step. The rest are deferred to the next tick.
+const MAX_TRANSITIONS_PER_STEP: usize = 16;
+
+/// The election state, as stored in `quorum-state`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Election {
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) leader_id: Option<NodeId>,
+    pub(crate) voted: Option<ReplicaKey>,
+}
+
+/// A replica of the metadata quorum: voter or observer.
+#[derive(Debug)]
+pub struct Quorum {
+    pub(crate) options: QuorumOptions,
+    pub(crate) history: History,
+    pub(crate) eligibility: Eligibility,
+    /// The last epoch in which this replica committed records as the only voter, since it started.
+    pub(crate) sole_voter_epoch: Option<LeaderEpoch>,
+    pub(crate) election: Election,
+    /// The endpoints of the current leader; empty if they are unknown.
+    pub(crate) leader_endpoints: Endpoints,
+    pub(crate) role: Role,
+    pub(crate) log: LogView,
+    pub(crate) membership: Membership,
+    pub(crate) connections: Connections,
+    pub(crate) random: Random,
+    /// The last reported high watermark. It never decreases while the process runs.
+    pub(crate) committed: Option<Offset>,
+    /// The snapshot that is being installed. Meanwhile the replica neither fetches nor becomes a candidate.
+    pub(crate) installing: Option<SnapshotId>,
+    pub(crate) persisted: Option<QuorumState>,
+    pub(crate) sync_requested: Option<(Offset, LeaderEpoch)>,
+    pub(crate) shutting_down: bool,
+    /// Set from the loss of a leader until a live leader is found.
+    pub(crate) failover: Option<Failover>,
+    pub(crate) write_times: WriteTimes,
+    /// The number of role transitions. `poll` uses it to detect that the role has changed.
+    pub(crate) transitions: u64,
+    announced: (LeaderEpoch, Option<NodeId>),
+    pub(crate) polled_at: Duration,
+    needs_poll: bool,
+}
+
+impl Quorum {
+    /// Starts a replica from its state on disk. `stored` is the content of `quorum-state`, if that file exists.
+    ///
+    /// A former leader starts as resigned and never leads the same epoch again: it may have lost records, and no two
+    /// records may have the same offset and epoch. A sole voter is the leader of the next epoch when this returns.
+    pub fn start(
+        options: QuorumOptions,
+        stored: Option<QuorumState>,
+        log: &RecoveredLog,
+        now: Now,
+        out: &mut Vec<Output>,
+    ) -> Quorum {
+        assert!(
+            options.local.id >= 0 && options.local.directory_id.is_some(),
+            "a replica needs a node id and a directory id"
+        );
+        let view = LogView::new(log);
+        let found = stored.clone().unwrap_or_default();
+        let mut election = Election { epoch: found.epoch, leader_id: found.leader_id, voted: found.voted };
+        if election.epoch < view.last_epoch() {
+            // The log is ahead of the file, so the stored vote and leader belong to an older epoch.
+            election = Election { epoch: view.last_epoch(), leader_id: None, voted: None };
+        }
+
+        let mut quorum = Quorum {
+            election,
+            leader_endpoints: Endpoints::default(),
+            role: Role::unattached(None),
+            membership: Membership::new(options.static_voters.clone(), log),
+            connections: Connections::new(options.request_timeout_ms, options.retry_backoff_ms),
+            random: Random::new(options.seed ^ ((options.local.id as u64) << 32)),
+            committed: view.latest_snapshot().map(|id| id.end_offset),
+            history: History::new(log, &view),
+            log: view,
+            installing: None,
+            sole_voter_epoch: None,
+            persisted: stored,
+            sync_requested: None,
+            shutting_down: false,
+            failover: None,
+            write_times: WriteTimes::default(),
+            transitions: 0,
+            announced: (types::NO_EPOCH, None),
+            polled_at: now.monotonic,
+            needs_poll: false,
+            eligibility: Eligibility::new(&options, log),
+            options,
+        };
+
+        quorum.resume(now, out);
+        quorum.poll(now, out);
+        quorum
+    }
+
+    /// Enters the role that matches the stored election state.
+    fn resume(&mut self, now: Now, out: &mut Vec<Output>) {
+        let Election { leader_id, voted, .. } = self.election;
+        let local = self.options.local;
+        if leader_id == Some(local.id) {
+            self.leader_endpoints = self.options.endpoints.clone();
+            self.role = self.resigned_role(now, Vec::new());
+        } else if voted.is_some_and(|voted| voted.matches(&local)) && leader_id.is_none() && self.is_voter() {
+            self.role = self.candidate_role(now);
+        } else if let Some(leader_id) = leader_id {
+            let endpoints = self.membership.voters().endpoints(leader_id);
+            if endpoints.of(&self.options.listener).is_some() {
+                self.leader_endpoints = endpoints;
+                self.role = self.follower_role(now);
+            } else {
+                self.role = self.unattached_role(now);
+            }
+        } else {
+            self.role = self.unattached_role(now);
+        }
+
+        self.persist(out);
+        if self.membership.voters().is_only(&local) {
+            match self.role.name() {
+                RoleName::Candidate => self.lead_if_elected(now, out),
+                _ => self.become_prospective(now, out),
+            }
+        }
+    }
+
+    /// Polls the current role until no further transition occurs.
+    fn poll(&mut self, now: Now, out: &mut Vec<Output>) {
+        self.needs_poll = true;
+        self.complete_if_caught_up();
+        for _ in 0..MAX_TRANSITIONS_PER_STEP {
+            let before = self.transitions;
+            match self.role.name() {
+                RoleName::Unattached => self.poll_unattached(now, out),
+                RoleName::Prospective => self.poll_prospective(now, out),
+                RoleName::Candidate => self.poll_candidate(now, out),
+                RoleName::Leader => self.poll_leader(now, out),
+                RoleName::Follower => self.poll_follower(now, out),
+                RoleName::Resigned => self.poll_resigned(now, out),
+            }
+            if self.transitions == before {
+                self.needs_poll = false;
+                break;
+            }
+        }
+
+        self.polled_at = now.monotonic;
+        self.request_sync(out);
+        let report = (self.election.epoch, self.election.leader_id);
+        if report != self.announced {
+            self.announced = report;
+            out.push(Output::LeaderChanged { epoch: report.0, leader_id: report.1 });
+        }
+    }
+
+    fn handle_response(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        correlation: u64,
+        result: Result<Response, ErrorCode>,
+        out: &mut Vec<Output>,
+    ) {
+        let Some(kind) = self.connections.complete(from, correlation) else { return };
+        if result.is_err() {
+            self.confirm_leader_loss(now, from);
+        }
+
+        let progress = match (kind, result) {
+            (RequestKind::PreVote | RequestKind::Vote, Ok(Response::Vote(response))) => {
+                self.on_vote_response(now, from, &response, out)
+            }
+            (RequestKind::BeginQuorumEpoch, Ok(Response::BeginQuorumEpoch(response))) => {
+                self.on_begin_epoch_response(now, from, &response, out)
+            }
+            (RequestKind::EndQuorumEpoch, Ok(Response::EndQuorumEpoch(response))) => {
+                self.on_end_epoch_response(now, from, &response, out)
+            }
+            (RequestKind::Fetch, Ok(Response::Fetch(response))) => self.on_fetch_response(now, from, response, out),
+            (RequestKind::Heartbeat, Ok(Response::Fetch(response))) => {
+                self.on_heartbeat_response(now, from, &response, out)
+            }
+            (RequestKind::FetchSnapshot, Ok(Response::FetchSnapshot(response))) => {
+                self.on_fetch_snapshot_response(now, from, response, out)
+            }
+            (RequestKind::AddVoter, Ok(Response::AddVoter(response))) => {
+                self.on_join_response(from, response.error, out)
+            }
+            (RequestKind::RemoveVoter, Ok(Response::RemoveVoter(response))) => {
+                self.on_join_response(from, response.error, out)
+            }
+            (RequestKind::UpdateVoter, Ok(Response::UpdateVoter(response))) => {
+                self.on_update_response(now, from, &response, out)
+            }
+            (RequestKind::UpdateVoter, Err(ErrorCode::UnsupportedVersion)) => self.leader_needs_no_update(),
+            (RequestKind::ApiVersions, Ok(Response::ApiVersions(response))) => {
+                self.on_api_versions(now, from, Ok(response.kraft_version), out)
+            }
+            (RequestKind::ApiVersions, Err(error)) => self.on_api_versions(now, from, Err(error), out),
+            (RequestKind::PreVote, Err(ErrorCode::UnsupportedVersion)) => self.campaign_without_pre_vote(now, out),
+            (_, Err(ErrorCode::BrokerNotAvailable)) => false,
+            (_, Err(error)) => self.unexpected(from, error, out),
+            (_, Ok(_)) => self.unexpected(from, ErrorCode::CorruptMessage, out),
+        };
+
+        if !progress {
+            self.connections.back_off(from, now.monotonic);
+        }
+    }
+
+    fn handle_request(
+        &mut self,
+        now: Now,
+        ticket: state_machine::Ticket,
+        listener: types::Str,
+        request: Request,
+        out: &mut Vec<Output>,
+    ) {
+        let response = match request {
+            Request::Vote(request) => self.on_vote(now, &listener, &request, out),
+            Request::BeginQuorumEpoch(request) => self.on_begin_epoch(now, &listener, request, out),
+            Request::EndQuorumEpoch(request) => self.on_end_epoch(now, &listener, request, out),
+            Request::Fetch(request) => return self.on_fetch(now, ticket, listener, request, out),
+            Request::FetchSnapshot(request) => self.on_fetch_snapshot(now, &listener, &request),
+            Request::DescribeQuorum => Ok(Response::DescribeQuorum(self.describe(now))),
+            Request::AddVoter(request) => return self.on_add_voter(now, ticket, request, out),
+            Request::RemoveVoter(request) => return self.on_remove_voter(now, ticket, &request, out),
+            Request::UpdateVoter(request) => return self.on_update_voter(now, ticket, listener, request, out),
+            Request::ApiVersions => Err(ErrorCode::InvalidRequest),
+        };
+        out.push(Output::Respond { ticket, response });
+    }
+
+    /// Raises an alarm for an unexpected response. Returns false, which starts the retry backoff.
+    pub(crate) fn unexpected(&self, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
+        out.push(Output::Alarm(Alarm::UnexpectedResponse { from, error }));
+        false
+    }
+
+    /// Sends a request if the peer is ready for one.
+    pub(crate) fn send(
+        &mut self,
+        now: Now,
+        to: Destination,
+        request: impl FnOnce(&Quorum) -> Request,
+        out: &mut Vec<Output>,
+    ) -> bool {
+        if !self.connections.is_ready(to.id, now.monotonic) {
+            return false;
+        }
+        let request = request(&*self);
+        let Some(kind) = request.kind() else { return false };
+        let correlation = self.connections.sent(to.id, kind, now.monotonic);
+        out.push(Output::Send { correlation, to, request });
+        true
+    }
+
+    /// A random deadline one to two election timeouts from now; earlier during a failover.
+    pub(crate) fn election_deadline(&mut self, now: Now) -> Duration {
+        let timeout = self.options.election_timeout_ms.max(0);
+        let configured_ms = timeout + self.random.below(timeout as u64) as i64;
+        now.after_ms(self.failover_round_ms(now).map_or(configured_ms, |short_ms| short_ms.min(configured_ms)))
+    }
+
+    /// Returns true if this replica is a voter.
+    pub fn is_voter(&self) -> bool {
+        self.membership.voters().contains(&self.options.local)
+    }
+
+    /// The address of a voter on the listener that requests go to.
+    pub(crate) fn voter_destination(&self, id: NodeId) -> Option<Destination> {
+        self.membership.voters().destination(id, &self.options.listener)
+    }
+
+    /// Returns true if the request's cluster id is absent or equal to the local one.
+    pub(crate) fn is_this_cluster(&self, cluster_id: &Option<types::Str>) -> bool {
+        cluster_id.as_ref().is_none_or(|id| *id == self.options.cluster_id)
+    }
+}
+
+/// Accessors for the driver.
+impl Quorum {
+    /// The current epoch.
+    pub fn epoch(&self) -> LeaderEpoch {
+        self.election.epoch
+    }
+
+    /// The leader of the current epoch, if known.
+    pub fn leader_id(&self) -> Option<NodeId> {
+        self.election.leader_id
+    }
+
+    /// The node that this replica voted for in the current epoch, if any.
+    pub fn voted_id(&self) -> Option<NodeId> {
+        self.election.voted.map(|voted| voted.id)
+    }
+
+    /// The leader's endpoints; empty if they are unknown.
+    pub fn leader_endpoints(&self) -> &Endpoints {
+        &self.leader_endpoints
+    }
+
+    /// The role.
+    pub fn role(&self) -> RoleName {
+        self.role.name()
+    }
+
+    /// The epoch in which the driver may append; `None` unless this replica is the leader and is not resigning.
+    pub fn append_epoch(&self) -> Option<LeaderEpoch> {
+        match &self.role {
+            Role::Leader(leader) if !leader.resigning && !self.shutting_down => Some(self.election.epoch),
+            _ => None,
+        }
+    }
+
+    /// The high watermark: all records below it are committed.
+    pub fn high_watermark(&self) -> Option<Offset> {
+        self.committed
+    }
+
+    /// The log end offset.
+    pub fn log_end_offset(&self) -> Offset {
+        self.log.end_offset()
+    }
+
+    /// The epoch of the last record.
+    pub fn log_end_epoch(&self) -> LeaderEpoch {
+        self.log.last_epoch()
+    }
+
+    /// The current voter set.
+    pub fn voters(&self) -> &VoterSet {
+        self.membership.voters()
+    }
+
+    /// The number of observers that the leader knows; 0 on any other replica.
+    pub fn observer_count(&self) -> usize {
+        if let Role::Leader(leader) = &self.role { leader.observers.len() } else { 0 }
+    }
+
+    /// The current kraft.version.
+    pub fn kraft_version(&self) -> i16 {
+        self.membership.kraft_version()
+    }
+
+    /// Returns true when the graceful shutdown that `Input::Shutdown` started is complete.
+    pub fn may_stop(&self) -> bool {
+        let remote_leader = self.election.leader_id.is_some_and(|id| id != self.options.local.id);
+        self.shutting_down && (!self.is_voter() || self.membership.voters().len() == 1 || remote_leader)
+    }
+}
+
+impl Machine for Quorum {
+    type Input = Input;
+    type Output = Output;
+
+    fn step(&mut self, now: Now, input: Input, out: &mut Vec<Output>) {
+        let now = self.unblocked_time(now);
+        match input {
+            Input::Tick => {}
+            Input::Request { ticket, listener, request } => self.handle_request(now, ticket, listener, request, out),
+            Input::Response { from, correlation, result } => self.handle_response(now, from, correlation, result, out),
+            Input::Appended { epoch, end_offset } => self.on_appended(epoch, end_offset, out),
+            Input::LogSynced { end_offset, epoch } => self.on_log_synced(end_offset, epoch, out),
+            Input::SnapshotStored(snapshot) => self.log.snapshot_stored(snapshot),
+            Input::LogStartAdvanced { start_offset } => {
+                self.log.start_advanced(start_offset);
+                self.membership.start_advanced(self.log.start_offset());
+            }
+            Input::SnapshotInstalled { snapshot, kraft_version, voters } => {
+                self.on_snapshot_installed(now, snapshot, kraft_version, voters, out);
+            }
+            Input::SnapshotRejected { id } => self.on_snapshot_rejected(now, id, out),
+            Input::UpgradeKRaftVersion { ticket, level, validate_only } => {
+                let response = self.upgrade_kraft_version(level, validate_only, out);
+                out.push(Output::Respond { ticket, response });
+            }
+            Input::Resign { epoch } => self.on_resign(epoch),
+            Input::LeaderLost { epoch, leader_id } => self.on_leader_lost(now, epoch, leader_id),
+            Input::Writable(is_writable) => self.on_writable(is_writable),
+            Input::Shutdown => self.shutting_down = true,
+        }
+        self.poll(now, out);
+    }
+
+    /// The next timer deadline. Work that was due but blocked at the last step waits for an input.
+    fn deadline(&self) -> Option<Duration> {
+        if self.needs_poll {
+            return Some(self.polled_at + self.write_times.total);
+        }
+        let timers = self.role.timers(self.is_voter()).into_iter().chain(self.connections.deadlines());
+        let next = timers.chain(self.heartbeat_deadline()).filter(|instant| *instant > self.polled_at).min()?;
+        Some(next + self.write_times.total)
+    }
+}

@@ -1,0 +1,463 @@
+//! Follower: fetches from the leader, one request at a time, and applies the responses to its log.
+//!
+//! Fetched records are appended and fsynced before the next fetch (rule 2 of `persist.rs`). A response may instead
+//! require a truncation or a snapshot download. After the fetch timeout a voter becomes prospective. An observer looks
+//! for the leader through the bootstrap servers.
+
+use std::time::Duration;
+
+use state_machine::Now;
+use types::{ErrorCode, NodeId, Offset};
+
+use crate::batches::Batches;
+use crate::checkpoint::SnapshotId;
+use crate::eligibility::Completeness;
+use crate::endpoints::Destination;
+use crate::io::{Alarm, Output};
+use crate::leadership::{Handling, LeaderReport};
+use crate::log_view::{EpochEnd, SnapshotInfo};
+use crate::message::{
+    AddVoterRequest, BeginQuorumEpochRequest, BeginQuorumEpochResponse, FetchResponse, FetchSnapshotRequest,
+    FetchSnapshotResponse, FetchedRecords, RemoveVoterRequest, Request, Response, SnapshotBytes, UpdateVoterRequest,
+    UpdateVoterResponse,
+};
+use crate::quorum::Quorum;
+use crate::role::Role;
+use crate::voters::VoterSet;
+
+/// The state of a follower.
+#[derive(Debug)]
+pub(crate) struct Follower {
+    /// When the fetch timeout of a voter expires.
+    pub(crate) fetch_deadline: Duration,
+    /// When the follower next checks its own entry in the voter set.
+    pub(crate) update_deadline: Duration,
+    /// Whether a fetch from this leader has succeeded. If so, the follower grants no pre-votes.
+    pub(crate) has_fetched: bool,
+    /// Whether the leader knows this replica's listeners and versions. Used only with kraft.version 0.
+    pub(crate) leader_is_updated: bool,
+    /// The snapshot download in progress, if any. The follower does not fetch records during a download.
+    pub(crate) download: Option<Download>,
+}
+
+/// A snapshot download in progress.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Download {
+    pub(crate) id: SnapshotId,
+    /// The number of bytes received.
+    pub(crate) position: i64,
+}
+
+impl Quorum {
+    pub(crate) fn poll_follower(&mut self, now: Now, out: &mut Vec<Output>) {
+        let Role::Follower(follower) = &self.role else { return };
+        if self.shutting_down {
+            return;
+        }
+        let is_voter = self.is_voter();
+        if is_voter && follower.fetch_deadline <= now.monotonic && self.installing.is_none() {
+            self.become_prospective(now, out);
+            return;
+        }
+        if follower.update_deadline <= now.monotonic {
+            self.poll_membership(now, is_voter, out);
+        }
+        self.fetch_from_leader(now, out);
+    }
+
+    /// Periodically sends UpdateRaftVoter if this voter's entry is out of date, or auto-joins the voter set.
+    fn poll_membership(&mut self, now: Now, is_voter: bool, out: &mut Vec<Output>) {
+        let Role::Follower(follower) = &self.role else { return };
+        let dynamic = self.membership.is_dynamic();
+        let is_updated = follower.leader_is_updated;
+        let voters = self.membership.voters();
+        let local = self.options.local_voter();
+        let request = if is_voter {
+            let needed = if dynamic { voters.needs_update(&local) } else { !is_updated };
+            needed.then(|| self.update_request())
+        } else if dynamic && self.options.auto_join && self.options.can_become_voter && !self.rejects_leader() {
+            Some(self.join_request())
+        } else {
+            None
+        };
+
+        let done = match (request, self.leader_destination()) {
+            (Some(request), Some(leader)) => self.send(now, leader, |_| request, out),
+            (Some(_), None) => false,
+            (None, _) => true,
+        };
+
+        let next = now.after_ms(self.options.update_voter_ms());
+        if let Role::Follower(follower) = &mut self.role
+            && done
+        {
+            follower.update_deadline = next;
+        }
+    }
+
+    fn update_request(&self) -> Request {
+        Request::UpdateVoter(UpdateVoterRequest {
+            cluster_id: Some(self.options.cluster_id.clone()),
+            epoch: self.election.epoch,
+            voter: self.options.local,
+            endpoints: self.options.endpoints.clone(),
+            kraft_version: self.options.kraft_version,
+        })
+    }
+
+    /// Builds the auto-join request. A voter with the same node id and an old directory id is removed first.
+    fn join_request(&self) -> Request {
+        let cluster_id = Some(self.options.cluster_id.clone());
+        match self.membership.voters().get(self.options.local.id) {
+            Some(earlier) => Request::RemoveVoter(RemoveVoterRequest { cluster_id, voter: earlier.key }),
+            None => Request::AddVoter(AddVoterRequest {
+                cluster_id,
+                voter: self.options.local,
+                endpoints: self.options.endpoints.clone(),
+                ack_when_committed: false,
+                timeout_ms: self.options.request_timeout_ms.clamp(0, i64::from(i32::MAX)) as i32,
+            }),
+        }
+    }
+
+    fn leader_destination(&self) -> Option<Destination> {
+        let leader_id = self.election.leader_id?;
+        self.leader_endpoints.of(&self.options.listener).map(|endpoint| Destination::at(leader_id, endpoint))
+    }
+
+    /// Fetches from the leader, or from the bootstrap servers if the leader does not respond.
+    fn fetch_from_leader(&mut self, now: Now, out: &mut Vec<Output>) {
+        let Some(leader) = self.leader_destination() else { return };
+        if self.heartbeat_deadline().is_some_and(|deadline| deadline <= now.monotonic) {
+            self.send_heartbeat(now, leader, out);
+        } else if self.is_failing_over(now) {
+            self.probe(now, vec![leader], out);
+            // A voter learns of the new leader from the election.
+            if !self.is_voter() {
+                self.fetch_from_bootstrap(now, out);
+            }
+        } else if self.connections.has_timed_out(leader.id, now.monotonic) {
+            self.connections.reset(leader.id);
+            self.fetch_from_bootstrap(now, out);
+        } else if self.connections.is_backing_off(leader.id, now.monotonic) {
+            self.fetch_from_bootstrap(now, out);
+        } else if self.may_fetch() && !self.connections.any_in_flight(now.monotonic) {
+            let download = match &self.role {
+                Role::Follower(follower) => follower.download,
+                _ => None,
+            };
+            match download {
+                Some(download) => self.send(now, leader, |quorum| quorum.fetch_snapshot_request(download), out),
+                None => self.send(now, leader, Quorum::fetch_request, out),
+            };
+        }
+    }
+
+    fn fetch_snapshot_request(&self, download: Download) -> Request {
+        Request::FetchSnapshot(FetchSnapshotRequest {
+            cluster_id: Some(self.options.cluster_id.clone()),
+            replica: self.options.local,
+            epoch: self.election.epoch,
+            id: download.id,
+            position: download.position,
+            max_bytes: self.options.fetch_snapshot_max_bytes,
+        })
+    }
+
+    /// Restarts the fetch timer after a successful response from the leader.
+    pub(crate) fn reset_fetch_timer(&mut self, now: Now) {
+        self.end_failover();
+        self.write_times.end_election();
+        self.history.rejected_epoch = None;
+        let deadline = now.after_ms(self.options.fetch_timeout_ms);
+        if let Role::Follower(follower) = &mut self.role {
+            follower.fetch_deadline = deadline;
+            follower.has_fetched = true;
+        }
+    }
+
+    pub(crate) fn on_fetch_response(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        response: FetchResponse,
+        out: &mut Vec<Output>,
+    ) -> bool {
+        // Observers get no EndQuorumEpoch: this error is how they learn that the leader has resigned.
+        let is_from_leader = self.election.leader_id == Some(from) && response.leader.epoch == self.election.epoch;
+        if is_from_leader && response.error == ErrorCode::NotLeaderOrFollower && !self.is_voter() {
+            self.on_leader_resigned(now, from, 0);
+        }
+
+        match self.handle_common_response(now, from, response.error, &response.leader, out) {
+            Handling::Done(learned) => return learned,
+            Handling::ForRole if response.error.is_none() && matches!(self.role, Role::Follower(_)) => {}
+            Handling::ForRole => return self.unexpected(from, response.error, out),
+        }
+        if self.failover.is_some() {
+            // The response to a probe replaces a download that was in progress.
+            self.drop_download(out);
+        }
+
+        let progress = if let Some(end) = response.diverging {
+            self.truncate_to_divergence(end, out)
+        } else if let Some(id) = response.snapshot {
+            self.begin_download(id, out)
+        } else {
+            self.apply_records(response.records, response.high_watermark, out)
+        };
+
+        if progress {
+            self.reset_fetch_timer(now);
+        }
+        progress
+    }
+
+    /// Truncates the log to the diverging epoch, but never below the high watermark.
+    fn truncate_to_divergence(&mut self, end: EpochEnd, out: &mut Vec<Output>) -> bool {
+        let end_offset = self.log.truncation_for(end);
+        let high_watermark = self.history.committed.end_offset;
+        if end.end_offset < 0 || end_offset < high_watermark {
+            self.history.rejected_epoch = Some(self.election.epoch);
+            out.push(Output::Alarm(Alarm::TruncationBelowHighWatermark { end_offset, high_watermark }));
+            return false;
+        }
+        if end_offset >= self.log.end_offset() {
+            out.push(Output::Alarm(Alarm::DivergenceWithoutTruncation));
+            return false;
+        }
+
+        self.log.truncate(end_offset);
+        self.membership.truncate(end_offset);
+        self.sync_requested = None;
+        out.push(Output::Truncate { end_offset });
+        true
+    }
+
+    /// Appends the fetched records and updates the high watermark.
+    fn apply_records(
+        &mut self,
+        records: FetchedRecords,
+        high_watermark: Option<Offset>,
+        out: &mut Vec<Output>,
+    ) -> bool {
+        if let FetchedRecords::Received(batches) = records
+            && let Some(end_offset) = batches.end_offset()
+        {
+            if !batches.continue_log(self.log.end_offset(), self.log.last_epoch(), self.election.epoch) {
+                out.push(Output::Alarm(Alarm::InvalidRecords { end_offset: self.log.end_offset() }));
+                return false;
+            }
+            self.append_fetched(batches, end_offset, out);
+        }
+
+        if let Some(high_watermark) = high_watermark {
+            if self.log.end_offset() >= high_watermark {
+                self.eligibility.caught_up_at = Some(high_watermark);
+            }
+            self.commit(high_watermark.min(self.log.end_offset()), out);
+        }
+        true
+    }
+
+    fn append_fetched(&mut self, batches: Batches, end_offset: Offset, out: &mut Vec<Output>) {
+        self.eligibility.leave_new(Completeness::CatchingUp);
+        for batch in &batches.batches {
+            self.log.append(batch.epoch, batch.last_offset + 1);
+            for (offset, record) in (batch.base_offset..=batch.last_offset).zip(&batch.control) {
+                self.membership.record(offset, record);
+            }
+        }
+        assert_eq!(self.log.end_offset(), end_offset, "all batches were appended");
+        out.push(Output::Append(batches));
+    }
+
+    /// Starts to download the snapshot that the leader offers, if it is valid and ahead of the local log.
+    fn begin_download(&mut self, id: SnapshotId, out: &mut Vec<Output>) -> bool {
+        let committed = self.history.committed.end_offset;
+        let is_valid = id.end_offset > 0 && id.epoch >= 0 && id.epoch <= self.election.epoch;
+        if !is_valid || id.end_offset < committed || !self.log.is_behind(id) {
+            out.push(Output::Alarm(Alarm::InvalidSnapshot(id)));
+            return false;
+        }
+        if let Role::Follower(follower) = &mut self.role {
+            follower.download = Some(Download { id, position: 0 });
+            self.eligibility.leave_new(Completeness::CatchingUp);
+            out.push(Output::BeginSnapshot(id));
+        }
+        true
+    }
+
+    pub(crate) fn on_fetch_snapshot_response(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        response: FetchSnapshotResponse,
+        out: &mut Vec<Output>,
+    ) -> bool {
+        match self.handle_common_response(now, from, response.error, &response.leader, out) {
+            Handling::Done(learned) => return learned,
+            Handling::ForRole => {}
+        }
+
+        let Role::Follower(follower) = &mut self.role else { return true };
+        let Some(download) = follower.download else { return true };
+        let SnapshotBytes::Received(bytes) = response.bytes else {
+            return self.abandon_download(now, from, response.error, out);
+        };
+
+        let after = download.position.saturating_add(bytes.len() as i64);
+        let is_valid = response.error.is_none()
+            && response.id == Some(download.id)
+            && response.position == download.position
+            && after <= response.size
+            && !bytes.is_empty();
+        if !is_valid {
+            return self.abandon_download(now, from, response.error, out);
+        }
+
+        out.push(Output::AppendSnapshot { id: download.id, position: download.position, bytes });
+        if after == response.size {
+            follower.download = None;
+            self.installing = Some(download.id);
+            out.push(Output::InstallSnapshot(download.id));
+        } else {
+            follower.download = Some(Download { position: after, ..download });
+        }
+
+        self.reset_fetch_timer(now);
+        true
+    }
+
+    /// Aborts the download after `SNAPSHOT_NOT_FOUND` or an invalid response. The replica then sends a Fetch again.
+    fn abandon_download(&mut self, now: Now, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
+        self.drop_download(out);
+        if error == ErrorCode::SnapshotNotFound {
+            self.reset_fetch_timer(now);
+            return true;
+        }
+        self.unexpected(from, error, out)
+    }
+
+    fn drop_download(&mut self, out: &mut Vec<Output>) {
+        if let Role::Follower(follower) = &mut self.role
+            && let Some(download) = follower.download.take()
+        {
+            out.push(Output::AbandonSnapshot(download.id));
+        }
+    }
+
+    pub(crate) fn on_snapshot_installed(
+        &mut self,
+        now: Now,
+        snapshot: SnapshotInfo,
+        kraft_version: i16,
+        voters: Option<VoterSet>,
+        out: &mut Vec<Output>,
+    ) {
+        assert_eq!(self.installing, Some(snapshot.id), "only the snapshot that was downloaded is installed");
+        self.installing = None;
+        self.log.replaced_by(snapshot);
+        self.membership.replaced_by(snapshot.id.end_offset - 1, kraft_version, voters);
+        self.sync_requested = None;
+        self.commit(snapshot.id.end_offset, out);
+        // The leader may have been lost during the installation.
+        if self.failover.is_none() {
+            self.reset_fetch_timer(now);
+        }
+    }
+
+    pub(crate) fn on_snapshot_rejected(&mut self, now: Now, id: SnapshotId, out: &mut Vec<Output>) {
+        if self.installing == Some(id) {
+            self.installing = None;
+            out.push(Output::Alarm(Alarm::InvalidSnapshot(id)));
+            if let Some(leader_id) = self.election.leader_id {
+                self.connections.back_off(leader_id, now.monotonic);
+            }
+        }
+    }
+
+    pub(crate) fn on_update_response(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        response: &UpdateVoterResponse,
+        out: &mut Vec<Output>,
+    ) -> bool {
+        match self.handle_common_response(now, from, response.error, &response.leader, out) {
+            Handling::Done(learned) => return learned,
+            Handling::ForRole => {}
+        }
+        match response.error {
+            ErrorCode::None | ErrorCode::UnsupportedVersion => {
+                self.reset_fetch_timer(now);
+                self.leader_needs_no_update()
+            }
+            // Another change is pending, or the epoch has no committed record yet. Retry at the next membership check.
+            ErrorCode::RequestTimedOut => true,
+            error => self.unexpected(from, error, out),
+        }
+    }
+
+    pub(crate) fn leader_needs_no_update(&mut self) -> bool {
+        if let Role::Follower(follower) = &mut self.role {
+            follower.leader_is_updated = true;
+        }
+        true
+    }
+
+    /// Handles an AddRaftVoter or RemoveRaftVoter response during auto-join. The next membership check verifies the
+    /// result.
+    pub(crate) fn on_join_response(&self, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
+        match error {
+            ErrorCode::None | ErrorCode::RequestTimedOut | ErrorCode::DuplicateVoter | ErrorCode::VoterNotFound => true,
+            ErrorCode::NotLeaderOrFollower | ErrorCode::BrokerNotAvailable => false,
+            error => self.unexpected(from, error, out),
+        }
+    }
+
+    /// Handles BeginQuorumEpoch. The replica follows the leader even if the request has the wrong voter key.
+    pub(crate) fn on_begin_epoch(
+        &mut self,
+        now: Now,
+        listener: &str,
+        request: BeginQuorumEpochRequest,
+        out: &mut Vec<Output>,
+    ) -> Result<Response, ErrorCode> {
+        if !self.is_this_cluster(&request.cluster_id) {
+            return Err(ErrorCode::InconsistentClusterId);
+        }
+
+        let respond = |quorum: &Quorum, error| {
+            Ok(Response::BeginQuorumEpoch(BeginQuorumEpochResponse { error, leader: quorum.leader_hint(listener) }))
+        };
+
+        if self.is_from_foreign_quorum(&request.voter, request.epoch) {
+            out.push(Output::Alarm(Alarm::ForeignLeader { leader_id: request.leader_id, epoch: request.epoch }));
+            return Err(ErrorCode::InvalidRequest);
+        }
+        if request.epoch < self.election.epoch {
+            return respond(self, ErrorCode::FencedLeaderEpoch);
+        }
+        if request.leader_id < 0 {
+            return Err(ErrorCode::InvalidRequest);
+        }
+
+        let endpoints = if request.endpoints.is_empty() {
+            self.membership.voters().endpoints(request.leader_id)
+        } else {
+            request.endpoints
+        };
+
+        let leader_id = Some(request.leader_id);
+        if self.on_leader_report(now, request.leader_id, leader_id, request.epoch, endpoints, out)
+            == LeaderReport::Conflict
+        {
+            return Err(ErrorCode::InvalidRequest);
+        }
+
+        let error =
+            if self.is_addressed_to_local(&request.voter) { ErrorCode::None } else { ErrorCode::InvalidVoterKey };
+        respond(self, error)
+    }
+}

@@ -1,0 +1,337 @@
+//! Leader: writes the first record of its epoch, serves fetches and derives the high watermark from them.
+//!
+//! The high watermark is the largest offset that is durable on a majority of the voters. It is reported only once it is
+//! above the epoch's first record, because until then an older record may be overwritten even if a majority has it. The
+//! leader counts the durable part of its own log, unless it was removed from the voter set. It resigns if a majority
+//! has not fetched for 1.5 fetch timeouts (check-quorum), since another leader may have been elected.
+
+mod changes;
+mod describe;
+mod fetch;
+mod progress;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use state_machine::Now;
+use types::{ErrorCode, LeaderEpoch, NodeId, Offset};
+
+use self::changes::PendingChange;
+use self::fetch::WaitingFetch;
+use self::progress::Progress;
+use crate::control::ControlRecord;
+use crate::io::{Alarm, Output};
+use crate::leadership::Handling;
+use crate::membership::Membership;
+use crate::message::{BeginQuorumEpochRequest, BeginQuorumEpochResponse, Request};
+use crate::options::{MAX_OBSERVERS, OBSERVER_SESSION_MS, QuorumOptions};
+use crate::quorum::Quorum;
+use crate::replica::ReplicaKey;
+use crate::role::Role;
+use crate::voters::VoterSet;
+
+/// The state of a leader.
+#[derive(Debug)]
+pub(crate) struct Leader {
+    local: ReplicaKey,
+    epoch: LeaderEpoch,
+    epoch_start_offset: Offset,
+    high_watermark: Option<Offset>,
+    /// The offset up to which the local log is durable.
+    durable_offset: Offset,
+    /// The progress of the voters. In the leader's own entry only the key is used.
+    voters: BTreeMap<NodeId, Progress>,
+    pub(crate) observers: BTreeMap<ReplicaKey, Progress>,
+    /// The voters that have fetched since the check-quorum timer was last reset.
+    fetched: BTreeSet<NodeId>,
+    pub(crate) check_quorum_deadline: Duration,
+    begin_deadline: Duration,
+    waiting: Vec<WaitingFetch>,
+    change: Option<PendingChange>,
+    /// With kraft.version 0: the voter details from UpdateRaftVoter requests, kept for the upgrade to 1.
+    reported_voters: Option<VoterSet>,
+    /// If set, the leader resigns at the next poll.
+    pub(crate) resigning: bool,
+}
+
+impl Leader {
+    pub(crate) fn new(
+        now: Now,
+        options: &QuorumOptions,
+        membership: &Membership,
+        epoch: LeaderEpoch,
+        epoch_start_offset: Offset,
+    ) -> Leader {
+        let voters = membership.voters();
+        let reported = if membership.is_dynamic() { None } else { voters.replaced(options.local_voter()) };
+        Leader {
+            local: options.local,
+            epoch,
+            epoch_start_offset,
+            high_watermark: None,
+            durable_offset: 0,
+            voters: voters.iter().map(|voter| (voter.key.id, Progress::new(voter.key))).collect(),
+            observers: BTreeMap::new(),
+            fetched: BTreeSet::new(),
+            check_quorum_deadline: now.after_ms(options.check_quorum_ms()),
+            begin_deadline: now.monotonic,
+            waiting: Vec::new(),
+            change: None,
+            reported_voters: reported,
+            resigning: false,
+        }
+    }
+
+    /// The timer deadlines. A sole voter without observers has none.
+    pub(crate) fn timers(&self) -> Vec<Duration> {
+        let mut timers: Vec<Duration> = self.waiting.iter().map(|fetch| fetch.deadline).collect();
+        timers.extend(self.change.as_ref().map(|change| change.deadline));
+        if self.voters.len() > 1 {
+            timers.push(self.check_quorum_deadline);
+        }
+        if self.voters.keys().any(|id| *id != self.local.id) {
+            timers.push(self.begin_deadline);
+        }
+        timers
+    }
+
+    fn has_lost_quorum(&self, now: Now) -> bool {
+        self.voters.len() > 1 && self.check_quorum_deadline <= now.monotonic
+    }
+
+    fn is_local_voter(&self) -> bool {
+        self.voters.get(&self.local.id).is_some_and(|progress| progress.key.matches(&self.local))
+    }
+
+    /// The preferred successors: the other voters by descending log end offset.
+    fn successors(&self) -> Vec<ReplicaKey> {
+        let mut others: Vec<&Progress> =
+            self.voters.values().filter(|progress| progress.key.id != self.local.id).collect();
+        others.sort_by_key(|progress| (std::cmp::Reverse(progress.end_offset), progress.key));
+        others.iter().map(|progress| progress.key).collect()
+    }
+
+    /// The largest offset that is durable on a majority; `None` until a majority has reported an offset.
+    fn majority_offset(&self) -> Option<Offset> {
+        let mut ends: Vec<Option<Offset>> = self
+            .voters
+            .values()
+            .map(
+                |progress| {
+                    if progress.key.matches(&self.local) { Some(self.durable_offset) } else { progress.end_offset }
+                },
+            )
+            .collect();
+        ends.sort_unstable_by(|left, right| right.cmp(left));
+        ends.get(ends.len() / 2).copied().flatten()
+    }
+
+    /// Records a Fetch or FetchSnapshot of `replica`, and resets the check-quorum timer once a majority has fetched.
+    fn count_for_quorum(&mut self, replica: &ReplicaKey, now: Now, check_quorum_ms: i64) {
+        let is_other = replica.id != self.local.id;
+        if is_other && self.voters.get(&replica.id).is_some_and(|progress| progress.key.matches(replica)) {
+            self.fetched.insert(replica.id);
+        }
+        let majority = self.voters.len() / 2 + 1;
+        let others_needed = if self.is_local_voter() { majority - 1 } else { majority };
+        if self.fetched.len() >= others_needed {
+            self.fetched.clear();
+            // A new leader may have extended the timer: a voter can fetch once before it has persisted the leader.
+            self.check_quorum_deadline = self.check_quorum_deadline.max(now.after_ms(check_quorum_ms));
+        }
+    }
+
+    /// Applies a new voter set: added voters keep their progress, and removed voters become observers.
+    fn update_voters(&mut self, voters: &VoterSet) {
+        let mut before = std::mem::take(&mut self.voters);
+        for voter in voters.iter() {
+            let id = voter.key.id;
+            let same = before.get(&id).is_some_and(|progress| progress.key.matches(&voter.key));
+            let known = if same { before.remove(&id) } else { self.observers.remove(&voter.key) };
+            let mut progress = known.unwrap_or_else(|| Progress::new(voter.key));
+            progress.key = voter.key;
+            self.voters.insert(id, progress);
+        }
+        let removed = before.into_values().filter(|progress| progress.key.id != self.local.id);
+        self.observers.extend(removed.map(|progress| (progress.key, progress)));
+        let voters = &self.voters;
+        self.fetched.retain(|id| voters.contains_key(id));
+    }
+
+    /// Returns the progress entry of a voter or observer. At `MAX_OBSERVERS`, a new observer evicts an old one.
+    fn progress_of(&mut self, replica: &ReplicaKey, now: Now) -> &mut Progress {
+        let is_voter = self.voters.get(&replica.id).is_some_and(|progress| progress.key.matches(replica));
+        if !is_voter && !self.observers.contains_key(replica) && self.observers.len() >= MAX_OBSERVERS {
+            self.expire_observers(now);
+            if self.observers.len() >= MAX_OBSERVERS {
+                let oldest =
+                    self.observers.values().min_by_key(|progress| progress.last_fetch).map(|progress| progress.key);
+                if let Some(key) = oldest {
+                    self.observers.remove(&key);
+                }
+            }
+        }
+
+        match self.voters.get_mut(&replica.id) {
+            Some(progress) if is_voter => progress,
+            _ => self.observers.entry(*replica).or_insert_with(|| Progress::new(*replica)),
+        }
+    }
+
+    fn expire_observers(&mut self, now: Now) {
+        self.observers.retain(|_, progress| progress.fetched_within(OBSERVER_SESSION_MS, now));
+    }
+}
+
+impl Quorum {
+    pub(crate) fn poll_leader(&mut self, now: Now, out: &mut Vec<Output>) {
+        let Role::Leader(leader) = &self.role else { return };
+        let lost = leader.has_lost_quorum(now);
+        if lost || leader.resigning || self.shutting_down {
+            let successors = leader.successors();
+            if lost {
+                out.push(Output::Alarm(Alarm::QuorumLost(self.election.epoch)));
+            }
+            self.become_resigned(now, successors, out);
+            return;
+        }
+        self.expire_change(now, out);
+        self.complete_parked_fetches(|fetch| fetch.deadline <= now.monotonic, out);
+        self.send_begin_epoch(now, out);
+    }
+
+    /// Sends BeginQuorumEpoch to the voters that have not fetched recently.
+    fn send_begin_epoch(&mut self, now: Now, out: &mut Vec<Output>) {
+        let period_ms = self.options.begin_quorum_ms();
+        let Role::Leader(leader) = &mut self.role else { return };
+        if leader.begin_deadline > now.monotonic {
+            return;
+        }
+
+        leader.begin_deadline = now.after_ms(period_ms.max(1));
+        let others = leader.voters.values().filter(|progress| progress.key.id != leader.local.id);
+        let inactive: Vec<ReplicaKey> =
+            others.filter(|progress| !progress.fetched_within(period_ms, now)).map(|progress| progress.key).collect();
+        for voter in inactive {
+            if let Some(to) = self.voter_destination(voter.id) {
+                self.send(now, to, |quorum| quorum.begin_epoch_request(voter), out);
+            }
+        }
+    }
+
+    fn begin_epoch_request(&self, voter: ReplicaKey) -> Request {
+        Request::BeginQuorumEpoch(BeginQuorumEpochRequest {
+            cluster_id: Some(self.options.cluster_id.clone()),
+            voter: Some(voter),
+            leader_id: self.options.local.id,
+            epoch: self.election.epoch,
+            endpoints: self.options.endpoints.clone(),
+        })
+    }
+
+    pub(crate) fn on_begin_epoch_response(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        response: &BeginQuorumEpochResponse,
+        out: &mut Vec<Output>,
+    ) -> bool {
+        match self.handle_common_response(now, from, response.error, &response.leader, out) {
+            Handling::Done(learned) => learned,
+            Handling::ForRole if response.error.is_none() => true,
+            Handling::ForRole => self.unexpected(from, response.error, out),
+        }
+    }
+
+    /// The error, if any, for a request that only the leader of `epoch` can serve.
+    pub(crate) fn leader_request_error(&self, epoch: LeaderEpoch) -> Option<ErrorCode> {
+        if epoch < self.election.epoch {
+            Some(ErrorCode::FencedLeaderEpoch)
+        } else if epoch > self.election.epoch {
+            Some(ErrorCode::UnknownLeaderEpoch)
+        } else if !matches!(self.role, Role::Leader(_)) {
+            Some(ErrorCode::NotLeaderOrFollower)
+        } else if self.shutting_down {
+            Some(ErrorCode::BrokerNotAvailable)
+        } else {
+            None
+        }
+    }
+
+    /// Appends a control batch; a voter set in it takes effect immediately. Returns the offset of its last record.
+    pub(crate) fn append_control(&mut self, records: Vec<ControlRecord>, out: &mut Vec<Output>) -> Offset {
+        let base_offset = self.log.end_offset();
+        let epoch = self.election.epoch;
+        let end_offset = base_offset + records.len() as Offset;
+        let mut voters_changed = false;
+        for (offset, record) in (base_offset..end_offset).zip(&records) {
+            voters_changed |= self.membership.record(offset, record);
+        }
+
+        self.log.append(epoch, end_offset);
+        out.push(Output::AppendControl { base_offset, epoch, records });
+        if let Role::Leader(leader) = &mut self.role
+            && voters_changed
+        {
+            leader.update_voters(self.membership.voters());
+            self.update_high_watermark(out);
+        }
+
+        self.complete_parked_fetches(|fetch| fetch.request.fetch_offset < end_offset, out);
+        end_offset - 1
+    }
+
+    /// Handles `Input::Appended`: the driver has appended data records.
+    pub(crate) fn on_appended(&mut self, epoch: LeaderEpoch, end_offset: Offset, out: &mut Vec<Output>) {
+        assert!(
+            matches!(self.role, Role::Leader(_)) && epoch == self.election.epoch,
+            "records are appended by the leader of the epoch only"
+        );
+        self.log.append(epoch, end_offset);
+        self.complete_parked_fetches(|fetch| fetch.request.fetch_offset < end_offset, out);
+    }
+
+    /// Updates the leader's durable offset and the high watermark.
+    pub(crate) fn leader_log_is_durable(&mut self, out: &mut Vec<Output>) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.durable_offset = self.log.synced_end_offset();
+            self.update_high_watermark(out);
+        }
+    }
+
+    /// Advances the high watermark to the majority's offset, once that is above the first record of the epoch.
+    fn update_high_watermark(&mut self, out: &mut Vec<Output>) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let Some(offset) = leader.majority_offset() else { return };
+        let has_advanced = leader.high_watermark.is_none_or(|known| offset > known);
+        if offset <= leader.epoch_start_offset || !has_advanced {
+            return;
+        }
+        leader.high_watermark = Some(offset);
+        if self.membership.voters().is_only(&self.options.local) {
+            self.sole_voter_epoch = Some(self.election.epoch);
+        }
+        self.commit(offset, out);
+        self.change_may_be_committed(offset, out);
+        self.complete_parked_fetches(|_| true, out);
+    }
+
+    pub(crate) fn on_resign(&mut self, epoch: LeaderEpoch) {
+        if let Role::Leader(leader) = &mut self.role
+            && leader.epoch == epoch
+        {
+            leader.resigning = true;
+        }
+    }
+
+    /// After the role has changed, fails the parked fetches and the pending voter change.
+    pub(crate) fn leave_leadership(&mut self, leader: Leader, out: &mut Vec<Output>) {
+        out.push(Output::LostLeadership { epoch: leader.epoch });
+        for fetch in leader.waiting {
+            self.fail_fetch(fetch, ErrorCode::NotLeaderOrFollower, out);
+        }
+        if let Some(change) = leader.change {
+            self.respond_to_change(change, ErrorCode::NotLeaderOrFollower, None, out);
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Prospective: requests pre-votes before it disrupts the quorum with a higher epoch (KIP-996).
+//!
+//! With a majority it becomes a candidate. Otherwise it follows the known leader again or becomes unattached. This role
+//! never raises the epoch. It can still grant one vote per epoch to another replica.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use state_machine::Now;
+use types::NodeId;
+
+use crate::io::Output;
+use crate::leadership::Handling;
+use crate::message::{Request, VoteRequest, VoteResponse};
+use crate::quorum::Quorum;
+use crate::replica::ReplicaKey;
+use crate::role::Role;
+use crate::votes::Votes;
+
+/// The state of a prospective replica.
+#[derive(Debug)]
+pub(crate) struct Prospective {
+    pub(crate) votes: Votes,
+    /// When the pre-vote round times out.
+    pub(crate) election_deadline: Duration,
+    /// Whether this replica has stopped its round in favour of a better candidate.
+    pub(crate) yielded: bool,
+}
+
+impl Quorum {
+    pub(crate) fn poll_prospective(&mut self, now: Now, out: &mut Vec<Output>) {
+        let Role::Prospective(prospective) = &self.role else { return };
+        if prospective.election_deadline <= now.monotonic && !self.shutting_down {
+            if self.is_failing_over(now) {
+                self.become_prospective(now, out);
+            } else {
+                self.abandon_pre_vote(now, out);
+            }
+            return;
+        }
+        if !prospective.yielded {
+            self.request_votes(now, true, out);
+        }
+    }
+
+    /// Handles a concurrent pre-vote during a failover, when both rounds could succeed. To avoid a split vote, this
+    /// replica stops its round if the other has the longer log, or an equal log and the lower id.
+    pub(crate) fn yield_to_better_candidate(&mut self, now: Now, request: &VoteRequest) {
+        let own = (self.log.last_epoch(), self.log.end_offset(), Reverse(self.options.local.id));
+        let is_better = (request.last_epoch, request.end_offset, Reverse(request.candidate.id)) > own;
+        if is_better
+            && self.is_failing_over(now)
+            && let Role::Prospective(prospective) = &mut self.role
+        {
+            prospective.yielded = true;
+            self.connections.reset_all();
+        }
+    }
+
+    /// Follows the known leader again if its endpoints are known. Otherwise becomes unattached.
+    fn abandon_pre_vote(&mut self, now: Now, out: &mut Vec<Output>) {
+        let epoch = self.election.epoch;
+        match self.election.leader_id {
+            Some(leader_id) if !self.leader_endpoints.is_empty() => {
+                let endpoints = self.leader_endpoints.clone();
+                self.become_follower(now, epoch, leader_id, endpoints, out);
+            }
+            leader_id => self.become_unattached(now, epoch, leader_id, out),
+        }
+    }
+
+    /// Sends Vote to each voter that has not responded yet, unless the round is already lost.
+    pub(crate) fn request_votes(&mut self, now: Now, pre_vote: bool, out: &mut Vec<Output>) {
+        let votes = match &self.role {
+            Role::Prospective(prospective) => &prospective.votes,
+            Role::Candidate(candidate) => &candidate.votes,
+            Role::Unattached(_) | Role::Leader(_) | Role::Follower(_) | Role::Resigned(_) => return,
+        };
+        if votes.is_lost() {
+            return;
+        }
+        for voter in votes.unrecorded() {
+            if let Some(to) = self.voter_destination(voter.id) {
+                self.send(now, to, |quorum| quorum.vote_request(voter, pre_vote), out);
+            }
+        }
+    }
+
+    fn vote_request(&self, voter: ReplicaKey, pre_vote: bool) -> Request {
+        Request::Vote(VoteRequest {
+            cluster_id: Some(self.options.cluster_id.clone()),
+            voter: Some(voter),
+            candidate: self.options.local,
+            epoch: self.election.epoch,
+            last_epoch: self.log.last_epoch(),
+            end_offset: self.log.end_offset(),
+            pre_vote,
+        })
+    }
+
+    /// Handles a Vote response of the current round. Responses of earlier rounds were already dropped.
+    pub(crate) fn on_vote_response(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        response: &VoteResponse,
+        out: &mut Vec<Output>,
+    ) -> bool {
+        match self.handle_common_response(now, from, response.error, &response.leader, out) {
+            Handling::Done(learned) => return learned,
+            Handling::ForRole if response.error.is_none() => {}
+            Handling::ForRole => return self.unexpected(from, response.error, out),
+        }
+        if !response.granted && matches!(self.role, Role::Prospective(_)) && self.is_failing_over(now) {
+            return self.on_failover_rejection(now, from, out);
+        }
+
+        match &mut self.role {
+            Role::Prospective(prospective) => {
+                prospective.votes.record(from, response.granted);
+                if prospective.votes.is_won() {
+                    self.become_candidate(now, out);
+                } else if prospective.votes.is_lost() {
+                    self.abandon_pre_vote(now, out);
+                }
+            }
+            Role::Candidate(candidate) => {
+                // After a lost election, wait for the timeout, so that two candidates do not keep disrupting each
+                // other.
+                candidate.votes.record(from, response.granted);
+                self.lead_if_elected(now, out);
+            }
+            Role::Unattached(_) | Role::Leader(_) | Role::Follower(_) | Role::Resigned(_) => {}
+        }
+        true
+    }
+
+    /// Handles a rejected pre-vote during a failover. A rejection by the suspected leader shows that the hint was
+    /// false. For any other voter, the request is retried after the retry backoff.
+    fn on_failover_rejection(&mut self, now: Now, from: NodeId, out: &mut Vec<Output>) -> bool {
+        let leader_is_alive = self.suspects(from);
+        if leader_is_alive {
+            self.end_failover();
+            self.abandon_pre_vote(now, out);
+        }
+        leader_is_alive
+    }
+
+    /// Skips the pre-vote because a voter does not support it.
+    pub(crate) fn campaign_without_pre_vote(&mut self, now: Now, out: &mut Vec<Output>) -> bool {
+        if matches!(self.role, Role::Prospective(_)) {
+            self.become_candidate(now, out);
+        }
+        true
+    }
+}

@@ -1,0 +1,122 @@
+//! Unattached: no leader is known, or none that can be reached.
+//!
+//! The replica discovers the leader by fetching from the bootstrap servers, one at a time. A voter can grant its vote,
+//! and becomes prospective if no leader is elected within the election timeout.
+
+use std::time::Duration;
+
+use state_machine::Now;
+use types::NodeId;
+
+use crate::endpoints::Destination;
+use crate::io::Output;
+use crate::message::{FetchRequest, Request};
+use crate::quorum::Quorum;
+use crate::role::Role;
+
+/// The state of an unattached replica.
+#[derive(Debug)]
+pub(crate) struct Unattached {
+    /// When a voter becomes prospective; `None` for an observer.
+    pub(crate) election_deadline: Option<Duration>,
+}
+
+impl Quorum {
+    pub(crate) fn poll_unattached(&mut self, now: Now, out: &mut Vec<Output>) {
+        if self.is_voter() && !self.shutting_down {
+            let Role::Unattached(Unattached { election_deadline }) = self.role else { return };
+            match election_deadline {
+                Some(deadline) if deadline <= now.monotonic && self.installing.is_none() => {
+                    self.become_prospective(now, out);
+                    return;
+                }
+                Some(_) => {}
+                None => {
+                    // This replica was an observer until the voter set changed.
+                    let deadline = self.election_deadline(now);
+                    self.role = Role::unattached(Some(deadline));
+                }
+            }
+        }
+        self.fetch_from_bootstrap(now, out);
+    }
+
+    /// Fetches from a random bootstrap server that is ready, unless a request is in flight.
+    pub(crate) fn fetch_from_bootstrap(&mut self, now: Now, out: &mut Vec<Output>) {
+        if self.is_failing_over(now) {
+            self.probe(now, self.bootstrap_servers(), out);
+            return;
+        }
+        if !self.may_fetch() || self.connections.any_in_flight(now.monotonic) {
+            return;
+        }
+
+        let servers = self.bootstrap_servers();
+        let ready: Vec<&Destination> =
+            servers.iter().filter(|server| self.connections.is_ready(server.id, now.monotonic)).collect();
+        if ready.is_empty() {
+            return;
+        }
+
+        let index = self.random.below(ready.len() as u64) as usize;
+        if let Some(server) = ready.get(index) {
+            self.send(now, (*server).clone(), Quorum::fetch_request, out);
+        }
+    }
+
+    /// Sends a fetch with `max_wait_ms` 0 to each server that is ready. The first successful response ends the
+    /// failover, and the other responses are ignored.
+    pub(crate) fn probe(&mut self, now: Now, servers: Vec<Destination>, out: &mut Vec<Output>) {
+        if self.may_fetch() {
+            for server in servers {
+                self.send(now, server, |quorum| Request::Fetch(quorum.fetch_with_wait(0)), out);
+            }
+        }
+    }
+
+    /// Returns the configured bootstrap servers or, if there are none, the static voters and the voters in the log.
+    /// This replica is excluded.
+    fn bootstrap_servers(&self) -> Vec<Destination> {
+        let own = self.options.endpoints.of(&self.options.listener);
+        let is_own = |server: &Destination| {
+            let same_address = own.is_some_and(|own| own.host == server.host && own.port == server.port);
+            server.id == self.options.local.id || same_address
+        };
+
+        let configured: Vec<Destination> =
+            self.options.bootstrap_servers.iter().filter(|server| !is_own(server)).cloned().collect();
+        if !configured.is_empty() {
+            return configured;
+        }
+
+        let voters = self.membership.voters();
+        let ids: Vec<NodeId> = self.options.static_voters.ids().chain(voters.ids()).collect();
+        let mut servers: Vec<Destination> = Vec::new();
+        for id in ids {
+            let listener = &self.options.listener;
+            let found =
+                voters.destination(id, listener).or_else(|| self.options.static_voters.destination(id, listener));
+            if let Some(server) = found.filter(|server| !is_own(server) && !servers.contains(server)) {
+                servers.push(server);
+            }
+        }
+        servers
+    }
+
+    pub(crate) fn fetch_request(&self) -> Request {
+        Request::Fetch(self.fetch_with_wait(self.options.fetch_max_wait_ms))
+    }
+
+    pub(crate) fn fetch_with_wait(&self, max_wait_ms: i32) -> FetchRequest {
+        FetchRequest {
+            cluster_id: Some(self.options.cluster_id.clone()),
+            replica: self.options.local,
+            epoch: self.election.epoch,
+            fetch_offset: self.log.end_offset(),
+            last_fetched_epoch: self.log.last_epoch(),
+            high_watermark: self.committed.unwrap_or(types::NO_OFFSET),
+            max_wait_ms,
+            max_bytes: self.options.fetch_max_bytes,
+        }
+    }
+}

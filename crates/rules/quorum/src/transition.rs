@@ -1,0 +1,198 @@
+//! Role transitions. Each one persists the election state, leaves the old role and enters the new one.
+//!
+//! Within an epoch a replica never votes again and the leader never changes. Both are reset when the epoch increases.
+
+use std::time::Duration;
+
+use state_machine::Now;
+use types::{LeaderEpoch, NodeId};
+
+use crate::control::{ControlRecord, LeaderChange};
+use crate::eligibility::Completeness;
+use crate::endpoints::Endpoints;
+use crate::io::{Alarm, Output};
+use crate::quorum::{Election, Quorum};
+use crate::replica::ReplicaKey;
+use crate::role::{Candidate, Follower, Leader, Prospective, Resigned, Role};
+use crate::votes::Votes;
+
+impl Quorum {
+    /// Persists the election state, drops the in-flight requests and replaces the role.
+    fn enter(&mut self, role: Role, out: &mut Vec<Output>) {
+        self.persist(out);
+        self.connections.reset_all();
+        self.transitions += 1;
+        match std::mem::replace(&mut self.role, role) {
+            Role::Leader(leader) => self.leave_leadership(*leader, out),
+            Role::Follower(follower) => {
+                if let Some(download) = follower.download {
+                    out.push(Output::AbandonSnapshot(download.id));
+                }
+            }
+            Role::Unattached(_) | Role::Prospective(_) | Role::Candidate(_) | Role::Resigned(_) => {}
+        }
+    }
+
+    /// Becomes unattached: the leader of a higher epoch is unknown or unreachable, or an election was lost.
+    pub(crate) fn become_unattached(
+        &mut self,
+        now: Now,
+        epoch: LeaderEpoch,
+        leader_id: Option<NodeId>,
+        out: &mut Vec<Output>,
+    ) {
+        assert!(epoch >= self.election.epoch, "the epoch must not decrease");
+        let deadline = if self.is_voter() { Some(self.remaining_deadline(now)) } else { None };
+        let voted = if epoch == self.election.epoch { self.election.voted } else { None };
+        self.election = Election { epoch, leader_id, voted };
+        self.leader_endpoints = Endpoints::default();
+        self.enter(Role::unattached(deadline), out);
+    }
+
+    /// Keeps a running election timer, so that a peer cannot postpone this replica's election by raising the epoch.
+    fn remaining_deadline(&mut self, now: Now) -> Duration {
+        let running = match &self.role {
+            Role::Unattached(unattached) => unattached.election_deadline,
+            Role::Prospective(prospective) if !prospective.votes.is_lost() => Some(prospective.election_deadline),
+            Role::Candidate(candidate) => Some(candidate.election_deadline),
+            Role::Resigned(resigned) => Some(resigned.election_deadline),
+            Role::Prospective(_) | Role::Follower(_) | Role::Leader(_) => None,
+        };
+        running.unwrap_or_else(|| self.election_deadline(now))
+    }
+
+    /// Follows the leader of the current or a higher epoch.
+    pub(crate) fn become_follower(
+        &mut self,
+        now: Now,
+        epoch: LeaderEpoch,
+        leader_id: NodeId,
+        endpoints: Endpoints,
+        out: &mut Vec<Output>,
+    ) {
+        assert!(epoch >= self.election.epoch, "the epoch must not decrease");
+        assert_ne!(leader_id, self.options.local.id, "a replica cannot follow itself");
+        let voted = if epoch == self.election.epoch { self.election.voted } else { None };
+        self.election = Election { epoch, leader_id: Some(leader_id), voted };
+        self.leader_endpoints = endpoints;
+        self.end_failover_before(epoch);
+        let role = self.follower_role(now);
+        self.enter(role, out);
+    }
+
+    /// Starts a pre-vote round, without changing the epoch or the vote.
+    pub(crate) fn become_prospective(&mut self, now: Now, out: &mut Vec<Output>) {
+        if !self.is_voter() || self.installing.is_some() {
+            return;
+        }
+        let votes = self.new_votes();
+        let won = votes.is_won();
+        self.count_failover_round();
+        let election_deadline = self.election_deadline(now);
+        self.enter(Role::Prospective(Prospective { votes, election_deadline, yielded: false }), out);
+        if won {
+            self.become_candidate(now, out);
+        }
+    }
+
+    /// Votes for itself in the next epoch.
+    pub(crate) fn become_candidate(&mut self, now: Now, out: &mut Vec<Output>) {
+        let Some(epoch) = self.election.epoch.checked_add(1) else {
+            out.push(Output::Alarm(Alarm::EpochsExhausted(self.election.epoch)));
+            let leader_id = self.election.leader_id;
+            self.become_unattached(now, self.election.epoch, leader_id, out);
+            return;
+        };
+        self.election = Election { epoch, leader_id: None, voted: Some(self.options.local) };
+        self.leader_endpoints = Endpoints::default();
+        let role = self.candidate_role(now);
+        self.enter(role, out);
+        self.lead_if_elected(now, out);
+    }
+
+    /// Becomes the leader if this candidate has won the election.
+    pub(crate) fn lead_if_elected(&mut self, now: Now, out: &mut Vec<Output>) {
+        let Role::Candidate(candidate) = &self.role else { return };
+        if !candidate.votes.is_won() || self.installing.is_some() || self.abstention().is_some() {
+            return;
+        }
+        let granting_voters = candidate.votes.granting();
+        self.become_leader(now, granting_voters, out);
+    }
+
+    fn become_leader(&mut self, now: Now, granting_voters: Vec<NodeId>, out: &mut Vec<Output>) {
+        let local = self.options.local.id;
+        self.election = Election { leader_id: Some(local), voted: None, ..self.election };
+        self.leader_endpoints = self.options.endpoints.clone();
+        self.end_failover();
+        self.eligibility.completeness = Completeness::Complete;
+        let epoch_start_offset = self.log.end_offset();
+        let leader = Leader::new(now, &self.options, &self.membership, self.election.epoch, epoch_start_offset);
+        self.enter(Role::Leader(Box::new(leader)), out);
+        let voters = self.membership.voters().ids().collect();
+        let change = LeaderChange { leader_id: local, voters, granting_voters };
+        let mut records = vec![ControlRecord::LeaderChange(change)];
+        records.extend(self.voters_of_new_epoch());
+        self.append_control(records, out);
+        out.push(Output::BecameLeader { epoch: self.election.epoch, epoch_start_offset });
+        self.leader_log_is_durable(out);
+    }
+
+    /// With kraft.version 1, a new leader writes the voter set if only the bootstrap checkpoint has it, or if its own
+    /// entry is out of date.
+    fn voters_of_new_epoch(&self) -> Vec<ControlRecord> {
+        let voters = self.membership.voters();
+        let local = self.options.local_voter();
+        let only_in_checkpoint = self.membership.voters_offset().is_none_or(|offset| offset < 0);
+        if !self.membership.is_dynamic() || !(only_in_checkpoint || voters.needs_update(&local)) {
+            return Vec::new();
+        }
+        match voters.updated(local) {
+            Some(voters) => {
+                vec![ControlRecord::KRaftVersion(self.membership.kraft_version()), ControlRecord::Voters(voters)]
+            }
+            None => Vec::new(),
+        }
+    }
+
+    /// Resigns and keeps the epoch. The voters are notified, and elect a successor in a higher epoch.
+    pub(crate) fn become_resigned(&mut self, now: Now, preferred: Vec<ReplicaKey>, out: &mut Vec<Output>) {
+        let role = self.resigned_role(now, preferred);
+        self.enter(role, out);
+    }
+
+    pub(crate) fn unattached_role(&mut self, now: Now) -> Role {
+        let deadline = if self.is_voter() { Some(self.election_deadline(now)) } else { None };
+        Role::unattached(deadline)
+    }
+
+    fn new_votes(&self) -> Votes {
+        let votes = Votes::new(self.membership.voters(), self.options.local.id);
+        match self.log_end_offset() {
+            _ if self.abstention().is_some() => votes.unwinnable(),
+            0 if self.options.unanimous_bootstrap => votes.unanimous(),
+            _ => votes,
+        }
+    }
+
+    pub(crate) fn candidate_role(&mut self, now: Now) -> Role {
+        let votes = self.new_votes();
+        Role::Candidate(Candidate { votes, election_deadline: self.election_deadline(now) })
+    }
+
+    pub(crate) fn follower_role(&self, now: Now) -> Role {
+        Role::Follower(Follower {
+            fetch_deadline: now.after_ms(self.options.fetch_timeout_ms),
+            update_deadline: now.after_ms(self.options.update_voter_ms()),
+            has_fetched: false,
+            leader_is_updated: false,
+            download: None,
+        })
+    }
+
+    pub(crate) fn resigned_role(&mut self, now: Now, preferred: Vec<ReplicaKey>) -> Role {
+        let local = self.options.local.id;
+        let unacknowledged = self.membership.voters().ids().filter(|id| *id != local).collect();
+        Role::Resigned(Resigned { election_deadline: self.election_deadline(now), unacknowledged, preferred })
+    }
+}

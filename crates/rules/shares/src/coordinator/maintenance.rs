@@ -1,0 +1,88 @@
+//! Keeps the log short. A checkpoint gives every key a new snapshot, so the next coordinator reads only the log's
+//! tail. Pruning deletes what was already redundant one interval ago: by then the replicas have the newer snapshots on
+//! disk, and a power cut cannot take both.
+
+use std::time::Duration;
+
+use state_machine::{DRIVER, Now};
+use types::Offset;
+
+use super::ledger::Decision;
+use super::record::{Snapshot, Value, record_bytes};
+use super::{Answer, ShareCoordinator, ShareKey, ShareStateRecord, Soft};
+
+/// With much state, checkpoints are further apart: one record for this many bytes of it.
+const STATE_BYTES_PER_RECORD: usize = 32;
+
+impl ShareCoordinator {
+    pub(super) fn next_maintenance(&self, soft: &Soft) -> Option<Duration> {
+        if soft.is_checkpointing || self.has_long_tail(soft) {
+            return Some(Duration::ZERO);
+        }
+        (self.position > 0 || !self.entries.is_empty()).then_some(soft.next_checkpoint.min(soft.next_prune))
+    }
+
+    fn has_long_tail(&self, soft: &Soft) -> bool {
+        let limit = soft.options.records_per_checkpoint.max((self.bytes / STATE_BYTES_PER_RECORD) as i64);
+        soft.last_write - soft.checkpoint >= limit
+    }
+
+    pub(super) fn maintain(&self, soft: &mut Soft, now: Now) -> Decision {
+        if now.monotonic >= soft.next_prune {
+            return self.prune(soft, now);
+        }
+        if !soft.is_checkpointing && (now.monotonic >= soft.next_checkpoint || self.has_long_tail(soft)) {
+            soft.next_checkpoint = now.after_ms(soft.options.cold_snapshot_interval_ms);
+            // Without a write since the last checkpoint, no snapshot is older than this.
+            soft.checkpoint = soft.last_write + 1;
+            soft.is_checkpointing = true;
+        }
+        let records = if soft.is_checkpointing { self.continue_checkpoint(soft, now) } else { Vec::new() };
+        Decision { records, answers: Vec::new() }
+    }
+
+    fn prune(&self, soft: &mut Soft, now: Now) -> Decision {
+        // A topic can be deleted while no coordinator is loaded.
+        let records = self.tombstones(soft, |key| !soft.exists(key));
+        if !records.is_empty() {
+            return Decision { records, answers: Vec::new() };
+        }
+        soft.next_prune = now.after_ms(soft.options.prune_interval_ms);
+        Decision::answer(DRIVER, Answer::Prune(std::mem::replace(&mut soft.prunable, self.oldest_snapshot())))
+    }
+
+    fn oldest_snapshot(&self) -> Offset {
+        self.entries.values().map(|entry| entry.snapshot_at).min().unwrap_or(self.position)
+    }
+
+    fn continue_checkpoint(&self, soft: &mut Soft, now: Now) -> Vec<ShareStateRecord> {
+        let (checkpoint, mut admits) = (soft.checkpoint, batch_limit(soft));
+        let mut old = self.entries.iter().filter(|(_, entry)| entry.snapshot_at < checkpoint).peekable();
+        let next = || old.next_if(|(key, entry)| admits(record_bytes(key, entry.current.state.batches.len())));
+        let batch: Vec<_> = std::iter::from_fn(next).collect();
+        soft.is_checkpointing = old.peek().is_some();
+        let replay_from = if soft.is_checkpointing { types::NO_OFFSET } else { checkpoint };
+        let records = batch.into_iter().map(|(key, entry)| {
+            let epoch = entry.current.epoch.wrapping_add(1);
+            let snapshot = Snapshot { epoch, written_ms: now.wall_ms, ..entry.current.clone() };
+            ShareStateRecord { key: key.clone(), value: Value::Snapshot { snapshot, replay_from } }
+        });
+        records.collect()
+    }
+
+    /// As many tombstones as one record batch holds.
+    pub(super) fn tombstones(&self, soft: &Soft, is_gone: impl Fn(&ShareKey) -> bool) -> Vec<ShareStateRecord> {
+        let mut admits = batch_limit(soft);
+        let keys = self.entries.keys().filter(|key| is_gone(key)).take_while(|key| admits(record_bytes(key, 0)));
+        keys.map(|key| ShareStateRecord { key: key.clone(), value: Value::Tombstone }).collect()
+    }
+}
+
+/// Admits records by their size while they fit into one record batch, and always the first.
+fn batch_limit(soft: &Soft) -> impl FnMut(usize) -> bool + use<> {
+    let (limit, mut used) = (soft.options.max_record_bytes, 0);
+    move |bytes| {
+        used += bytes;
+        used == bytes || used <= limit
+    }
+}

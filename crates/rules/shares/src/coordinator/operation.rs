@@ -1,0 +1,172 @@
+//! The operations on one share partition (APIs 83 to 87), and their fencing.
+
+use state_machine::{Now, for_newcomers};
+use types::{ErrorCode, LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset};
+
+use super::ledger::Entry;
+use super::order::{Fence, OrderId};
+use super::record::{Snapshot, Value, record_bytes};
+use super::{LogEpoch, ShareCoordinator, ShareKey, ShareState, Soft, merge};
+
+/// An operation on one share partition. An epoch of -1 is not checked.
+#[derive(Clone, Debug)]
+pub enum Operation {
+    /// Creates or resets the state.
+    Initialize {
+        /// The group epoch.
+        state_epoch: i32,
+        /// With -1, the leader applies `share.auto.offset.reset`.
+        start_offset: Offset,
+    },
+    /// Returns the state, and fences the leaders before this epoch.
+    Read(LeaderEpoch),
+    /// Merges a change into the state.
+    Write(ShareState),
+    /// Removes the state.
+    Delete,
+    /// Returns the state without its batches.
+    Summary,
+}
+
+impl ShareCoordinator {
+    /// Returns the record to write and the response.
+    pub(super) fn operate(
+        &self,
+        soft: &Soft,
+        now: Now,
+        key: &ShareKey,
+        operation: Operation,
+        order: Option<OrderId>,
+    ) -> Result<(Option<Value>, ShareState), ErrorCode> {
+        if key.partition < 0 || key.group.is_empty() || key.group.len() > i16::MAX as usize {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        if !soft.exists(key) {
+            return Err(ErrorCode::UnknownTopicOrPartition);
+        }
+        let entry = self.entries.get(key);
+        if entry.and_then(|it| it.current.fence).zip(order).is_some_and(|(fence, id)| fence.rejects(id, now.wall_ms)) {
+            return Err(ErrorCode::FencedStateEpoch);
+        }
+        let value = match operation {
+            Operation::Initialize { state_epoch, .. }
+                if entry.is_some_and(|it| is_repeated(it, state_epoch, order)) =>
+            {
+                None
+            }
+            Operation::Initialize { state_epoch, start_offset } => {
+                let mut value = initialize(key, entry, soft, now, state_epoch, start_offset)?;
+                if let (Some(Value::Snapshot { snapshot, .. }), Some(id)) = (&mut value, order) {
+                    snapshot.fence = Some(Fence { id, at_ms: now.wall_ms });
+                }
+                value
+            }
+            Operation::Read(leader_epoch) => {
+                let entry = led_at(entry, leader_epoch)?;
+                let stored = &entry.current.state;
+                let state = ShareState { leader_epoch: leader_epoch.max(stored.leader_epoch), ..stored.clone() };
+                let change = ShareState { batches: Vec::new(), ..state };
+                return Ok(((leader_epoch > stored.leader_epoch).then(|| write(entry, soft, now, &change)), state));
+            }
+            Operation::Write(change) => {
+                let entry = led_at(entry, change.leader_epoch)?;
+                check_write(key, &entry.current.state, &change, soft)?;
+                Some(write(entry, soft, now, &change))
+            }
+            Operation::Delete => entry.map(|_| Value::Tombstone),
+            Operation::Summary => {
+                let summary = entry.map(|entry| ShareState { batches: Vec::new(), ..entry.current.state });
+                return Ok((None, summary.unwrap_or_default()));
+            }
+        };
+        Ok((value, ShareState::default()))
+    }
+}
+
+/// Whether this order has initialized the state already. A late copy of it must not erase the progress since.
+fn is_repeated(entry: &Entry, state_epoch: i32, order: Option<OrderId>) -> bool {
+    entry.current.state.state_epoch == state_epoch && entry.current.fence.is_some_and(|fence| Some(fence.id) == order)
+}
+
+fn initialize(
+    key: &ShareKey,
+    entry: Option<&Entry>,
+    soft: &Soft,
+    now: Now,
+    state_epoch: i32,
+    start_offset: Offset,
+) -> Result<Option<Value>, ErrorCode> {
+    let stored = entry.map(|entry| &entry.current.state);
+    match stored {
+        _ if start_offset < NO_OFFSET => return Err(ErrorCode::InvalidRequest),
+        Some(it) if state_epoch != NO_EPOCH && state_epoch < it.state_epoch => return Err(ErrorCode::FencedStateEpoch),
+        // A late copy of the first request must not erase the progress since: the group would skip to the log's end.
+        Some(it) if state_epoch == it.state_epoch && start_offset == NO_OFFSET => return Ok(None),
+        None if soft.bytes.total().get() >= for_newcomers(soft.options.max_bytes) => {
+            soft.rejections.note(&state_machine::limits::OFFSET_MEMORY);
+            return Err(ErrorCode::PolicyViolation);
+        }
+        _ => {}
+    }
+    let partition_epoch = soft.partitions.leader_epoch(key.topic_id, key.partition);
+    let state = ShareState {
+        state_epoch: stored.map_or(state_epoch, |it| it.state_epoch.max(state_epoch)),
+        leader_epoch: stored.map_or(NO_EPOCH, |it| it.leader_epoch),
+        start_offset,
+        complete_count: if start_offset == NO_OFFSET { -1 } else { 0 },
+        log_epoch: partition_epoch.filter(|_| start_offset > 0).map(LogEpoch::Reset),
+        deleted: stored.and_then(|it| it.deleted),
+        batches: Vec::new(),
+    };
+    Ok(Some(snapshot(entry, state, now)))
+}
+
+/// The entry, if it is initialized and no newer leader has read it.
+fn led_at(entry: Option<&Entry>, leader_epoch: LeaderEpoch) -> Result<&Entry, ErrorCode> {
+    let entry = entry.ok_or(ErrorCode::InvalidRequest)?;
+    let is_fenced = leader_epoch != NO_EPOCH && leader_epoch < entry.current.state.leader_epoch;
+    if is_fenced { Err(ErrorCode::FencedLeaderEpoch) } else { Ok(entry) }
+}
+
+fn check_write(key: &ShareKey, stored: &ShareState, change: &ShareState, soft: &Soft) -> Result<(), ErrorCode> {
+    // A leader with a higher epoch, or one that has not read this state, has that of a deleted group of the same name.
+    let is_unread = stored.leader_epoch == NO_EPOCH && change.leader_epoch != NO_EPOCH;
+    if change.state_epoch != NO_EPOCH && (change.state_epoch != stored.state_epoch || is_unread) {
+        return Err(ErrorCode::FencedStateEpoch);
+    }
+    let is_valid = change.batches.iter().all(|it| (0..=it.last_offset).contains(&it.first_offset));
+    if !is_valid {
+        return Err(ErrorCode::InvalidRequest);
+    }
+
+    // The state must always fit into one snapshot. A new batch can split an old one in two.
+    let max_bytes = soft.options.max_record_bytes;
+    if record_bytes(key, stored.batches.len() + 2 * change.batches.len()) <= max_bytes {
+        return Ok(());
+    }
+    let size = record_bytes(key, stored.updated(change).batches.len());
+    if size > max_bytes {
+        soft.rejections.note_for(&state_machine::limits::SHARE_RECORDS, &key.group, size);
+        return Err(ErrorCode::MessageTooLarge);
+    }
+    Ok(())
+}
+
+fn write(entry: &Entry, soft: &Soft, now: Now, change: &ShareState) -> Value {
+    let stored = &entry.current.state;
+    if entry.updates >= soft.options.updates_per_snapshot {
+        return snapshot(Some(entry), stored.updated(change), now);
+    }
+    // Kafka's replay takes the start offset of an update as it is, so the record has the resulting one.
+    let header = stored.header_after(change);
+    let batches = merge(&[], &change.batches, header.start_offset);
+    let deleted = header.deleted.filter(|_| header.deleted != stored.deleted);
+    Value::Update { snapshot_epoch: entry.current.epoch, change: ShareState { batches, deleted, ..header } }
+}
+
+fn snapshot(entry: Option<&Entry>, state: ShareState, now: Now) -> Value {
+    let epoch = entry.map_or(0, |entry| entry.current.epoch.wrapping_add(1));
+    let fence = entry.and_then(|entry| entry.current.fence);
+    let snapshot = Snapshot { epoch, created_ms: now.wall_ms, written_ms: now.wall_ms, state, fence };
+    Value::Snapshot { snapshot, replay_from: NO_OFFSET }
+}

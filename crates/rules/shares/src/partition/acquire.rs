@@ -1,0 +1,233 @@
+//! Acquiring records: the window, both acquire modes, the isolation of failing records, and the delivery delay.
+//!
+//! The driver gets an offset from [`SharePartition::next_offset`], reads batch headers from there, and passes them to
+//! [`SharePartition::acquire`]. Other members may acquire records in between.
+
+use std::time::Duration;
+
+use state_machine::Now;
+use types::{Offset, TimestampMs};
+
+use super::ranges::{Range, State};
+use super::{Owner, SharePartition};
+
+/// How far a fetch may exceed its limit to reach the end of a log batch. With this, the state fits into one record of
+/// the share coordinator, however the acknowledgements split it.
+const MAX_OVERSHOOT: i64 = 10_000;
+/// The window, and the limit of a fetch, while the broker's memory for share partitions is used up.
+const LOW_MEMORY_LOCKS: i64 = 32;
+/// The ranges that stalled dead letters may keep behind the window. They also have to fit into that record.
+const MAX_STALLED_RANGES: usize = 10_000;
+
+/// A member's request for records.
+#[derive(Clone, Copy, Debug)]
+pub struct Acquire {
+    /// The member.
+    pub owner: Owner,
+    /// `MaxRecords`.
+    pub max_records: i64,
+    /// `BatchSize`: a range with this many records ends at the next log batch.
+    pub batch_size: i64,
+    /// The acquire mode is `record_limit`, and not `batch_optimized`.
+    pub is_exact: bool,
+    /// The broker's memory for share partitions is used up.
+    pub is_memory_low: bool,
+}
+
+/// A batch of the log.
+#[derive(Clone, Copy, Debug)]
+pub struct LogBatch {
+    /// Its base offset.
+    pub first: Offset,
+    /// The offset after its last one.
+    pub end: Offset,
+    /// Its largest timestamp.
+    pub timestamp: TimestampMs,
+    /// It is a control batch, is empty, or is aborted for a group that reads committed records.
+    pub is_skipped: bool,
+}
+
+/// Consecutive batches of the log.
+#[derive(Clone, Debug)]
+pub struct LogRead {
+    /// The result of [`SharePartition::next_offset`]. The log has no record between it and the first batch.
+    pub from: Offset,
+    /// The high watermark or the last stable offset.
+    pub readable_end: Offset,
+    /// The batches.
+    pub batches: Vec<LogBatch>,
+}
+
+/// Offsets that a member has acquired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Acquired {
+    /// The first offset.
+    pub first: Offset,
+    /// The offset after the last one.
+    pub end: Offset,
+    /// The number of this delivery, from 1.
+    pub delivery_count: i16,
+}
+
+/// The state of the delivery delay.
+#[derive(Debug, Default)]
+pub(super) struct Delay {
+    /// When the next new batch is due, while it is not.
+    pub(super) until: Option<Duration>,
+    /// The batches before this offset are due at this time at the latest. A timestamp in the future would otherwise
+    /// block the partition.
+    latest: (Offset, Duration),
+}
+
+impl Delay {
+    fn holds_back(&mut self, now: Now, delay_ms: i64, batch: &LogBatch, readable_end: Offset) -> bool {
+        let left_ms = batch.timestamp.saturating_add(delay_ms).saturating_sub(now.wall_ms);
+        if delay_ms <= 0 || left_ms <= 0 {
+            return false;
+        }
+        if batch.first >= self.latest.0 {
+            self.latest = (readable_end, now.after_ms(delay_ms));
+        }
+        self.until = Some(now.after_ms(left_ms).min(self.latest.1)).filter(|until| *until > now.monotonic);
+        self.until.is_some()
+    }
+}
+
+/// One call of [`SharePartition::acquire`].
+struct Fetch {
+    acquired: Vec<Acquired>,
+    lock: State,
+    records_left: i64,
+    overshoot: i64,
+    batch_size: i64,
+    /// The delivery count of the failing records to which the fetch is limited.
+    isolated: Option<i16>,
+}
+
+impl Fetch {
+    /// Returns true if the offsets continue the previous range.
+    fn add(&mut self, first: Offset, end: Offset, delivery_count: i16) -> bool {
+        self.records_left -= end - first;
+        if let Some(last) = self.acquired.last_mut()
+            && (last.end, last.delivery_count) == (first, delivery_count)
+            && last.end - last.first < self.batch_size
+        {
+            last.end = end;
+            return true;
+        }
+        self.acquired.push(Acquired { first, end, delivery_count });
+        false
+    }
+}
+
+impl SharePartition {
+    /// The offset from which to read the log; `None` while no record can be acquired, whatever the log has.
+    pub fn next_offset(&self, is_memory_low: bool) -> Option<Offset> {
+        let again = self.ranges.iter().find(|range| self.is_deliverable(range)).map(|range| range.first);
+        again.or_else(|| (self.delay.until.is_none() && self.free_locks(is_memory_low) > 0).then(|| self.ranges.end()))
+    }
+
+    /// The first offset after the window, if that is full and has no record to deliver again.
+    pub fn blocked_at(&self) -> Option<Offset> {
+        let is_blocked = self.free_locks(false) <= 0 && !self.ranges.iter().any(|range| self.is_deliverable(range));
+        is_blocked.then(|| self.ranges.end())
+    }
+
+    fn is_deliverable(&self, range: &Range) -> bool {
+        range.state == State::Available && range.write <= self.stored
+    }
+
+    /// How many new records fit into the window. Kafka's window includes final records. With a retry back-off they
+    /// count once per range, or one failing record would stop the partition for all its back-offs.
+    fn free_locks(&self, is_memory_low: bool) -> i64 {
+        let is_behind = |range: &&Range| range.state.is_final() || matches!(range.state, State::Archiving(_));
+        let allowed_behind = if self.are_letters_stalled && !is_memory_low { MAX_STALLED_RANGES } else { 0 };
+        let behind = self.ranges.iter().take(allowed_behind).take_while(is_behind).count();
+        let mut window = self.ranges.iter().skip(behind);
+        let used = match self.options.backoff_ms {
+            0 => window.next().map_or(0, |first| self.ranges.end() - first.first),
+            _ => window.map(|range| if range.state.is_final() { 1 } else { range.len() }).sum(),
+        };
+        let limit = if is_memory_low { LOW_MEMORY_LOCKS } else { i64::MAX };
+        self.options.max_locks.min(limit) - used
+    }
+
+    /// Locks records of these batches for a member, and archives the offsets that have nothing to deliver.
+    pub fn acquire(&mut self, now: Now, request: &Acquire, log: &LogRead) -> Vec<Acquired> {
+        let mut fetch = Fetch {
+            acquired: Vec::new(),
+            lock: State::Acquired { owner: request.owner, until: now.after_ms(self.options.lock_ms) },
+            records_left: request.max_records.min(if request.is_memory_low {
+                LOW_MEMORY_LOCKS
+            } else {
+                i32::MAX.into()
+            }),
+            overshoot: if request.is_exact || request.is_memory_low { 0 } else { MAX_OVERSHOOT },
+            batch_size: if request.is_exact { i64::MAX } else { request.batch_size },
+            isolated: None,
+        };
+        let (mut position, mut free_locks) = (log.from, self.free_locks(request.is_memory_low));
+        for batch in &log.batches {
+            if position > self.ranges.end() {
+                break;
+            }
+            self.skip(position, if batch.is_skipped { batch.end } else { batch.first });
+            position = batch.end;
+            if batch.is_skipped {
+                continue;
+            }
+            if fetch.records_left <= 0 || !self.redeliver(&mut fetch, batch) {
+                break;
+            }
+            let (first, allowed) = (self.ranges.end(), fetch.records_left.min(free_locks));
+            if first >= batch.end {
+                continue;
+            }
+            let is_full = allowed <= 0 || fetch.isolated.is_some();
+            if is_full || self.delay.holds_back(now, self.options.delay_ms, batch, log.readable_end) {
+                break;
+            }
+            let end = batch.end.min(first.saturating_add(allowed + fetch.overshoot));
+            free_locks -= end - first;
+            match fetch.add(first, end, 1) {
+                true => self.ranges.grow_last(end),
+                false => self.ranges.extend_to(end, fetch.lock, 1),
+            }
+        }
+        self.ranges.compact();
+        fetch.acquired
+    }
+
+    /// Acquires the available in-flight records of a batch. Returns false if the fetch must end here.
+    fn redeliver(&mut self, fetch: &mut Fetch, batch: &LogBatch) -> bool {
+        let mut position = batch.first;
+        loop {
+            let found = self.ranges.overlapping(position, batch.end).find(|range| self.is_deliverable(range)).copied();
+            let Some(range) = found else { return true };
+            let limit = self.isolation_limit(&range);
+            if let (Some(limit), true) = (limit, fetch.acquired.is_empty()) {
+                (fetch.isolated, fetch.overshoot) = (Some(range.count), 0);
+                fetch.records_left = fetch.records_left.min(limit);
+            }
+            let allowed = fetch.records_left + fetch.overshoot;
+            if allowed <= 0 || fetch.isolated != limit.map(|_| range.count) {
+                return false;
+            }
+            let first = range.first.max(position);
+            position = range.end.min(batch.end).min(first.saturating_add(allowed));
+            self.ranges.change(first, position, |_| Some(fetch.lock));
+            fetch.add(first, position, range.count + 1);
+        }
+    }
+
+    /// From half the delivery limit on, each delivery has half as many records, and the last one has a single record.
+    /// A record that crashes its consumer then takes no other record to the limit.
+    fn isolation_limit(&self, range: &Range) -> Option<i64> {
+        let (limit, count) = (i64::from(self.options.delivery_limit), i64::from(range.count));
+        if count > 0 && count + 1 >= limit {
+            return Some(1);
+        }
+        let halvings = count - ((limit + 1) / 2).max(2) + 1;
+        (halvings > 0).then(|| (range.original_len >> halvings.min(62)).max(1))
+    }
+}

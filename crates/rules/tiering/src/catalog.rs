@@ -1,0 +1,169 @@
+//! The catalog: a fold over one partition of `__remote_log_metadata`.
+//!
+//! A record can arrive twice, or long after its writer was deposed. So a segment's state only moves forward, and a
+//! deletion is requested only for a reason that stays true.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use internal_records::{RemoteLogRecord, RemoteLogSegmentMetadataRecord, RemoteLogSegmentMetadataUpdateRecord};
+use types::{LeaderEpoch, NO_EPOCH, Offset, TimestampMs, Uuid};
+
+use crate::events::{self, COPY_FINISHED, DELETE_FINISHED, DELETE_STARTED};
+use crate::{Chain, Event, PartitionId, PartitionKey, Segment};
+
+/// The state of a segment. The catalog forgets a deleted one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum State {
+    /// Some of its objects may exist.
+    Copying,
+    /// It can be read.
+    Finished,
+    /// Its objects may be gone.
+    Deleting,
+}
+
+/// The segments of all partitions that share a partition of `__remote_log_metadata`.
+#[derive(Debug, Default)]
+pub struct Catalog {
+    partitions: BTreeMap<PartitionKey, PartitionCatalog>,
+}
+
+/// The segments of one partition.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct PartitionCatalog {
+    /// The partition.
+    pub id: PartitionId,
+    /// The highest leader epoch in any record. A leader with a lower one is deposed.
+    pub leader_epoch: LeaderEpoch,
+    /// An offset of the metadata log by which the topic had been created. Apache Kafka's records have none.
+    pub created_by: Option<Offset>,
+    /// When the last copy started.
+    pub copied_ms: TimestampMs,
+    /// The version that was applied with its last record.
+    pub version: u64,
+    segments: BTreeMap<Uuid, (Arc<Segment>, State)>,
+}
+
+impl Catalog {
+    /// Applies a record. Returns the partition that it concerns.
+    pub fn apply(&mut self, record: &RemoteLogRecord, version: u64) -> Option<PartitionKey> {
+        let partition = match record {
+            RemoteLogRecord::RemoteLogSegmentMetadata(record) => self.add(record)?,
+            RemoteLogRecord::RemoteLogSegmentMetadataUpdate(record) => self.update(record)?,
+            _ => return None,
+        };
+        partition.version = version;
+        let key = partition.id.key();
+        if partition.segments.is_empty() {
+            self.partitions.remove(&key);
+        }
+        Some(key)
+    }
+
+    fn add(&mut self, record: &RemoteLogSegmentMetadataRecord) -> Option<&mut PartitionCatalog> {
+        let (segment, named) = (events::segment_of(record)?, &record.remote_log_segment_id.topic_id_partition);
+        let partition = self.partitions.entry((named.id, named.partition)).or_insert_with(|| PartitionCatalog {
+            id: PartitionId::new(&named.name, named.id, named.partition),
+            leader_epoch: NO_EPOCH,
+            created_by: None,
+            copied_ms: 0,
+            version: 0,
+            segments: BTreeMap::new(),
+        });
+        partition.note_leader(record.writer_epoch());
+        partition.leader_epoch = partition.leader_epoch.max(segment.last_epoch().unwrap_or(NO_EPOCH));
+        partition.created_by = partition.created_by.max(record.metadata_offset());
+        partition.copied_ms = partition.copied_ms.max(record.event_timestamp_ms);
+        partition.segments.entry(segment.id).or_insert_with(|| (Arc::new(segment), State::Copying));
+        Some(partition)
+    }
+
+    fn update(&mut self, record: &RemoteLogSegmentMetadataUpdateRecord) -> Option<&mut PartitionCatalog> {
+        let (id, named) = (record.remote_log_segment_id.id, &record.remote_log_segment_id.topic_id_partition);
+        let partition = self.partitions.get_mut(&(named.id, named.partition))?;
+        partition.note_leader(record.writer_epoch());
+        let is_conditional = record.if_unfinished().is_some();
+        let (segment, state) = partition.segments.get_mut(&id)?;
+        match (*state, record.remote_log_segment_state) {
+            (State::Copying, COPY_FINISHED) => {
+                *state = State::Finished;
+                if let Some(location) = record.custom_metadata.as_ref().and_then(events::location_of) {
+                    Arc::make_mut(segment).location = Some(location);
+                }
+            }
+            (State::Finished, DELETE_STARTED) if is_conditional => {}
+            (_, DELETE_STARTED) => *state = State::Deleting,
+            (_, DELETE_FINISHED) => drop(partition.segments.remove(&id)),
+            _ => {}
+        }
+        Some(partition)
+    }
+
+    /// A partition that has segments.
+    pub fn partition(&self, key: PartitionKey) -> Option<&PartitionCatalog> {
+        self.partitions.get(&key)
+    }
+
+    /// All partitions that have segments.
+    pub fn partitions(&self) -> impl Iterator<Item = &PartitionCatalog> {
+        self.partitions.values()
+    }
+}
+
+impl PartitionCatalog {
+    fn note_leader(&mut self, writer_epoch: Option<i64>) {
+        let epoch = writer_epoch.and_then(|epoch| epoch.try_into().ok());
+        self.leader_epoch = self.leader_epoch.max(epoch.unwrap_or(NO_EPOCH));
+    }
+
+    /// The state of a segment; `None` if it is unknown or deleted.
+    pub fn state(&self, segment: Uuid) -> Option<State> {
+        self.segments.get(&segment).map(|entry| entry.1)
+    }
+
+    /// The segments in all states.
+    pub fn all(&self) -> impl ExactSizeIterator<Item = &Arc<Segment>> {
+        self.segments.values().map(|entry| &entry.0)
+    }
+
+    /// The segments that can be read.
+    pub fn finished(&self) -> impl Iterator<Item = Arc<Segment>> {
+        self.segments.values().filter(|entry| entry.1 == State::Finished).map(|entry| entry.0.clone())
+    }
+
+    /// The segments that the leader with this chain deletes, oldest first, each with the event that starts it.
+    ///
+    /// Segments of a history that an unclean election has discarded stay until the log start passes them. Another
+    /// unclean election can bring that history back.
+    pub fn garbage(&self, chain: &Chain) -> Vec<(Arc<Segment>, Event)> {
+        let reason = |segment: &Segment, state: State| match state {
+            _ if segment.end <= chain.log().start => Some(Event::DeleteStarted),
+            State::Deleting => Some(Event::DeleteStarted),
+            // If it finishes first, the segments that it shadows may be deleted.
+            State::Copying if segment.generation > 0 => Some(Event::CopyAborted),
+            // If it finishes first, replicas may delete their local copies, so other segments must have its records.
+            State::Copying => chain.covers(segment.start..segment.end, 0).then_some(Event::DeleteStarted),
+            State::Finished => chain.shadows(segment).then_some(Event::DeleteStarted),
+        };
+        let all = self.segments.values();
+        let mut garbage: Vec<_> =
+            all.filter_map(|(it, state)| reason(it, *state).map(|why| (it.clone(), why))).collect();
+        garbage.sort_by_key(|(segment, _)| segment.start);
+        garbage
+    }
+
+    /// The offset from which compaction must keep tombstones and markers. The store may still hold an older version of
+    /// the records there, which a restore would fall back on if the newer one were lost.
+    pub fn keeps_tombstones_from(&self, chain: &Chain) -> Offset {
+        let is_used =
+            |segment: &Segment, offset| chain.from(offset).first().is_some_and(|it| it.segment.id == segment.id);
+        let outdated = self.all().filter_map(|segment| {
+            let offsets = chain.valid_part(segment);
+            (!offsets.is_empty() && !is_used(segment, offsets.start)).then_some(offsets.start)
+        });
+        outdated.min().filter(|_| !types::canary::planted("tombstone-gone-before-segment")).unwrap_or(Offset::MAX)
+    }
+}

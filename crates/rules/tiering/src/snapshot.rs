@@ -1,0 +1,58 @@
+//! A broker's snapshot of one partition of `__remote_log_metadata`. The topic grows without end, so a start reads only
+//! the records after the snapshot.
+//!
+//! ```text
+//! version 0: int8 | topic id | next offset: int64 | last epoch: int32 | (length: int32, record)* | CRC-32C
+//! ```
+
+use bytes::Bytes;
+use types::{LeaderEpoch, NO_NODE, NO_OFFSET, Offset, Uuid};
+use wire::Reader;
+
+use crate::{Author, Catalog, Event, State};
+
+const VERSION: u8 = 0;
+
+impl Catalog {
+    /// The records that rebuild this catalog, and the position up to which the topic was read.
+    pub fn snapshot(&self, topic_id: Uuid, next_offset: Offset, last_epoch: LeaderEpoch) -> Option<Vec<u8>> {
+        let mut content =
+            [&[VERSION][..], &topic_id.to_bytes(), &next_offset.to_be_bytes(), &last_epoch.to_be_bytes()].concat();
+        for partition in self.partitions() {
+            let (leader_epoch, metadata_offset) = (partition.leader_epoch, partition.created_by.unwrap_or(NO_OFFSET));
+            let author = Author { broker: NO_NODE, leader_epoch, metadata_offset, now_ms: partition.copied_ms };
+            for segment in partition.all() {
+                let last = match partition.state(segment.id)? {
+                    State::Copying => None,
+                    State::Finished => Some(Event::CopyFinished),
+                    State::Deleting => Some(Event::DeleteStarted),
+                };
+                for event in [Event::CopyStarted].into_iter().chain(last) {
+                    let record =
+                        internal_records::remote_log::encode(&author.record(&partition.id, segment, event)).ok()?;
+                    content.extend((record.len() as u32).to_be_bytes());
+                    content.extend_from_slice(&record);
+                }
+            }
+        }
+        content.extend(crc_fast::crc32_iscsi(&content).to_be_bytes());
+        Some(content)
+    }
+
+    /// Reads a snapshot; `None` if it is corrupt or belongs to another topic.
+    pub fn from_snapshot(content: &Bytes, topic_id: Uuid, version: u64) -> Option<(Catalog, Offset, LeaderEpoch)> {
+        let (body, _) =
+            content.split_last_chunk().filter(|(body, crc)| crc_fast::crc32_iscsi(body).to_be_bytes() == **crc)?;
+        let (mut reader, mut catalog) = (Reader::new(content.slice(..body.len())), Catalog::default());
+        if reader.fixed::<1>().ok()? != [VERSION] || Uuid::from_bytes(reader.fixed().ok()?) != topic_id {
+            return None;
+        }
+        let (next_offset, last_epoch) =
+            (i64::from_be_bytes(reader.fixed().ok()?), i32::from_be_bytes(reader.fixed().ok()?));
+        while reader.remaining() > 0 {
+            let length = u32::from_be_bytes(reader.fixed().ok()?);
+            catalog.apply(&internal_records::remote_log::decode(reader.take(length as usize).ok()?).ok()?, version);
+        }
+        Some((catalog, next_offset, last_epoch))
+    }
+}

@@ -1,0 +1,146 @@
+//! InitProducerId (22) with a transactional id: assigns the producer id and epoch that may write from now on.
+//!
+//! A new transactional id gets a producer id with epoch 0. A known one gets the next epoch, which fences the previous
+//! producer; an open transaction is aborted first. A producer that sends its id and epoch (KIP-360) recovers instead:
+//! it gets the next epoch only if it is the current producer, and a retry gets the same response. When the epochs of a
+//! producer id are exhausted, a new producer id starts at epoch 0.
+
+use state_machine::Ticket;
+use types::{ErrorCode, NO_TIMESTAMP, Str};
+
+use crate::coordinator::DecisionContext;
+use crate::markers::Ending;
+use crate::transaction::{LAST_EPOCH, NO_PRODUCER_ID, Partitions};
+use crate::{Answer, Command, Producer, Transaction, TransactionState};
+
+/// An InitProducerId request with a transactional id.
+#[derive(Clone, Debug, PartialEq)]
+pub struct InitProducerId {
+    /// The transactional id.
+    pub transactional_id: Str,
+    /// How long its transactions may stay open, in milliseconds.
+    pub timeout_ms: i32,
+    /// The id and epoch that the producer has; `None` for a new producer.
+    pub expected: Option<Producer>,
+    /// An unused producer id, if the driver has one available.
+    pub fresh_producer_id: Option<i64>,
+}
+
+/// The next step, which depends on the state of the transactional id.
+enum Next {
+    /// Write this state, and respond with its producer.
+    Write(Box<Transaction>),
+    /// The open transaction must be aborted first.
+    Fence,
+    /// A transaction must be finished first.
+    Wait,
+    /// A new producer id is needed.
+    NeedsProducerId,
+}
+
+impl DecisionContext<'_> {
+    pub(crate) fn init_producer_id(&mut self, ticket: Ticket, command: InitProducerId) {
+        let id = command.transactional_id.clone();
+        match self.next_producer(&command) {
+            Err(code) => self.answer(ticket, Answer::Producer(Err(code))),
+            Ok(Next::NeedsProducerId) => self.answer(ticket, Answer::NeedsProducerId),
+            Ok(Next::Write(transaction)) => {
+                self.note_recovery(&id, command.expected, transaction.producer);
+                let producer = transaction.producer;
+                self.write(&id, *transaction);
+                self.answer(ticket, Answer::Producer(Ok(producer)));
+            }
+            Ok(Next::Fence) => {
+                self.fence(&id, Ending::Fenced);
+                self.hold(ticket, &id, Command::InitProducerId(command));
+            }
+            Ok(Next::Wait) => self.hold(ticket, &id, Command::InitProducerId(command)),
+        }
+    }
+
+    fn next_producer(&self, command: &InitProducerId) -> Result<Next, ErrorCode> {
+        if command.transactional_id.is_empty() {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        if command.timeout_ms <= 0 || command.timeout_ms > self.soft.options.max_timeout_ms {
+            return Err(ErrorCode::InvalidTransactionTimeout);
+        }
+        let Some(known) = self.transaction(&command.transactional_id) else {
+            let fresh = command.fresh_producer_id;
+            let new = Transaction::new(fresh.unwrap_or(NO_PRODUCER_ID), command.timeout_ms, self.now.wall_ms);
+            if self.durable.transactions.len() >= self.soft.options.max_transactional_ids {
+                self.soft.rejections.note(&state_machine::limits::TRANSACTIONAL_IDS);
+                return Err(ErrorCode::PolicyViolation);
+            }
+            let memory = self.memory_with(new.bytes(&command.transactional_id));
+            if memory > state_machine::for_newcomers(self.soft.options.max_bytes) {
+                self.soft.rejections.note(&state_machine::limits::TRANSACTION_MEMORY);
+                return Err(ErrorCode::PolicyViolation);
+            }
+            return Ok(if fresh.is_some() { Next::Write(Box::new(new)) } else { Next::NeedsProducerId });
+        };
+        if !command.expected.is_none_or(|expected| is_expected(expected, known)) {
+            return Err(ErrorCode::ProducerFenced);
+        }
+        match known.state {
+            // The current producer or a new one may abort the open transaction, but an older one may not.
+            TransactionState::Ongoing if command.expected.is_some_and(|expected| expected != known.producer) => {
+                return Err(ErrorCode::ProducerFenced);
+            }
+            TransactionState::Ongoing => return Ok(Next::Fence),
+            state if !state.is_idle() => return Ok(Next::Wait),
+            _ => {}
+        }
+        let producer = match self.following(command, known)? {
+            Some(producer) => producer,
+            None => return Ok(Next::NeedsProducerId),
+        };
+        Ok(Next::Write(Box::new(Transaction {
+            producer,
+            next_producer_id: NO_PRODUCER_ID,
+            timeout_ms: command.timeout_ms,
+            state: TransactionState::Empty,
+            partitions: Partitions::new(),
+            start_ms: NO_TIMESTAMP,
+            client_version: 0,
+            ..known.clone()
+        })))
+    }
+
+    /// The next producer epoch; `None` if that needs a new producer id.
+    fn following(&self, command: &InitProducerId, known: &Transaction) -> Result<Option<Producer>, ErrorCode> {
+        let present = known.producer;
+        let last_epoch = self.soft.last_epochs.get(command.transactional_id.as_str()).copied();
+        let fresh = command.fresh_producer_id.map(|id| Producer { id, epoch: 0 });
+        match command.expected {
+            Some(expected) if expected.epoch != present.epoch => {
+                if last_epoch != Some(expected.epoch) {
+                    return Err(ErrorCode::ProducerFenced);
+                }
+                // This is a retry after a lost response, so no other producer can have come in between. The epoch that
+                // is reserved for fencing is never given to a producer.
+                Ok(if present.epoch > LAST_EPOCH { fresh } else { Some(present) })
+            }
+            _ if known.is_exhausted() => Ok(fresh),
+            _ => Ok(Some(Producer { id: present.id, epoch: present.epoch + 1 })),
+        }
+    }
+
+    /// Remembers the previous epoch of a recovering producer, so that it can retry. A new producer clears that epoch.
+    fn note_recovery(&mut self, id: &Str, expected: Option<Producer>, now: Producer) {
+        match expected {
+            None => {
+                self.soft.last_epochs.remove(id.as_str());
+            }
+            Some(expected) if expected.epoch != now.epoch => {
+                self.soft.last_epochs.insert(id.detached(), expected.epoch);
+            }
+            Some(_) => {}
+        }
+    }
+}
+
+/// Whether this is the current producer, or its predecessor with exhausted epochs that has not received the new id.
+fn is_expected(expected: Producer, known: &Transaction) -> bool {
+    expected.id == known.producer.id || (expected.id == known.previous_producer_id && expected.epoch >= LAST_EPOCH)
+}

@@ -1,0 +1,51 @@
+//! Producer ids, taken one at a time from blocks that the controller allocates, so that no id is assigned twice.
+
+use std::sync::Arc;
+
+use metadata::controller::AllocateProducerIds;
+use metadata::{Answer, Command};
+use replica_manager::cluster::Cluster;
+use tasks::BoxFuture;
+use tokio::sync::Mutex;
+use types::{ErrorCode, NodeId};
+
+use crate::controller_link::ControllerLink;
+
+/// The remaining ids of the current block.
+#[derive(Debug)]
+pub struct ProducerIds {
+    node: NodeId,
+    controller: Arc<ControllerLink>,
+    /// Locked while a new block is fetched, so that other callers wait for it and do not request their own.
+    block: Mutex<(i64, i64)>,
+}
+
+impl ProducerIds {
+    pub fn new(node: NodeId, controller: Arc<ControllerLink>) -> ProducerIds {
+        ProducerIds { node, controller, block: Mutex::new((0, 0)) }
+    }
+
+    /// The next id. The future is boxed, so that the request path does not compile the requests to the controller
+    /// again.
+    pub fn next<'a>(&'a self, cluster: &'a Cluster) -> BoxFuture<'a, Result<i64, ErrorCode>> {
+        Box::pin(self.take_next(cluster))
+    }
+
+    async fn take_next(&self, cluster: &Cluster) -> Result<i64, ErrorCode> {
+        let mut block = self.block.lock().await;
+        if block.0 == block.1 {
+            let broker_epoch = cluster.broker_epoch();
+            let command = AllocateProducerIds { broker_id: self.node, broker_epoch };
+            match self.controller.ask(Command::AllocateProducerIds(command)).await {
+                Ok(Answer::AllocateProducerIds(Ok(fresh))) => {
+                    *block = (fresh.first, fresh.first + i64::from(fresh.length))
+                }
+                // Clients retry after this error, but give up after most others.
+                _ => return Err(ErrorCode::CoordinatorLoadInProgress),
+            }
+        }
+        let id = block.0;
+        block.0 += 1;
+        Ok(id)
+    }
+}

@@ -1,0 +1,312 @@
+//! `Cursor`: reads the batches in a range of offsets from remote segments, and checks them.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use batch::{BatchView, HEADER_LENGTH, Header};
+use bytes::Bytes;
+use replica_manager::partition::{Partition, Tiered};
+use storage::AbortedList;
+use tiering::{Chain, PartitionId, Piece};
+use types::Offset;
+
+use super::cache::{Layout, Value, Wanted};
+use super::{Remote, RemoteError};
+
+/// The chunks that a sequential reader has downloaded ahead of its position: a third of the cache, within these limits.
+/// A reader that consumes more in a second gets that much, while the cache has space to spare.
+const MIN_READ_AHEAD_CHUNKS: usize = 8;
+const MAX_READ_AHEAD_CHUNKS: usize = 16;
+/// A larger batch is taken for a corrupt length in a segment without checksums.
+const MAX_UNCHECKED_BATCH_BYTES: usize = 128 * 1024 * 1024;
+
+/// How a reader uses the cache.
+#[derive(Clone, Copy, Debug)]
+pub struct Access {
+    /// Otherwise a missing chunk gives [`RemoteError::NotCached`].
+    pub waits: bool,
+    pub(crate) reads_ahead: bool,
+}
+
+/// A position in the remote part of a log.
+pub struct Cursor<'c> {
+    remote: &'c Arc<Remote>,
+    partition: PartitionId,
+    chain: &'c Chain,
+    access: Access,
+    /// What is still to be read.
+    pub offsets: Range<Offset>,
+    /// A batch that was read is part of a transaction.
+    pub(super) has_transactions: bool,
+    /// What the reader has consumed in about the last second.
+    pub(super) recent_bytes: usize,
+    open: Option<Open<'c>>,
+}
+
+/// The position within a segment.
+struct Open<'c> {
+    piece: &'c Piece,
+    layout: Arc<Layout>,
+    position: u32,
+    /// The offset after the previous batch.
+    previous_end: Option<Offset>,
+    /// The last chunk that was used, and its position.
+    chunk: (u32, Bytes),
+}
+
+impl<'c> Cursor<'c> {
+    pub fn new(
+        remote: &'c Arc<Remote>,
+        partition: &Partition,
+        chain: &'c Chain,
+        offsets: Range<Offset>,
+        access: Access,
+    ) -> Cursor<'c> {
+        Cursor {
+            remote,
+            partition: Tiered::of(partition).id(),
+            chain,
+            access,
+            offsets,
+            has_transactions: false,
+            recent_bytes: 0,
+            open: None,
+        }
+    }
+
+    /// The next batches, up to `max_bytes` but at least one. It is empty at the end. Only the first batch waits for a
+    /// download, and an error after it is left for the next call.
+    pub async fn read(&mut self, max_bytes: usize) -> Result<Vec<u8>, RemoteError> {
+        let mut batches = Vec::new();
+        let filled = self.fill(&mut batches, max_bytes).await;
+        match (&filled, &self.open) {
+            (Err(RemoteError::Corrupt { .. }), Some(open)) if !open.layout.chunks.has_checksums() => {
+                self.remote.cache.forget(open.layout.id)
+            }
+            _ if self.access.reads_ahead && !batches.is_empty() => _ = self.read_ahead(),
+            _ => {}
+        }
+        if batches.is_empty() { filled.map(|()| batches) } else { Ok(batches) }
+    }
+
+    async fn fill(&mut self, batches: &mut Vec<u8>, max_bytes: usize) -> Result<(), RemoteError> {
+        while !self.offsets.is_empty() {
+            let (remote, offset, waits) = (self.remote, self.offsets.start, self.access.waits && batches.is_empty());
+            let Some(open) = &mut self.open else {
+                let piece = self.chain.within(offset..offset + 1).first().ok_or(RemoteError::Gap(offset))?;
+                let layout = remote.layout(&self.partition, piece, waits).await?;
+                let position = layout.index.position_before(offset);
+                self.open = Some(Open { piece, layout, position, previous_end: None, chunk: (0, Bytes::new()) });
+                continue;
+            };
+            let end = open.piece.end.min(self.offsets.end);
+            let header = if offset < end { open.header(remote, offset, waits).await? } else { None };
+            let Some(header) = header.filter(|header| header.base_offset() < end) else {
+                // Without a marker, a consumer would also drop the producer's later records in the same response.
+                let may_lack_marker = open.piece.segment.has_aborted;
+                (self.offsets.start, self.open) = (end.max(offset), None);
+                if may_lack_marker && !batches.is_empty() {
+                    break;
+                }
+                continue;
+            };
+            if header.last_offset() >= offset {
+                if !batches.is_empty() && batches.len() + header.size() > max_bytes {
+                    break;
+                }
+                let bytes = open.bytes(remote, open.position, header.size(), waits).await?;
+                if batches.is_empty() {
+                    batches.reserve_exact(max_bytes.min((open.piece.segment.size - open.position) as usize));
+                }
+                batches.extend_from_slice(&bytes);
+                self.has_transactions |= header.is_transactional();
+                self.offsets.start = header.next_offset();
+            }
+            (open.position, open.previous_end) = (open.position + header.size() as u32, Some(header.next_offset()));
+        }
+        Ok(())
+    }
+
+    fn read_ahead_chunks(&self) -> usize {
+        let cache = &self.remote.cache;
+        let max_bytes = cache.capacity / 3;
+        let chunks = |bytes: usize| bytes / tiering::CHUNK_BYTES as usize;
+        let usual = chunks(max_bytes).clamp(MIN_READ_AHEAD_CHUNKS, MAX_READ_AHEAD_CHUNKS);
+        let wanted = chunks(self.recent_bytes.min(max_bytes));
+        // Fast readers must leave space for the usual read-ahead of the others.
+        if wanted > usual && cache.read_ahead_bytes() < max_bytes { wanted } else { usual }
+    }
+
+    /// Requests the next chunks, also across segments, until the cache has no space for them.
+    fn read_ahead(&self) -> Option<()> {
+        let mut left = self.read_ahead_chunks() as u32 + 1;
+        for piece in self.chain.within(self.offsets.clone()) {
+            let slot = self.remote.request(&Wanted::Layout(self.partition.clone(), piece.segment.clone()), true)?;
+            if left == 0 {
+                break;
+            }
+            let Some(Ok(Value::Layout(layout))) = slot.get() else {
+                left = left.saturating_sub(piece.segment.size / tiering::CHUNK_BYTES + 1);
+                continue;
+            };
+            let first = layout.chunks.at(layout.index.position_before(piece.start.max(self.offsets.start)));
+            for chunk in (first..layout.chunks.count()).take(left as usize) {
+                self.remote.request(&Wanted::Chunk(layout.clone(), chunk), true)?;
+                left -= 1;
+            }
+        }
+        Some(())
+    }
+}
+
+impl Open<'_> {
+    fn corrupt(&self, reason: impl std::fmt::Display) -> RemoteError {
+        RemoteError::corrupt(&self.layout.name, format!("at byte {}: {reason}", self.position))
+    }
+
+    /// The bytes at a position; fewer at the end of the segment.
+    async fn bytes(
+        &mut self,
+        remote: &Arc<Remote>,
+        position: u32,
+        length: usize,
+        waits: bool,
+    ) -> Result<Bytes, RemoteError> {
+        let (length, mut joined) = (length.min(self.piece.segment.size.saturating_sub(position) as usize), Vec::new());
+        while joined.len() < length {
+            let position = position + joined.len() as u32;
+            if !(self.chunk.0..self.chunk.0 + self.chunk.1.len() as u32).contains(&position) {
+                let number = self.layout.chunks.at(position);
+                // A reader that waits must not keep an evicted chunk in memory.
+                self.chunk.1 = Bytes::new();
+                let Value::Chunk(bytes) = remote.load(Wanted::Chunk(self.layout.clone(), number), waits).await? else {
+                    return Err(RemoteError::NotCached);
+                };
+                self.chunk = (self.layout.chunks.positions(number).start, bytes);
+            }
+            let from = (position - self.chunk.0) as usize;
+            let part = self.chunk.1.slice(from..self.chunk.1.len().min(from + length - joined.len()));
+            if part.len() == length {
+                return Ok(part);
+            }
+            joined.extend_from_slice(&part);
+        }
+        Ok(joined.into())
+    }
+
+    /// The header of the next batch, on the way to the offset `wanted`.
+    async fn header(
+        &mut self,
+        remote: &Arc<Remote>,
+        wanted: Offset,
+        waits: bool,
+    ) -> Result<Option<Header>, RemoteError> {
+        let (size, end, is_from_index) =
+            (self.piece.segment.size, self.piece.segment.end, self.previous_end.is_none() && self.position > 0);
+        if self.position == size && !is_from_index {
+            return Ok(None);
+        }
+        let bytes = self.bytes(remote, self.position, HEADER_LENGTH, waits).await?;
+        let header = Header::parse_stored(&bytes).map_err(|error| self.corrupt(error))?;
+        drop(bytes);
+        let is_in_order = (self.previous_end.unwrap_or(0)..end).contains(&header.base_offset())
+            && (self.piece.segment.start.max(header.base_offset())..if is_from_index { wanted } else { end })
+                .contains(&header.last_offset());
+        if !is_in_order || header.size() > (size - self.position) as usize {
+            return Err(self.corrupt("the offsets or the length of the batch do not fit the segment and its index"));
+        }
+        if !self.layout.chunks.has_checksums() {
+            let bytes =
+                self.bytes(remote, self.position, header.size().min(MAX_UNCHECKED_BATCH_BYTES) + 8, waits).await?;
+            BatchView::parse_stored(&bytes).and_then(|batch| batch.check_crc()).map_err(|error| self.corrupt(error))?;
+            // The CRC does not cover the base offset, so the batch must also fit between its neighbours.
+            let next = bytes[header.size()..].first_chunk().copied().map_or(end, Offset::from_be_bytes);
+            if next < header.next_offset() || header.base_offset() < self.piece.segment.start {
+                return Err(self.corrupt("the batch overlaps another one"));
+            }
+        }
+        Ok(Some(header))
+    }
+}
+
+impl Remote {
+    pub(super) async fn layout(
+        self: &Arc<Self>,
+        partition: &PartitionId,
+        piece: &Piece,
+        waits: bool,
+    ) -> Result<Arc<Layout>, RemoteError> {
+        match self.load(Wanted::Layout(partition.clone(), piece.segment.clone()), waits).await? {
+            Value::Layout(layout) => Ok(layout),
+            Value::Chunk(_) => Err(RemoteError::NotCached),
+        }
+    }
+
+    /// The size of the batches in a piece's segment that end before this offset. Within the segment, that takes a
+    /// download.
+    pub(crate) async fn bytes_before(
+        self: &Arc<Self>,
+        partition: &PartitionId,
+        piece: &Piece,
+        offset: Offset,
+    ) -> Result<u32, RemoteError> {
+        if offset <= piece.segment.start {
+            return Ok(0);
+        }
+        if offset >= piece.segment.end {
+            return Ok(piece.segment.size);
+        }
+
+        let layout = self.layout(partition, piece, true).await?;
+        let position = layout.index.position_before(offset);
+        let mut open = Open { piece, layout, position, previous_end: None, chunk: (0, Bytes::new()) };
+        while let Some(header) = open.header(self, offset, true).await?.filter(|header| header.last_offset() < offset) {
+            open.position += header.size() as u32;
+            open.previous_end = Some(header.next_offset());
+        }
+        Ok(open.position)
+    }
+
+    /// The aborted transactions whose markers are in this piece, below `end`.
+    pub(crate) async fn aborted_in(
+        self: &Arc<Self>,
+        partition: &PartitionId,
+        piece: &Piece,
+        end: Offset,
+    ) -> Result<AbortedList, RemoteError> {
+        let mut list = AbortedList::new(0..Offset::MAX);
+        self.layout(partition, piece, true).await?.index.collect_aborted(piece.start..piece.end.min(end), &mut list);
+        Ok(list)
+    }
+
+    /// The aborted transactions that overlap these offsets. Their markers may be in later segments, also local ones.
+    pub async fn aborted(
+        self: &Arc<Self>,
+        partition: &Partition,
+        chain: &Chain,
+        offsets: Range<Offset>,
+        waits: bool,
+    ) -> Result<AbortedList, RemoteError> {
+        let (id, start, mut list) = (Tiered::of(partition).id(), offsets.start, AbortedList::new(offsets.clone()));
+        let (covered, local_start) = (chain.covered_from(start), partition.local_start());
+        // The local cleaner drops the index entries of transactions whose records are not on the disk.
+        let local_from = local_start.max(partition.log().gap_limits()?.known);
+        let (end, has_gap) = (covered.min(local_from.max(offsets.end)), covered < local_start);
+        for piece in chain.within(start..end) {
+            let is_last_read = (piece.start..piece.end).contains(&(offsets.end - 1));
+            if !(piece.segment.has_aborted || is_last_read || (has_gap && piece.end == end)) {
+                continue;
+            }
+            let layout = self.layout(&id, piece, waits).await?;
+            layout.index.collect_aborted(piece.start..piece.end.min(end), &mut list);
+            if list.is_complete() || (piece.is_whole() && piece.end <= end && layout.stable_end >= offsets.end) {
+                return Ok(list);
+            }
+        }
+        if has_gap {
+            return Err(RemoteError::Gap(end));
+        }
+        partition.log().collect_aborted(end..Offset::MAX, &mut list)?;
+        Ok(list)
+    }
+}

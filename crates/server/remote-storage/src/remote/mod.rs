@@ -1,0 +1,289 @@
+//! A broker's access to remote segments: the catalog, the objects, and reads through a cache.
+//!
+//! ```text
+//!  __remote_log_metadata ─▶ feed ─▶ catalog ─▶ a replica's chain ─▶ cursor ─▶ fetch, search
+//!                                                        store ─▶ cache ─┘
+//! ```
+//!
+//! `tier` copies and deletes the segments.
+
+mod cache;
+mod catalog;
+mod claim_file;
+pub(crate) mod claim_report;
+mod cursor;
+mod feed;
+mod fetch;
+mod objects;
+mod owner;
+mod search;
+mod stats;
+
+pub use crate::catalog_topic::CATALOG_TOPIC;
+pub use cursor::Access;
+pub(crate) use cursor::Cursor;
+pub use owner::wrong_url;
+pub(crate) use owner::{claim_of, incarnations};
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use bucket_client::{Store, StoreError};
+use conditions::Condition;
+use conditions::table::store::{STORE_CATALOG_UNAVAILABLE, STORE_SEGMENT_LIMIT};
+use config::StoreConfig;
+use controller_client::topic_client::TopicClient;
+use log_upkeep::log_manager::LogManager;
+use replica_manager::partition::{Partition, RemoteReads, Tiered};
+use replica_manager::quotas::Throttles;
+use storage::StorageError;
+use tasks::Group;
+use tiering::{Author, Chain};
+use types::{ErrorCode, LeaderEpoch, Offset, Str};
+
+/// The small segments whose objects are checked at once. A check downloads the indexes, so a large one takes several.
+pub(crate) const CHECK_PERMITS: u32 = 32;
+/// What a GiB of the memory budget allows.
+const SEGMENTS_PER_GIB: usize = 400_000;
+
+/// Why work on remote segments has failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum RemoteError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Log(#[from] StorageError),
+    #[error("the object {name} is corrupt: {reason}; put back a copy, or delete the records up to its end")]
+    Corrupt { name: String, reason: String },
+    #[error(
+        "the object store belongs to the cluster {0}, so this cluster neither writes nor deletes there; give each \
+         cluster its own vltava.store.url, or stop this cluster if it was restored"
+    )]
+    Foreign(String),
+    #[error(
+        "the object store belongs to another cluster with the same id, so this cluster neither writes nor deletes \
+         there; if the disks were lost, run `vltava restore` on empty disks, and otherwise use another vltava.store.url"
+    )]
+    Reformatted,
+    #[error(
+        "the object store names the cluster {owner} as its owner, so this cluster neither writes nor deletes there"
+    )]
+    Taken { owner: String, own_incarnation: u64 },
+    #[error("the cluster uses the object store {0}, and this broker has another vltava.store.url")]
+    WrongUrl(String),
+    #[error(
+        "the object store lacks vltava/owner and the cluster's other objects, so this cluster does not write there"
+    )]
+    Lost { own_incarnation: u64 },
+    #[error("the controller has not recorded the cluster's object store yet ({0})")]
+    NotRecorded(ErrorCode),
+    #[error("cannot record the cluster's object store: {0}")]
+    ClaimFile(String),
+    #[error("the object store lacks {0}")]
+    WrongStore(String),
+    #[error(
+        "__remote_log_metadata is unavailable ({0}); it needs enough live brokers for its replication factor and \
+         minimum ISR, and the brokers' principal needs Create, Read and Write on it"
+    )]
+    Catalog(ErrorCode),
+    #[error("no segment has offset {0}; put its objects back, or delete the records up to the next segment")]
+    Gap(Offset),
+    #[error(
+        "the cluster has reached the limit of {0} remote segments, so new segments stay on the disks; raise \
+         vltava.store.max.segments or vltava.memory.bytes, or lower the retention of tiered topics"
+    )]
+    TooManySegments(usize),
+    #[error("offsets {} to {} have no records and no known cause, and {doubt}", .gap.start, .gap.end - 1)]
+    UnconfirmedGap {
+        gap: Range<Offset>,
+        doubt: String,
+        /// The name of the marker file with which an operator accepts the gap.
+        marker: String,
+    },
+    #[error(
+        "the object store lacks the records at offset {0}, so this replica keeps them until it has uploaded them, \
+         which needs remote.log.copy.disable=false"
+    )]
+    Hole(Offset),
+    #[error("__remote_log_metadata is still being read")]
+    Loading,
+    #[error("the data is not in the cache")]
+    NotCached,
+    #[error("the partition has changed meanwhile")]
+    Outdated,
+}
+
+impl RemoteError {
+    fn corrupt(name: &str, reason: impl std::fmt::Display) -> RemoteError {
+        RemoteError::Corrupt { name: name.to_owned(), reason: reason.to_string() }
+    }
+
+    /// The error for clients. It is never OFFSET_OUT_OF_RANGE, which would make a consumer skip records.
+    fn code(&self) -> ErrorCode {
+        match self {
+            RemoteError::Corrupt { .. } => ErrorCode::CorruptMessage,
+            RemoteError::Store(error) if error.kind() == bucket_client::ErrorKind::Corrupt => ErrorCode::CorruptMessage,
+            _ => ErrorCode::KafkaStorageError,
+        }
+    }
+
+    /// Is an object missing or corrupt?
+    pub(crate) fn is_loss(&self) -> bool {
+        match self {
+            RemoteError::Store(error) => {
+                matches!(error.kind(), bucket_client::ErrorKind::NotFound | bucket_client::ErrorKind::Corrupt)
+            }
+            RemoteError::Corrupt { .. } | RemoteError::Gap(_) | RemoteError::Hole(_) | RemoteError::WrongStore(_) => {
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Does the store belong to another cluster, or is it the wrong one? The check of the owner raises these.
+    pub(crate) fn is_about_owner(&self) -> bool {
+        use RemoteError::{Foreign, Lost, Reformatted, Taken, WrongUrl};
+        matches!(self, Foreign(_) | Reformatted | Taken { .. } | WrongUrl(_) | Lost { .. })
+    }
+
+    /// False if it passes by itself, or if the store has logged it.
+    pub(crate) fn needs_log_line(&self) -> bool {
+        match self {
+            RemoteError::Store(error) => {
+                matches!(error.kind(), bucket_client::ErrorKind::NotFound | bucket_client::ErrorKind::Corrupt)
+            }
+            RemoteError::Log(StorageError::Deleted { .. } | StorageError::OffsetOutOfRange { .. }) => false,
+            RemoteError::Loading | RemoteError::NotCached | RemoteError::Outdated => false,
+            // Its condition is logged.
+            RemoteError::UnconfirmedGap { .. } => false,
+            _ => true,
+        }
+    }
+}
+
+/// A broker's access to remote segments.
+#[derive(Debug)]
+pub struct Remote {
+    pub store: Store,
+    pub logs: LogManager,
+    pub client: TopicClient,
+    pub throttles: Arc<Throttles>,
+    pub tasks: Group,
+    pub catalog: catalog::SharedCatalog,
+    pub stats: stats::Stats,
+    cluster_id: Str,
+    config: Option<StoreConfig>,
+    ownership: owner::Ownership,
+    checks: tokio::sync::Semaphore,
+    cache: cache::Cache,
+    fetches: fetch::Fetches,
+}
+
+impl Remote {
+    pub fn new(
+        store: Store,
+        cluster_id: Str,
+        logs: LogManager,
+        client: TopicClient,
+        throttles: Arc<Throttles>,
+        tasks: Group,
+        disk: &runtime::Disk,
+    ) -> Arc<Remote> {
+        let cache_bytes = logs.settings.get_long("vltava.store.cache.bytes") as usize;
+        let remote = Arc::new(Remote {
+            catalog: Default::default(),
+            stats: Default::default(),
+            config: logs.settings.store(),
+            ownership: owner::Ownership::new(
+                logs.conditions.raiser(),
+                claim_file::ClaimFile::load(disk, &logs.settings),
+            ),
+            checks: tokio::sync::Semaphore::new(CHECK_PERMITS as usize),
+            cache: cache::Cache::new(cache_bytes - cache_bytes / 6),
+            fetches: fetch::Fetches::new(cache_bytes / 6),
+            store,
+            logs,
+            client,
+            throttles,
+            tasks,
+            cluster_id,
+        });
+        let weak = Arc::downgrade(&remote);
+        remote.logs.partitions.store().reads.get_or_init(|| weak as Weak<dyn RemoteReads>);
+        remote
+    }
+
+    /// The remote segments that belong to a replica's log.
+    pub fn chain(&self, partition: &Partition) -> Result<Arc<Chain>, RemoteError> {
+        let (log, key, mut cached) = (partition.log(), partition.key(), Tiered::of(partition).state().chain.lock());
+        let version = self.catalog.with(key, |it| it.version)?.unwrap_or(0);
+        // The epochs are read after the offsets, so they cover them.
+        let (truncations, offsets) = (log.truncation_count(), partition.log_start()..partition.log_end());
+        let is_current =
+            |chain: &Chain| chain.fits(&offsets) && chain.history().last().map(|it| it.0) == log.latest_epoch();
+        if let Some((.., chain)) =
+            cached.as_ref().filter(|it| (it.0, it.1) == (version, truncations) && is_current(&it.2))
+        {
+            return Ok(chain.clone());
+        }
+        let history: Vec<_> = log.epoch_starts()?.iter().map(|it| (it.epoch, it.start_offset)).collect();
+        if log.truncation_count() != truncations || partition.log_end() < offsets.end {
+            return Err(RemoteError::Outdated);
+        }
+        let chain = Arc::new(Chain::new(self.catalog.segments(key).ok_or(RemoteError::Loading)?, &history, offsets));
+        *cached = Some((version, truncations, chain.clone()));
+        Ok(chain)
+    }
+
+    /// The first offset that awaits its upload; `None` while the catalog loads.
+    pub fn tiered_end(&self, partition: &Partition) -> Option<Offset> {
+        Some(self.chain(partition).ok()?.covered_from(partition.local_start()))
+    }
+
+    /// The same, but `None` while the catalog may list segments that were lost before the store was claimed.
+    pub(crate) fn stored_tiered_end(&self, partition: &Partition) -> Option<Offset> {
+        if self.unchecked_claim(partition).is_some() { None } else { self.tiered_end(partition) }
+    }
+
+    /// The owner, if it has claimed the store and this replica has not compared its segments with the store since.
+    pub(crate) fn unchecked_claim(&self, partition: &Partition) -> Option<tiering::Owner> {
+        let checked_in = || Tiered::of(partition).state().checked_in.load(Ordering::Relaxed);
+        self.last_owner().filter(|it| it.is_claimed && it.incarnation != checked_in())
+    }
+
+    /// The condition for an error that concerns the whole broker and has a remedy of its own.
+    pub(crate) fn condition_for(&self, error: &RemoteError) -> Option<Condition> {
+        match error {
+            RemoteError::Catalog(_) => Some(STORE_CATALOG_UNAVAILABLE.because(error)),
+            RemoteError::TooManySegments(limit) => {
+                let mut flags = format!("--set vltava.store.max.segments={}", (2 * limit).min(i32::MAX as usize));
+                let needed = (2 * limit * ((1 << 30) / SEGMENTS_PER_GIB)) as i64;
+                // The smallest budget allows more than this.
+                if *limit > SEGMENTS_PER_GIB / 32 && needed > self.logs.settings.get_long("vltava.memory.bytes") {
+                    flags += &format!(" --set vltava.memory.bytes={needed}");
+                }
+                Some(STORE_SEGMENT_LIMIT.because(error).with("flags", flags))
+            }
+            _ => None,
+        }
+    }
+
+    /// This broker as the writer of catalog records.
+    pub(crate) fn author(&self, leader_epoch: LeaderEpoch) -> Author {
+        let LogManager { node, cluster, clock, .. } = &self.logs;
+        Author { broker: *node, leader_epoch, metadata_offset: cluster.applying_offset(), now_ms: clock.now_ms() }
+    }
+
+    /// Runs work that waits for the disk or takes much CPU time.
+    pub async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
+    ) -> Result<T, RemoteError> {
+        Ok(self.tasks.blocking(work).await.map_err(|_| RemoteError::Outdated)??)
+    }
+
+    fn replica(&self, (topic_id, number): tiering::PartitionKey) -> Option<Arc<Partition>> {
+        self.logs.partitions.topic_by_id(topic_id)?.partition(number)
+    }
+}

@@ -1,0 +1,397 @@
+//! Decides whether this cluster may write to its store. Three records must agree:
+//!
+//! | Record | Says |
+//! |---|---|
+//! | `vltava/owner` in the store | which cluster owns it, and in which incarnation |
+//! | `vltava/<incarnation>/lineage` | which metadata log that cluster has |
+//! | the claim in the metadata log, and its copy in a file (`claim_file`) | which store the cluster uses, and in which incarnation |
+//!
+//! A lost one is written again from the other two. Only `vltava restore` and `vltava store claim` change the owner.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bucket_client::{ErrorKind, Store, StoreError, StoreProvider};
+use conditions::table::store::{STORE_FOREIGN, STORE_LOST, STORE_TAKEN, STORE_WRONG_URL};
+use conditions::{Condition, Raiser};
+use controller_client::live_config::is_enabled;
+use metadata::image::StoreClaim;
+use metadata::{Answer, Command};
+use parking_lot::Mutex;
+use tiering::{Lineage, Owner, PartitionCatalog, PartitionId, Segment};
+use tokio::time::Instant;
+use types::ErrorCode;
+
+use super::claim_file::ClaimFile;
+use super::objects::download;
+use super::{CATALOG_TOPIC, Remote, RemoteError};
+
+/// All partitions share one check of the owner for this long.
+const OWNER_CHECK_LIFETIME: Duration = Duration::from_secs(1);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often the claim is offered to a controller that does not support it.
+const OFFER_INTERVAL: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+pub(super) struct Ownership {
+    /// The last check, and when it expires.
+    check: tokio::sync::Mutex<Option<(Instant, Result<Owner, RemoteError>)>>,
+    /// The result of the last check that succeeded.
+    owner: Mutex<Option<Owner>>,
+    /// Why the store is not this cluster's.
+    pub(super) problem: Mutex<Option<RemoteError>>,
+    /// Set once a controller has rejected the claim.
+    next_offer: Mutex<Option<Instant>>,
+    file: ClaimFile,
+    raiser: Raiser,
+}
+
+impl Ownership {
+    pub(super) fn new(raiser: Raiser, file: ClaimFile) -> Ownership {
+        Ownership {
+            check: Default::default(),
+            owner: Mutex::default(),
+            problem: Mutex::default(),
+            next_offer: Mutex::default(),
+            file,
+            raiser,
+        }
+    }
+}
+
+/// What the metadata log stores about a cluster that uses this store.
+pub(crate) fn claim_of(store: &Store, cluster_id: &str, incarnation: u64) -> StoreClaim {
+    StoreClaim {
+        cluster_id: cluster_id.to_owned(),
+        incarnation,
+        url: store.url().to_owned(),
+        location: store.location(),
+        endpoint: store.endpoint().to_owned(),
+        is_read_only: false,
+    }
+}
+
+/// The condition of a broker that is not configured with the store of this claim.
+pub fn wrong_url(claim: &StoreClaim, cause: impl std::fmt::Display) -> Condition {
+    let condition = STORE_WRONG_URL.because(cause).with("url", &claim.location);
+    condition.with("cluster", &claim.cluster_id).with("incarnation", claim.incarnation)
+}
+
+/// The incarnations that have a directory in the store, in ascending order.
+pub(crate) async fn incarnations(store: &Store) -> Result<Vec<u64>, StoreError> {
+    let directories = store.list_directories("vltava").await?;
+    let mut all: Vec<u64> = directories.iter().filter_map(|it| it.strip_prefix("vltava/")?.parse().ok()).collect();
+    all.sort_unstable();
+    Ok(all)
+}
+
+impl Remote {
+    /// Checks that the store belongs to this cluster. A cluster without a store claims an unused one.
+    pub async fn owner(&self) -> Result<Owner, RemoteError> {
+        let called = tasks::now();
+        let mut last = self.ownership.check.lock().await;
+        if let Some((_, result)) = last.as_ref().filter(|it| called < it.0) {
+            return result.clone();
+        }
+        let began = tasks::now();
+        let mut result = Box::pin(download(|| self.read_owner())).await;
+        // If the URL is wrong, report that as the cause, whatever it points to.
+        if let Some(claim) = self.claim().filter(|it| result.is_err() && !self.is_named_in(it)) {
+            result = Err(RemoteError::WrongUrl(claim.location));
+        }
+        self.note_check(&result);
+        *last = Some((if result.is_ok() { began + OWNER_CHECK_LIFETIME } else { tasks::now() }, result.clone()));
+        result
+    }
+
+    /// The result of the last check that succeeded.
+    pub(crate) fn last_owner(&self) -> Option<Owner> {
+        self.ownership.owner.lock().clone()
+    }
+
+    /// Does this cluster rehearse a restore?
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.claim().is_some_and(|it| it.is_read_only)
+    }
+
+    /// The later of the two claims. For one incarnation, the metadata log decides.
+    fn claim(&self) -> Option<StoreClaim> {
+        self.claim_on_disk().into_iter().chain(self.recorded_claim()).max_by_key(|it| it.incarnation)
+    }
+
+    fn claim_on_disk(&self) -> Option<StoreClaim> {
+        self.ownership.file.claim().filter(|it| it.cluster_id == self.cluster_id.as_str())
+    }
+
+    fn recorded_claim(&self) -> Option<StoreClaim> {
+        self.logs.cluster.image().store_claim().filter(|it| it.cluster_id == self.cluster_id.as_str())
+    }
+
+    fn is_named_in(&self, claim: &StoreClaim) -> bool {
+        claim.url == self.store.url() || claim.location == self.store.location()
+    }
+
+    fn note_check(&self, result: &Result<Owner, RemoteError>) {
+        let problem = match result {
+            Ok(owner) => {
+                *self.ownership.owner.lock() = Some(owner.clone());
+                None
+            }
+            Err(error) if error.is_about_owner() || error.is_loss() => Some(error),
+            // An outage says nothing about the owner.
+            Err(_) => return,
+        };
+        let is_foreign =
+            matches!(problem, Some(RemoteError::Foreign(_) | RemoteError::Reformatted | RemoteError::Taken { .. }));
+        self.stats.is_foreign.store(is_foreign, Ordering::Relaxed);
+        self.ownership.raiser.set(problem.map(|error| self.owner_condition(error)));
+        *self.ownership.problem.lock() = problem.cloned();
+    }
+
+    fn owner_condition(&self, error: &RemoteError) -> Condition {
+        let location = self.store.location();
+        let (kind, incarnation) = match (error, self.claim()) {
+            (RemoteError::WrongUrl(_), Some(claim)) => return wrong_url(&claim, error),
+            (RemoteError::Foreign(_) | RemoteError::Reformatted, _) => {
+                // A URL without a prefix ends with the bucket's name, which must stay.
+                let separator = if location.matches('/').count() > 2 { '-' } else { '/' };
+                return STORE_FOREIGN.because(error).with("url", format!("{location}{separator}{}", self.cluster_id));
+            }
+            (RemoteError::Lost { own_incarnation }, _) => (&STORE_LOST, *own_incarnation),
+            (RemoteError::Taken { own_incarnation, .. }, _) => (&STORE_TAKEN, *own_incarnation),
+            // The object is corrupt, and a claim replaces it.
+            (_, claim) => (&STORE_TAKEN, claim.map_or(0, |it| it.incarnation)),
+        };
+        kind.because(error).with("url", location).with("cluster", &self.cluster_id).with("incarnation", incarnation)
+    }
+
+    async fn read_owner(&self) -> Result<Owner, RemoteError> {
+        let cluster = &self.logs.cluster;
+        if self.last_owner().is_none() {
+            // An image from before this broker's registration may lack the claim.
+            cluster.reached(0).await;
+            let has_caught_up = |image: &metadata::ClusterImage| {
+                image.broker(self.logs.node).is_some_and(|it| it.epoch == cluster.broker_epoch())
+            };
+            cluster.wait_for(has_caught_up).await;
+        }
+        if let Some(claim) = self.claim().filter(|it| it.is_read_only) {
+            self.store.forbid_changes();
+            let owner = Owner::new(&self.cluster_id, claim.incarnation);
+            return if self.is_named_in(&claim) { Ok(owner) } else { Err(RemoteError::WrongUrl(claim.location)) };
+        }
+        let content = match self.store.get(Owner::NAME, Owner::MAX_BYTES).await {
+            Err(error) if error.is_not_found() => {
+                self.create(Owner::NAME, self.missing_owner().await?.encode()).await?;
+                self.store.get(Owner::NAME, Owner::MAX_BYTES).await?
+            }
+            read => read?,
+        };
+        let owner = Owner::decode(&content).map_err(|error| RemoteError::corrupt(Owner::NAME, error))?;
+        self.check_owner(&owner).await?;
+        if self.last_owner().as_ref() != Some(&owner) {
+            self.check_lineage(owner.incarnation).await?;
+        }
+        self.record_claim(&owner).await?;
+        // A broker with another URL may have been first.
+        self.check_owner(&owner).await.map(|()| owner)
+    }
+
+    async fn check_owner(&self, owner: &Owner) -> Result<(), RemoteError> {
+        let is_own = owner.cluster_id == self.cluster_id.as_str();
+        let own_incarnation = match self.claim() {
+            None if is_own => return Ok(()),
+            None => self.find_own_incarnation().await?.ok_or_else(|| RemoteError::Foreign(owner.cluster_id.clone()))?,
+            Some(claim) if is_own && owner.is_claimed && owner.incarnation > claim.incarnation => return Ok(()),
+            Some(claim) if !self.is_named_in(&claim) => return Err(RemoteError::WrongUrl(claim.location)),
+            Some(claim) if is_own && owner.incarnation == claim.incarnation => return Ok(()),
+            Some(claim) => claim.incarnation,
+        };
+        Err(RemoteError::Taken { owner: owner.cluster_id.clone(), own_incarnation })
+    }
+
+    /// For a cluster without a claim: the last incarnation in which the store had this metadata log.
+    async fn find_own_incarnation(&self) -> Result<Option<u64>, RemoteError> {
+        let origin = self.logs.cluster.origin();
+        for incarnation in incarnations(&self.store).await?.into_iter().rev() {
+            let Some(lineage) = self.read_lineage(incarnation).await? else { continue };
+            if origin.is_some() && lineage.origin == origin && !lineage.names_other_than(&self.cluster_id) {
+                return Ok(Some(incarnation));
+            }
+        }
+        Ok(None)
+    }
+
+    /// What to write in place of a missing `vltava/owner`, if the store is this cluster's or may become it.
+    async fn missing_owner(&self) -> Result<Owner, RemoteError> {
+        let claim = self.claim();
+        if let Some(claim) = claim.as_ref().filter(|it| !self.is_named_in(it)) {
+            return Err(RemoteError::WrongUrl(claim.location.clone()));
+        }
+        let own = claim.as_ref().map(|it| it.incarnation).or(self.last_owner().map(|it| it.incarnation));
+        let latest = incarnations(&self.store).await?.pop().unwrap_or(0);
+        let Some(lineage) = self.read_lineage(latest).await? else {
+            return self.owner_of_empty_store(claim.as_ref(), own, latest).await;
+        };
+        let own = if own.is_some() { own } else { self.find_own_incarnation().await? };
+        let other = lineage.cluster_id.clone().unwrap_or_else(|| format!("of incarnation {latest}"));
+        // Without an origin, only the topics identify the metadata log.
+        let has_topics = lineage.topics.iter().any(|id| self.logs.cluster.image().topic_by_id(*id).is_some());
+        match own {
+            Some(own_incarnation) if own_incarnation != latest => {
+                Err(RemoteError::Taken { owner: other, own_incarnation })
+            }
+            _ if lineage.names_other_than(&self.cluster_id) || own.is_none() && !has_topics => {
+                Err(RemoteError::Foreign(other))
+            }
+            _ => Ok(Owner::new(&self.cluster_id, latest)),
+        }
+    }
+
+    async fn owner_of_empty_store(
+        &self,
+        claim: Option<&StoreClaim>,
+        own: Option<u64>,
+        latest: u64,
+    ) -> Result<Owner, RemoteError> {
+        let lost = RemoteError::Lost { own_incarnation: own.unwrap_or(0) };
+        if self.last_owner().is_some() {
+            return Err(lost);
+        }
+        let needed = self.needed_segment().await?;
+        match (claim, needed) {
+            (None, None) => Ok(Owner::new(&self.cluster_id, latest)),
+            // The segments are from Apache Kafka, or a mistyped URL looks like a new store.
+            (None, Some((partition, segment))) => match self.check_stored(&partition, &segment).await {
+                Err(RemoteError::WrongStore(_)) => Err(lost),
+                checked => checked.map(|()| Owner::new(&self.cluster_id, latest)),
+            },
+            // After a restart, the same bucket is empty, and the disks have every record.
+            (Some(claim), None) if self.may_refill(claim) => {
+                tracing::warn!("the object store was emptied; the disks have all records, so they are uploaded again");
+                let owner = Owner::new(&self.cluster_id, latest.max(claim.incarnation) + 1);
+                Ok(Owner { is_claimed: true, accepts_loss: true, ..owner })
+            }
+            (Some(_), _) => Err(lost),
+        }
+    }
+
+    /// Is this certainly the claim's bucket on the same server, and have the disks had every record?
+    fn may_refill(&self, claim: &StoreClaim) -> bool {
+        let Some(config) = &self.config else { return false };
+        let is_server_implicit = config.options.keys().any(|it| it.contains("endpoint") || it.contains("base_url"))
+            || match config.provider {
+                // The account selects the server.
+                StoreProvider::Azure => true,
+                StoreProvider::File => false,
+                _ => config.uses_environment && config.endpoint.is_none(),
+            };
+        // An empty directory proves nothing, because it may be a mount point.
+        let is_same = !is_server_implicit && claim.endpoint == self.store.endpoint() && !claim.url.starts_with("file:");
+        // A restored cluster starts with empty disks and an empty catalog.
+        is_same && crate::producer_ids::first_own_producer_id(&self.logs.cluster.image()) == 0
+    }
+
+    /// A remote segment that may be the only copy of records which were not deleted.
+    async fn needed_segment(&self) -> Result<Option<(PartitionId, std::sync::Arc<Segment>)>, RemoteError> {
+        if self.logs.cluster.image().topic(CATALOG_TOPIC).is_none() {
+            return Ok(None);
+        }
+        self.catalog.wait_for(|| self.catalog.is_loaded()).await?;
+        let mut newest = Vec::new();
+        self.catalog.each(|_, partition: &PartitionCatalog| {
+            newest.extend(partition.finished().max_by_key(|it| it.end).map(|it| (partition.id.clone(), it)));
+        });
+        let image = self.logs.cluster.image();
+        Ok(newest.into_iter().find(|(id, segment)| {
+            let is_tiered =
+                image.topic_by_id(id.topic_id).is_some_and(|it| is_enabled(&image, &it.name, "remote.storage.enable"));
+            is_tiered && self.replica(id.key()).is_none_or(|it| it.log_start() < segment.end)
+        }))
+    }
+
+    async fn read_lineage(&self, incarnation: u64) -> Result<Option<Lineage>, RemoteError> {
+        let name = Lineage::name(incarnation);
+        match self.store.get(&name, Owner::MAX_BYTES).await {
+            Err(error) if error.is_not_found() => Ok(None),
+            read => Lineage::decode(&read?).map(Some).map_err(|error| RemoteError::corrupt(&name, error)),
+        }
+    }
+
+    /// Checks that the incarnation has this cluster's metadata log, and completes or replaces its lineage.
+    pub(crate) async fn check_lineage(&self, incarnation: u64) -> Result<(), RemoteError> {
+        let cluster = &self.logs.cluster;
+        let name = Lineage::name(incarnation);
+        let own = Lineage::new(cluster.origin(), cluster.image().topics().map(|it| (it.name.as_str(), it.id)));
+        let mut own = own.of_cluster(&self.cluster_id);
+        let stored = match self.read_lineage(incarnation).await {
+            Ok(Some(stored)) => stored,
+            Ok(None) => {
+                self.create(&name, own.encode()).await?;
+                self.read_lineage(incarnation).await?.ok_or(RemoteError::Outdated)?
+            }
+            Err(RemoteError::Corrupt { .. }) if self.claim().is_some_and(|it| it.incarnation == incarnation) => {
+                return Ok(self.store.put(&name, own.encode()).await?);
+            }
+            Err(error) => return Err(error),
+        };
+        if !stored.admits(own.origin, |id| cluster.image().topic_by_id(id).is_some()) {
+            return Err(RemoteError::Reformatted);
+        }
+        own.origin = own.origin.or(stored.origin);
+        if (own.origin, &own.cluster_id) != (stored.origin, &stored.cluster_id) {
+            self.store.put(&name, own.encode()).await?;
+        }
+        Ok(())
+    }
+
+    async fn create(&self, name: &str, content: bytes::Bytes) -> Result<(), RemoteError> {
+        match self.store.create(name, content).await {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns when the metadata log or this broker's disk has a claim of this incarnation. Normally both have.
+    async fn record_claim(&self, owner: &Owner) -> Result<(), RemoteError> {
+        self.offer_claim(owner).await?;
+        let recorded = self.recorded_claim().filter(|it| it.incarnation >= owner.incarnation);
+        let is_recorded = recorded.is_some();
+        let on_disk = self.claim_on_disk().filter(|it| it.incarnation >= owner.incarnation);
+        if on_disk.is_some() && (!is_recorded || on_disk == recorded) {
+            return Ok(());
+        }
+        let claim = recorded.unwrap_or_else(|| claim_of(&self.store, &self.cluster_id, owner.incarnation));
+        let file = self.ownership.file.clone();
+        match self.blocking(move || Ok(file.write(claim))).await? {
+            Err(error) if !is_recorded => Err(RemoteError::ClaimFile(error.to_string())),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns when the metadata has a claim of this incarnation, or the controller does not support claims.
+    async fn offer_claim(&self, owner: &Owner) -> Result<(), RemoteError> {
+        let is_recorded = || self.recorded_claim().is_some_and(|it| it.incarnation >= owner.incarnation);
+        let next_offer = *self.ownership.next_offer.lock();
+        if is_recorded() || next_offer.is_some_and(|at| tasks::now() < at) {
+            return Ok(());
+        }
+        let command = Command::RememberStore(Box::new(claim_of(&self.store, &self.cluster_id, owner.incarnation)));
+        match Box::pin(self.client.controller.ask_within(RECORD_TIMEOUT, command)).await {
+            Ok(Answer::NoOp(Ok(()))) => {
+                let recorded = tasks::timeout(RECORD_TIMEOUT, self.logs.cluster.wait_for(|_| is_recorded())).await;
+                recorded.ok_or(RemoteError::NotRecorded(ErrorCode::RequestTimedOut))
+            }
+            Err(code) if next_offer.is_none() => Err(RemoteError::NotRecorded(code)),
+            _ => {
+                if next_offer.is_none() {
+                    tracing::info!(
+                        "the controller cannot record the object store, so this broker records it on its disk"
+                    );
+                }
+                *self.ownership.next_offer.lock() = Some(tasks::now() + OFFER_INTERVAL);
+                Ok(())
+            }
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Offsets by timestamp in remote segments. The catalog has each segment's highest timestamp, so a search usually
+//! downloads one index and one chunk.
+
+use std::cmp::Reverse;
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+
+use batch::{BatchError, BatchView, Batches, DecompressionLimit, walk_records};
+use controller_client::live_config::LiveConfig;
+use replica_manager::partition::{Found, Partition, RemoteReads, Tiered};
+use storage::StorageError;
+use tiering::{Chain, Piece};
+use types::{ErrorCode, Offset, TimestampMs};
+
+use super::fetch::{ERROR_DELAY, MAX_KEPT_BYTES};
+use super::{Access, Cursor, Remote, RemoteError};
+
+/// What a scan looks for.
+#[derive(Clone, Copy)]
+struct Query {
+    min_timestamp: TimestampMs,
+    /// Otherwise the first record that is not older.
+    wants_newest: bool,
+}
+
+/// Of two records with the same timestamp, the earlier one ranks higher.
+fn rank(found: &Found) -> (TimestampMs, Reverse<Offset>) {
+    (found.1, Reverse(found.0))
+}
+
+impl Remote {
+    pub(super) async fn search_with_retries(
+        self: &Arc<Self>,
+        partition: &Partition,
+        timestamp: Option<TimestampMs>,
+        local: Option<Found>,
+    ) -> Result<Option<Found>, ErrorCode> {
+        let live = LiveConfig::of(&self.logs.cluster.image(), self.logs.node);
+        let timeout_ms = live.layers(&self.logs.settings).value("remote.list.offsets.request.timeout.ms");
+        let timeout = tasks::millis(timeout_ms.and_then(|it| it.trim().parse::<i64>().ok()).unwrap_or(0));
+        let search = async {
+            loop {
+                match self
+                    .search_once(partition, timestamp, local)
+                    .await
+                    .inspect_err(|error| self.report(partition, error))
+                {
+                    Err(error) if error.code() != ErrorCode::CorruptMessage => tasks::sleep(ERROR_DELAY).await,
+                    found => return found.map_err(|error| error.code()),
+                }
+            }
+        };
+        tasks::timeout(timeout, search).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
+    }
+
+    async fn search_once(
+        self: &Arc<Self>,
+        partition: &Partition,
+        timestamp: Option<TimestampMs>,
+        local: Option<Found>,
+    ) -> Result<Option<Found>, RemoteError> {
+        let (end, chain) = (self.remote_end(partition), self.chain(partition)?);
+        let (start, covered) = (chain.log().start, chain.covered_from(chain.log().start));
+        if covered < end {
+            return Err(RemoteError::Gap(covered));
+        }
+        let mut pieces: Vec<&Piece> = chain.within(start..end).iter().collect();
+        if let Some(min_timestamp) = timestamp {
+            pieces.retain(|piece| piece.segment.max_timestamp >= min_timestamp);
+            for piece in pieces {
+                if let Some(found) =
+                    self.scan(partition, &chain, piece, Query { min_timestamp, wants_newest: false }).await?
+                {
+                    return Ok(Some(found));
+                }
+            }
+            return Ok(local);
+        }
+        // A segment's timestamp is an upper bound: the record that had it may be deleted.
+        pieces.sort_by_key(|piece| Reverse(piece.segment.max_timestamp));
+        let mut newest = local;
+        for piece in pieces {
+            let bound = piece.segment.max_timestamp;
+            if newest.is_some_and(|newest| rank(&newest) > (bound, Reverse(piece.start))) {
+                break;
+            }
+            let found =
+                match self.scan(partition, &chain, piece, Query { min_timestamp: bound, wants_newest: false }).await? {
+                    None => self.scan(partition, &chain, piece, Query { min_timestamp: 0, wants_newest: true }).await?,
+                    found => found,
+                };
+            newest = newest.into_iter().chain(found).max_by_key(rank);
+        }
+        Ok(newest)
+    }
+
+    async fn scan(
+        self: &Arc<Self>,
+        partition: &Partition,
+        chain: &Chain,
+        piece: &Piece,
+        mut query: Query,
+    ) -> Result<Option<Found>, RemoteError> {
+        let _permit = self.fetches.permit().await;
+        let near =
+            self.layout(&Tiered::of(partition).id(), piece, true).await?.index.offset_before(query.min_timestamp);
+        let (offsets, access) =
+            (near.max(piece.start)..piece.end, Access { waits: true, reads_ahead: query.wants_newest });
+        let (mut cursor, mut found) = (Cursor::new(self, partition, chain, offsets.clone(), access), None);
+        while !cursor.offsets.is_empty() && (found.is_none() || query.wants_newest) {
+            let batches = cursor.read(MAX_KEPT_BYTES).await?;
+            let scanned = tasks::block_in_place(|| self.client.work.run_large(|| query.scan(&batches, &offsets)));
+            found = scanned.map_err(StorageError::from)?.or(found);
+        }
+        Ok(found)
+    }
+}
+
+impl Query {
+    fn scan(&mut self, batches: &[u8], offsets: &Range<Offset>) -> Result<Option<Found>, BatchError> {
+        let mut found = None;
+        for batch in Batches::stored(batches) {
+            let batch = batch?;
+            if batch.max_timestamp() < self.min_timestamp
+                || batch.count() == 0
+                || (found.is_some() && !self.wants_newest)
+            {
+                continue;
+            }
+            let limit = DecompressionLimit::for_stored(batch.size());
+            let upgraded = batch.upgraded(limit)?;
+            let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
+            walk_records(&batch, limit, |_, record, _| {
+                let (offset, timestamp) =
+                    (batch.base_offset() + i64::from(record.offset_delta), record.timestamp(&batch));
+                if timestamp >= self.min_timestamp && offsets.contains(&offset) {
+                    (found, self.min_timestamp) =
+                        (Some((offset, timestamp, batch.leader_epoch())), timestamp.saturating_add(1));
+                }
+                if found.is_some() && !self.wants_newest { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            })?;
+        }
+        Ok(found)
+    }
+}

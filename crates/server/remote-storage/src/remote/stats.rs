@@ -1,0 +1,123 @@
+//! The metrics of tiered storage.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use observe::Page;
+use parking_lot::Mutex;
+use replica_manager::partition::Partition;
+
+use super::{Remote, RemoteError};
+
+const PREFIX: &str = "kafka_server_brokertopicmetrics_remote";
+
+/// A problem that has not occurred for this long is over.
+const PROBLEM_LIFETIME: Duration = Duration::from_secs(7);
+
+/// Totals since the start of the process.
+#[derive(Debug, Default)]
+pub struct Stats {
+    pub copies: Requests,
+    pub starts: Requests,
+    pub(crate) compactions: Requests,
+    pub(super) fetches: Requests,
+    pub(super) deletions: Requests,
+    pub(crate) evicted_bytes: AtomicU64,
+    /// Another cluster owns the store.
+    pub(super) is_foreign: AtomicBool,
+    problem: Mutex<Option<(Duration, RemoteError)>>,
+}
+
+/// The operations of one kind.
+#[derive(Debug, Default)]
+pub struct Requests {
+    all: AtomicU64,
+    failed: AtomicU64,
+}
+
+impl Requests {
+    pub fn count<T, E>(&self, result: &Result<T, E>) {
+        self.all.fetch_add(1, Ordering::Relaxed);
+        self.failed.fetch_add(result.is_err().into(), Ordering::Relaxed);
+    }
+
+    fn print(&self, prefix: &str, page: &mut Page) {
+        page.counter(&format!("{prefix}requests_total"), &[], self.all.load(Ordering::Relaxed));
+        page.counter(&format!("{prefix}errors_total"), &[], self.failed.load(Ordering::Relaxed));
+    }
+}
+
+impl Remote {
+    /// The last recent error that needs an operator, apart from those that the store reports itself.
+    pub fn problem(&self) -> Option<RemoteError> {
+        let recent = self.stats.problem.lock().clone().filter(|it| self.logs.clock.monotonic() < it.0);
+        self.ownership.problem.lock().clone().or(recent.map(|it| it.1))
+    }
+
+    /// Whether the store is this cluster's, and its last requests have succeeded.
+    pub(crate) fn is_usable(&self) -> bool {
+        let are_uploads_failing = self.logs.partitions.store().uploads.are_failing.load(Ordering::Relaxed);
+        self.ownership.problem.lock().is_none() && self.store.failure().is_none() && !are_uploads_failing
+    }
+
+    pub(crate) fn note_problem(&self, error: &RemoteError) {
+        if !error.is_about_owner() {
+            *self.stats.problem.lock() = Some((self.logs.clock.monotonic() + PROBLEM_LIFETIME, error.clone()));
+        }
+    }
+
+    pub fn print(&self, partitions: &[Arc<Partition>], page: &mut Page) {
+        let stats = &self.stats;
+        for (kind, requests) in [("copy", &stats.copies), ("fetch", &stats.fetches), ("delete", &stats.deletions)] {
+            requests.print(&format!("{PREFIX}{kind}"), page);
+        }
+        stats.starts.print("kafka_server_brokertopicmetrics_buildremotelogauxstate", page);
+        stats.compactions.print("vltava_remote_compaction_", page);
+        page.counter(&format!("{PREFIX}copybytes_total"), &[], self.throttles.remote_copy.total());
+        page.counter(&format!("{PREFIX}fetchbytes_total"), &[], self.throttles.remote_fetch.total());
+        page.counter("vltava_remote_evicted_bytes_total", &[], stats.evicted_bytes.load(Ordering::Relaxed));
+        let mut topics = BTreeMap::<&str, [u64; 6]>::new();
+        for partition in partitions.iter().filter(|it| it.log().is_tiered() && it.is_leader()) {
+            let sums = topics.entry(partition.topic_name()).or_default();
+            sums.iter_mut().zip(self.gauges(partition).unwrap_or_default()).for_each(|(sum, value)| *sum += value);
+        }
+        let names = [
+            "logmetadatacount",
+            "logsizebytes",
+            "copylagsegments",
+            "copylagbytes",
+            "deletelagsegments",
+            "deletelagbytes",
+        ];
+        for (index, name) in names.map(|name| format!("{PREFIX}{name}")).iter().enumerate() {
+            page.gauge(name, &[], topics.values().map(|sums| sums[index]).sum::<u64>() as f64);
+            topics.iter().for_each(|(topic, sums)| page.gauge(name, &[("topic", *topic)], sums[index] as f64));
+        }
+        let mut segments = 0;
+        let loading = self.catalog.each(|_, partition| segments += partition.all().len());
+        page.gauge("vltava_remote_catalog_segments", &[], segments as f64);
+        page.gauge("vltava_remote_catalog_loading_partitions", &[], loading as f64);
+        page.gauge("vltava_remote_pending_reads", &[], self.fetches.pending() as f64);
+        page.gauge("vltava_remote_foreign_owner", &[], u8::from(stats.is_foreign.load(Ordering::Relaxed)).into());
+        page.gauge("vltava_memory_used_bytes", &[("for", "store_cache")], self.cache.bytes() as f64);
+        page.gauge("vltava_memory_limit_bytes", &[("for", "store_cache")], self.cache.capacity as f64);
+    }
+
+    /// The count and the bytes of the segments that are remote, that await their copy, and that await their deletion.
+    fn gauges(&self, partition: &Partition) -> Option<[u64; 6]> {
+        let chain = self.chain(partition).ok()?;
+        let (pending, pending_bytes) = partition.log().closed_from(chain.covered_from(partition.local_start()));
+        let garbage = self.catalog.with(partition.key(), |it| it.garbage(&chain)).ok()?.unwrap_or_default();
+        let garbage_bytes = garbage.iter().map(|it| u64::from(it.0.size)).sum();
+        Some([
+            chain.pieces().len() as u64,
+            chain.size_below(i64::MAX),
+            pending,
+            pending_bytes,
+            garbage.len() as u64,
+            garbage_bytes,
+        ])
+    }
+}

@@ -1,0 +1,225 @@
+//! Compaction of remote segments. Segments are copied as they are, and the leader rewrites them in the store.
+//!
+//! A run fills the offset map from the dirty part. It then replaces groups of segments from the log start on, each by
+//! one segment of a higher generation. The catalog needs a segment's size before the upload, so a group is filtered
+//! twice. That takes no disk space, and a clean group that would not change is not uploaded.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use replica_manager::peers::PeerError;
+use storage::{CleanerOptions, CleanerPosition, LogOptions, StreamCleaner, Tiering};
+use tiering::{Chain, Piece, Segment, epochs_within};
+use types::{Offset, TimestampMs, Uuid};
+
+use super::leader::{Leader, READ_BYTES, Upload};
+use super::local;
+use super::upload::Draft;
+use crate::remote::{Access, Cursor, RemoteError};
+
+pub(super) const SEQUENTIAL: Access = Access { waits: true, reads_ahead: true };
+/// A run is long, so it repeats a read this often before it gives up.
+const READ_ATTEMPTS: usize = 4;
+const READ_BACKOFF: Duration = Duration::from_millis(500);
+
+/// The dirty offsets, if a run is due. A run ends with a segment, whose producer snapshot it reuses.
+fn plan(chain: &Chain, options: &LogOptions, stable_end: Offset, now_ms: TimestampMs) -> Option<Range<Offset>> {
+    let (start, limit) = (chain.first_dirty(), chain.covered_from(chain.log().start).min(stable_end));
+    let age_ms = |piece: &Piece| now_ms.saturating_sub(piece.segment.max_timestamp);
+    let is_old = |piece: &Piece| options.min_compaction_lag_ms <= 0 || age_ms(piece) >= options.min_compaction_lag_ms;
+    let cleanable = chain.from(start).iter().take_while(|piece| piece.end <= limit && is_old(piece));
+    let end = cleanable.filter(|piece| piece.is_whole()).last()?.end;
+    let (clean, all) = (chain.size_below(start), chain.size_below(end));
+    // A segment's first record can be `segment.ms` older than its last.
+    let is_overdue =
+        age_ms(chain.from(start).first()?).saturating_add(options.segment_ms) > options.max_compaction_lag_ms;
+    (is_overdue || (all - clean) as f64 > all as f64 * options.min_cleanable_dirty_ratio).then_some(start..end)
+}
+
+/// The number of pieces that form the next segment.
+fn group_length(pieces: &[Piece], segment_bytes: u32) -> Option<usize> {
+    let (mut size, mut length) = (0, None);
+    for (index, piece) in pieces.iter().enumerate() {
+        size += u64::from(piece.segment.size);
+        if piece.end - 1 - pieces[0].start > i32::MAX.into() || (length.is_some() && size > segment_bytes.into()) {
+            break;
+        }
+        length = piece.is_whole().then_some(index + 1).or(length);
+    }
+    length
+}
+
+pub(super) async fn read(cursor: &mut Cursor<'_>) -> Result<Vec<u8>, RemoteError> {
+    for _ in 1..READ_ATTEMPTS {
+        match cursor.read(READ_BYTES).await {
+            Err(RemoteError::Store(_)) => tasks::sleep(READ_BACKOFF).await,
+            read => return read,
+        }
+    }
+    cursor.read(READ_BYTES).await
+}
+
+/// A run whose offset map is filled.
+struct Run<'r> {
+    chain: &'r Chain,
+    cleaner: StreamCleaner,
+    /// The offsets in the map.
+    mapped: Range<Offset>,
+}
+
+impl Leader<'_> {
+    /// Compacts if that is due. Returns true if it has.
+    pub(super) async fn clean(&mut self) -> Result<bool, RemoteError> {
+        let (manager, log) = (self.manager, self.partition.log().clone());
+        if !log.options().compact || self.tiering() != Tiering::Copying || tasks::now() < self.next_compaction {
+            return Ok(false);
+        }
+        // The generation is read first, so that an upload fails if the chain is already outdated.
+        let (generation, chain) = (self.next_generation(Uuid::ZERO)?, self.chain()?);
+        let is_copied = chain.covered_from(chain.log().start) >= log.purged_offset()?;
+        let dirty = plan(&chain, &log.options(), log.last_stable_offset(), self.remote.logs.clock.now_ms());
+        let last = chain.pieces().iter().rfind(|piece| piece.is_whole());
+        let Some(last) = last.filter(|_| is_copied && dirty.is_some()) else { return Ok(false) };
+        // The wait is limited, because this task also copies.
+        let Some(_permit) = tasks::timeout(READ_BACKOFF, manager.cleaner.acquire()).await else { return Ok(true) };
+        let settings = self.remote.logs.live_settings();
+        self.next_compaction = tasks::now() + tasks::millis(settings.get_long("log.cleaner.backoff.ms"));
+        if !settings.get_bool("log.cleaner.enable") || !self.has_only_vltava_replicas().await {
+            return Ok(false);
+        }
+        // A restore aborts a transaction whose marker is only on the disks, so its records must not replace others.
+        let stable_end = self.remote.start_state(&self.id, &last.segment).await?.last_stable_offset().unwrap_or(0);
+        let stable_end = stable_end.min(self.partition.compactable_end());
+        let dirty =
+            plan(&chain, &log.options(), stable_end.min(log.last_stable_offset()), self.remote.logs.clock.now_ms());
+        let Some(dirty) = dirty else { return Ok(false) };
+        let options = CleanerOptions {
+            dedupe_bytes: (settings.get_long("log.cleaner.dedupe.buffer.size") as usize)
+                .clamp(1, manager.upload_kibibytes as usize * 512)
+                .max(READ_BYTES),
+            load_factor: settings.get_double("log.cleaner.io.buffer.load.factor"),
+            io_bytes: READ_BYTES,
+            fsyncs_first: false,
+        };
+        let cleaned = self.run_cleaner(&chain, dirty.clone(), generation, options).await;
+        self.remote.stats.compactions.count(&cleaned);
+        let to = cleaned?;
+        tracing::info!(partition = %self.partition, from = dirty.start, to, "compacted remote segments");
+        self.next_compaction = tasks::now();
+        Ok(true)
+    }
+
+    /// Apache Kafka knows no generations.
+    async fn has_only_vltava_replicas(&self) -> bool {
+        for broker in self.other_live_replicas() {
+            // An empty range, which costs the replica nothing.
+            let query = wire::ReplicaQuery { start_offset: 0, end_offset: 0, ..Default::default() };
+            if let Err(error) = self.partition.query(&self.remote.client.brokers, broker, query).await {
+                if matches!(error, PeerError::Unsupported(_)) {
+                    tracing::warn!(partition = %self.partition, broker, "a tiered topic is compacted only when all its replicas run Vltava");
+                }
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Returns the offset up to which it has cleaned.
+    async fn run_cleaner(
+        &mut self,
+        chain: &Chain,
+        dirty: Range<Offset>,
+        mut generation: u64,
+        options: CleanerOptions,
+    ) -> Result<Offset, RemoteError> {
+        let (remote, partition, all) = (self.remote, self.partition, chain.log().start..dirty.end);
+        remote.owner().await?;
+        let keeps_from = remote.catalog.with(self.id.key(), |it| it.keeps_tombstones_from(chain))?.unwrap_or(0);
+        // A consumer that has read a value from the disk must find its tombstone, even after the segment has left it.
+        let on_disk = partition.local_start().max(partition.log().purged_offset()?);
+        let keeps_from = keeps_from.min(on_disk);
+        let (log, offsets, aborted) =
+            (partition.log().clone(), dirty.clone(), remote.aborted(partition, chain, all.clone(), true).await?);
+        let (mut cleaner, mut position) =
+            remote.blocking(move || log.stream_cleaner(offsets, aborted, keeps_from, &options)).await?;
+        let (mut cursor, mut has_space) = (Cursor::new(remote, partition, chain, dirty.clone(), SEQUENTIAL), true);
+        while has_space && !cursor.offsets.is_empty() {
+            let batches = read(&mut cursor).await?;
+            self.check()?;
+            has_space = tasks::block_in_place(|| cleaner.map(&batches))?;
+        }
+        drop(cursor);
+        let (run, mut pieces) = (Run { chain, mapped: dirty.start..cleaner.finish_map(), cleaner }, chain.within(all));
+        while pieces.first().is_some_and(|piece| piece.start < run.mapped.end) {
+            let (group, rest) = pieces
+                .split_at(group_length(pieces, partition.log().options().segment_bytes).ok_or(RemoteError::Outdated)?);
+            generation += u64::from(Box::pin(self.replace(&run, group, generation, &mut position)).await?);
+            pieces = rest;
+            // The disk must not fill up during a long run. The next round reports the errors.
+            while matches!(Box::pin(self.copy()).await, Ok(true)) {
+                let _ = Box::pin(local::retain(remote, partition)).await;
+            }
+        }
+        Ok(run.mapped.end)
+    }
+
+    /// Returns false if the group stays as it is.
+    async fn replace(
+        &self,
+        run: &Run<'_>,
+        group: &[Piece],
+        generation: u64,
+        position: &mut CleanerPosition,
+    ) -> Result<bool, RemoteError> {
+        let (last, mut repeated) = (&group[group.len() - 1], position.clone());
+        let offsets = group[0].start..last.end;
+        let (size, has_changed) = self.filter(run, offsets.clone(), position, None).await?;
+        let aborted = position.take_aborted();
+        if !has_changed && group.len() == 1 && offsets.end <= run.mapped.start {
+            return Ok(false);
+        }
+        let segment = Segment {
+            id: self.new_id(),
+            start: offsets.start,
+            end: offsets.end,
+            size: i32::try_from(size).map_err(|_| RemoteError::Outdated)? as u32,
+            max_timestamp: group.iter().map(|piece| piece.segment.max_timestamp).max().unwrap_or(0),
+            epochs: epochs_within(run.chain.history(), offsets.clone()),
+            has_aborted: !aborted.is_empty(),
+            generation,
+            cleaned_to: run.mapped.end,
+            location: None,
+        };
+        let end = self.remote.start_state(&self.id, &last.segment).await?;
+        let draft = Draft { segment: Arc::new(segment), author: self.remote.author(self.epoch), end, aborted };
+        let mut upload = self.begin_upload(&draft).await?;
+        self.filter(run, offsets, &mut repeated, Some(&mut upload)).await?;
+        upload.finish().await.map(|()| true)
+    }
+
+    /// Returns the size of what stays, and whether that differs from the input.
+    async fn filter(
+        &self,
+        run: &Run<'_>,
+        offsets: Range<Offset>,
+        position: &mut CleanerPosition,
+        mut upload: Option<&mut Upload<'_>>,
+    ) -> Result<(usize, bool), RemoteError> {
+        let (mut cursor, mut size, mut has_changed) =
+            (Cursor::new(self.remote, self.partition, run.chain, offsets, SEQUENTIAL), 0, false);
+        while !cursor.offsets.is_empty() {
+            let batches = read(&mut cursor).await?;
+            self.check()?;
+            if !self.partition.log().options().compact {
+                return Err(RemoteError::Outdated);
+            }
+            let kept = tasks::block_in_place(|| run.cleaner.filter(&batches, cursor.offsets.end, position))?;
+            (size, has_changed) = (size + kept.len(), has_changed || kept != batches);
+            if let Some(upload) = &mut upload {
+                upload.write(kept).await?;
+            }
+        }
+        Ok((size, has_changed))
+    }
+}

@@ -1,0 +1,150 @@
+//! The leader copies closed segments below the last stable offset, oldest first. It checks every batch on the way,
+//! and every gap before it begins (`gaps`), because the copy will be the only one.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use replica_manager::partition::{Diskless, Tiered};
+use storage::{LocalSegment, Tiering};
+use tiering::{Chain, Segment, State};
+use types::{Offset, Uuid};
+
+use super::leader::Leader;
+use super::upload::{Draft, read_local};
+use crate::remote::RemoteError;
+
+/// Limits the uploads to a store that keeps losing them.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A WAL object stays until all its records are tiered, and with it the deleted records of other partitions.
+fn max_time_in_wal() -> Duration {
+    Duration::from_secs(if tasks::is_simulated() { 90 } else { 3_600 })
+}
+
+impl Leader<'_> {
+    /// Copies the next segment. Returns false if none is due.
+    pub(super) async fn copy(&mut self) -> Result<bool, RemoteError> {
+        let (log, rules) = (self.partition.log().clone(), *Tiered::of(self.partition).state().rules.lock());
+        if rules.tiering != Tiering::Copying || (log.options().compact && log.is_in_maintenance()) {
+            return Ok(false);
+        }
+        let (chain, local_start) = (self.chain()?, self.partition.local_start());
+        let tiered_end = chain.covered_from(local_start);
+        let unreadable = self.take_unreadable(&chain);
+        if unreadable.is_none() && tiered_end >= log.closed_end() {
+            return Ok(false);
+        }
+        // Below its purged offset, a log that was compacted on the disk is consistent only as a whole. Another
+        // replica's segments could have values whose tombstones this log has lost, so they are replaced.
+        let next =
+            if tiered_end < log.purged_offset()? { self.copied_end.clamp(local_start, tiered_end) } else { tiered_end };
+        let next = unreadable.unwrap_or(next);
+        let Some(local) = self.remote.blocking(move || log.local_segment(next)).await? else { return Ok(false) };
+        let age_ms = self.remote.logs.clock.now_ms().saturating_sub(local.newest_ms);
+        let is_stable = !local.is_active && local.offsets.end <= self.partition.log().last_stable_offset();
+        let is_corrupt = self.partition.corrupt_segments().contains_key(&local.offsets.start);
+        let is_needed = local.offsets.start < Tiered::of(self.partition).state().upload_before.load(Ordering::Relaxed);
+        if !is_stable || is_corrupt || !(is_needed || rules.remote.is_due(age_ms, local.newer_bytes)) {
+            return Ok(false);
+        }
+
+        let start = self.gap_check.upload_start(self.remote, self.partition, &chain, local.offsets.clone(), next);
+        let start = Box::pin(start).await?;
+        let draft = match self.failed_copy.take() {
+            Some(draft) if self.can_repeat(&draft, &local, start) => draft,
+            _ => Box::new(self.draft(&chain, &local, start, next < tiered_end).await?),
+        };
+        let copied = self.upload_local(&draft).await;
+        self.remote.stats.copies.count(&copied);
+        match copied {
+            Ok(()) if unreadable.is_some() => {}
+            Ok(()) => self.copied_end = draft.segment.end,
+            Err(_) => self.failed_copy = Some(draft),
+        }
+        copied?;
+        Diskless::of(self.partition).note_stored(self.epoch, self.remote.tiered_end(self.partition));
+        self.remote.logs.partitions.store().uploads.stored.notify_one();
+        Ok(true)
+    }
+
+    /// Rolls the active segment of a diskless topic after an hour, whatever its `segment.ms`.
+    pub(super) async fn roll_if_old(&mut self) -> Result<bool, RemoteError> {
+        let log = self.partition.log().clone();
+        let base = log.closed_end();
+        self.in_wal_since.take_if(|it| it.0 != base);
+        if Diskless::of(self.partition).is_on() && self.partition.log_end() > base {
+            self.in_wal_since.get_or_insert((base, tasks::now()));
+        }
+        if self.in_wal_since.is_some_and(|it| tasks::now() >= it.1 + max_time_in_wal()) {
+            self.remote.blocking(move || log.roll().map(drop)).await?;
+        }
+        Ok(false)
+    }
+
+    /// An offset to copy again. A local segment must not replace a compacted one, whose tombstones may be gone.
+    fn take_unreadable(&mut self, chain: &Chain) -> Option<Offset> {
+        let offset = Tiered::of(self.partition).state().unreadable.lock().take()?;
+        if tasks::now() < self.next_repair || self.partition.log().segment_range(offset)?.start < chain.rewritten_end()
+        {
+            return None;
+        }
+        self.next_repair = tasks::now() + REPAIR_INTERVAL;
+        tracing::warn!(partition = %self.partition, offset,
+            "a remote segment is missing or corrupt; copying it again. Check the bucket's lifecycle rules");
+        Some(offset)
+    }
+
+    fn can_repeat(&self, draft: &Draft, local: &LocalSegment, start: Offset) -> bool {
+        let segment = &draft.segment;
+        // A repair or a compaction changes the size.
+        let size = match start == local.offsets.start {
+            true => Some(local.size),
+            false => tasks::block_in_place(|| self.partition.log().bytes_between(start..local.offsets.end)).ok(),
+        };
+        (segment.start..segment.end) == (start..local.offsets.end)
+            && size == Some(segment.size.into())
+            && segment.generation == 0
+            && matches!(self.state(draft), Ok(Some(State::Copying)))
+    }
+
+    async fn draft(
+        &self,
+        chain: &Chain,
+        local: &LocalSegment,
+        start: Offset,
+        replaces: bool,
+    ) -> Result<Draft, RemoteError> {
+        if !replaces {
+            self.remote.check_catalog_limit()?;
+        }
+        let author = self.remote.author(self.epoch);
+        let mut draft = Draft::of_local(self.remote, self.partition, chain, local, start, author).await?;
+        // The chain can be older than the first batch of this leader's epoch.
+        if self.chain()?.history() != chain.history() {
+            return Err(RemoteError::Outdated);
+        }
+
+        let generation = if replaces { self.next_generation(Uuid::ZERO)? } else { 0 };
+        draft.segment = Arc::new(Segment { id: self.new_id(), generation, ..Segment::clone(&draft.segment) });
+        Ok(draft)
+    }
+
+    async fn upload_local(&self, draft: &Draft) -> Result<(), RemoteError> {
+        let mut upload = self.begin_upload(draft).await?;
+        let mut offset = draft.segment.start;
+        while offset < draft.segment.end {
+            let (batches, next_offset) = read_local(self.remote, self.partition, offset..draft.segment.end).await?;
+            upload.write(batches).await?;
+            offset = next_offset;
+        }
+        upload.finish().await
+    }
+
+    pub(super) fn other_live_replicas(&self) -> Vec<types::NodeId> {
+        let logs = &self.remote.logs;
+        let mut replicas = logs.registration(self.partition).map(|it| it.replicas.to_vec()).unwrap_or_default();
+        replicas.retain(|&node| node != logs.node && logs.cluster.image().is_active(node));
+        replicas
+    }
+}

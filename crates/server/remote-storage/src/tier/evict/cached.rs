@@ -1,0 +1,75 @@
+//! `Cached`: how much of the local segments the store has, and how much it still lacks.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use conditions::Eviction;
+use replica_manager::partition::{Partition, Tiered};
+
+use super::{is_enabled, is_evictable};
+use crate::remote::Remote;
+
+/// The local segments that eviction can free, now or after their upload.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Cached {
+    /// What eviction may remove. It is 0 if that is turned off.
+    pub bytes: u64,
+    /// The closed segments that the store lacks.
+    pub uploading_bytes: u64,
+    /// The active segments, which eviction rolls if it needs their space.
+    pub active_bytes: u64,
+    /// Eviction checks each object, so it stops while the store fails.
+    pub can_be_evicted: bool,
+}
+
+impl Cached {
+    /// Measures the directory with this index. `partitions` are the broker's replicas.
+    pub fn of(remote: &Remote, partitions: &[Arc<Partition>], index: usize) -> Cached {
+        let state = Cached::eviction(remote);
+        if matches!(state, Eviction::NoStore | Eviction::Disabled) {
+            return Cached::default();
+        }
+        let replicas = partitions.iter().filter(|it| it.directory() == index && is_evictable(it));
+        let sum = replicas.map(|it| Cached::of_replica(remote, it)).fold(Cached::default(), Cached::plus);
+        Cached { can_be_evicted: state == Eviction::Working, ..sum }
+    }
+
+    /// Whether this broker can evict segments.
+    pub fn eviction(remote: &Remote) -> Eviction {
+        if remote.is_read_only() {
+            Eviction::NoStore
+        } else if !is_enabled(remote) {
+            Eviction::Disabled
+        } else if remote.is_usable() {
+            Eviction::Working
+        } else {
+            Eviction::Failing
+        }
+    }
+
+    /// The space that eviction can free now.
+    pub fn evictable_bytes(self) -> u64 {
+        if self.can_be_evicted { self.bytes } else { 0 }
+    }
+
+    /// Nothing counts behind a segment whose objects are lost.
+    pub(super) fn of_replica(remote: &Remote, partition: &Partition) -> Cached {
+        if Tiered::of(partition).state().blocks_eviction.load(Ordering::Relaxed) {
+            return Cached::default();
+        }
+        let log = partition.log();
+        let closed_bytes = log.closed_from(partition.local_start()).1;
+        let uploading_bytes = remote.tiered_end(partition).map_or(closed_bytes, |end| log.closed_from(end).1);
+        let bytes = closed_bytes.saturating_sub(uploading_bytes);
+        Cached { bytes, uploading_bytes, active_bytes: log.size_from(log.closed_end()), can_be_evicted: false }
+    }
+
+    pub(super) fn plus(self, other: Cached) -> Cached {
+        Cached {
+            bytes: self.bytes + other.bytes,
+            uploading_bytes: self.uploading_bytes + other.uploading_bytes,
+            active_bytes: self.active_bytes + other.active_bytes,
+            ..self
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Gets records into the store before the disk needs their space. Only closed segments are uploaded, and only by the
+//! leader. So a replica rolls its active segment, and a follower requests the same from its leader.
+//!
+//! While a segment is uploaded, producers that are slower than the store write less than its size. So the uploads start
+//! when the bytes that the store lacks no longer fit into the space that is free or evictable.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use replica_manager::partition::{Partition, Tiered};
+use runtime::Space;
+use storage::StorageError;
+use types::{Offset, SharedSort};
+use wire::ReplicaQuery;
+
+use super::Cached;
+use super::thresholds::Thresholds;
+use crate::remote::{Remote, RemoteError};
+
+/// On a large disk, a smaller active segment is not rolled, because that would flood the catalog.
+const MIN_ROLLED_BYTES: u64 = 16 << 20;
+/// A follower repeats its request after this time, because the leader may have changed.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The requests to leaders in one pass.
+const MAX_REQUESTS: usize = 64;
+
+/// Rolls the segments whose space the disk will need, and has the leaders upload them.
+pub(super) async fn start(
+    remote: &Arc<Remote>,
+    replicas: Vec<Arc<Partition>>,
+    space: Space,
+    thresholds: Thresholds,
+) -> Result<(), RemoteError> {
+    let own = remote.clone();
+    let mut waiting = remote.blocking(move || Ok(roll_largest(&own, replicas, space, thresholds))).await?;
+    // Requests that have no effect, as on a leader of an earlier version, must not take the place of all others.
+    waiting.shared_sort_by_key(|it| Tiered::of(it).state().upload_request.lock().map(|(_, at)| at));
+
+    let mut requests = 0;
+    for partition in waiting {
+        let offset = partition.log().closed_end();
+        if partition.is_leader() {
+            wake_upload(&partition, offset);
+        } else if requests < MAX_REQUESTS {
+            requests += usize::from(request_upload(remote, partition, offset));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the replicas whose closed segments must be uploaded now.
+fn roll_largest(
+    remote: &Remote,
+    replicas: Vec<Arc<Partition>>,
+    space: Space,
+    thresholds: Thresholds,
+) -> Vec<Arc<Partition>> {
+    let mut replicas: Vec<_> = replicas.into_iter().map(|it| (Cached::of_replica(remote, &it), it)).collect();
+    let spare = space.available + replicas.iter().map(|(cached, _)| cached.bytes).sum::<u64>();
+    if spare >= thresholds.goal {
+        // A topic with a copy lag keeps it until the space is needed.
+        replicas.retain(|(_, it)| Tiered::of(it).state().rules.lock().remote.is_due(0, 0));
+    }
+
+    let all = replicas.iter().map(|(cached, _)| *cached).fold(Cached::default(), Cached::plus);
+    // An upload counts twice: the store lacks less, and more is evictable.
+    let needed = (all.uploading_bytes + all.active_bytes + thresholds.goal).saturating_sub(spare) / 2;
+    if needed == 0 {
+        return Vec::new();
+    }
+
+    // An open transaction or an absent leader can hold up an upload, so the last resort does not count on any.
+    let is_urgent = spare < thresholds.urgent;
+    let mut missing = if is_urgent { needed } else { needed.saturating_sub(all.uploading_bytes) };
+    let min_active_bytes = min_rolled_bytes(space.total, all.active_bytes, replicas.len());
+    let min_uploading_bytes = min_rolled_bytes(space.total, all.active_bytes + all.uploading_bytes, replicas.len());
+    replicas.shared_sort_by_key(|(cached, _)| Reverse(cached.active_bytes));
+    for (cached, partition) in &mut replicas {
+        if missing == 0 || cached.active_bytes < min_active_bytes {
+            break;
+        }
+        let is_waiting = is_urgent && cached.uploading_bytes >= min_uploading_bytes;
+        if !is_waiting && roll(partition) {
+            missing = missing.saturating_sub(cached.active_bytes);
+            cached.uploading_bytes += cached.active_bytes;
+        }
+    }
+    replicas.into_iter().filter(|(cached, _)| cached.uploading_bytes >= min_uploading_bytes).map(|(_, it)| it).collect()
+}
+
+/// If the segments of many replicas take a tenth of the disk together, an average one is worth an upload however small.
+fn min_rolled_bytes(disk_bytes: u64, segment_bytes: u64, replicas: usize) -> u64 {
+    let parts = if segment_bytes >= disk_bytes / 10 { (10 * replicas as u64).max(200) } else { 200 };
+    (disk_bytes / parts).clamp(1, MIN_ROLLED_BYTES)
+}
+
+/// Without the store, retention may be all that an operator has left, and it deletes only whole segments.
+pub(super) async fn roll_for_retention(
+    remote: &Arc<Remote>,
+    replicas: Vec<Arc<Partition>>,
+    space: Space,
+) -> Result<(), RemoteError> {
+    let min_bytes = (space.total / 100).clamp(1, 4 * MIN_ROLLED_BYTES);
+    let work = move || {
+        for partition in replicas.iter().filter(|it| it.log().size_from(it.log().closed_end()) >= min_bytes) {
+            roll(partition);
+        }
+        Ok(())
+    };
+    remote.blocking(work).await
+}
+
+/// Returns false if it has failed. One replica's error must not stop the others.
+fn roll(partition: &Partition) -> bool {
+    let rolled = partition.log().roll();
+    Tiered::of(partition).state().changed.notify_one();
+    rolled.inspect_err(|error| tracing::debug!(%partition, %error, "cannot roll a segment for eviction")).is_ok()
+}
+
+/// Returns false if the request was sent a moment ago, or if the partition has no leader.
+fn request_upload(remote: &Arc<Remote>, partition: Arc<Partition>, offset: Offset) -> bool {
+    let Some(leader) = remote.logs.registration(&partition).filter(|it| it.has_leader()).map(|it| it.leader) else {
+        return false;
+    };
+    let now = tasks::now();
+    let mut last = Tiered::of(&partition).state().upload_request.lock();
+    if last.is_some_and(|(requested, at)| requested == offset && now < at + REQUEST_TIMEOUT) {
+        return false;
+    }
+    *last = Some((offset, now));
+    drop(last);
+
+    let own = remote.clone();
+    remote.tasks.spawn(async move {
+        let mut query = ReplicaQuery::default();
+        query.set_upload_before(offset);
+        let response = tasks::timeout(REQUEST_TIMEOUT, partition.query(&own.client.brokers, leader, query)).await;
+        if let Some(Err(error)) = response {
+            tracing::debug!(%partition, leader, %error, "cannot request an upload");
+        }
+    });
+    true
+}
+
+/// Handles a follower's request on the leader: closes the segment with the records before this offset, and starts its
+/// upload. It waits for the disk.
+pub fn upload_before(partition: &Partition, offset: Offset) -> Result<(), StorageError> {
+    let log = partition.log();
+    // A follower that is ahead has diverged, and will truncate its log.
+    if !partition.is_leader() || !log.is_tiered() || offset > partition.log_end() {
+        return Ok(());
+    }
+    if log.closed_end() < offset {
+        log.roll()?;
+    }
+    wake_upload(partition, offset);
+    Ok(())
+}
+
+fn wake_upload(partition: &Partition, offset: Offset) {
+    let tier = Tiered::of(partition).state();
+    if tier.upload_before.fetch_max(offset, Ordering::Relaxed) < offset {
+        tier.changed.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn smallest_rolled_segment_shrinks_with_the_disk_and_when_small_ones_fill_it() {
+        assert_eq!(min_rolled_bytes(1 << 40, 1 << 39, 4_000), MIN_ROLLED_BYTES);
+        assert_eq!(min_rolled_bytes(1_000_000, 99_999, 1_000), 5_000);
+        assert_eq!([1, 20, 1_000].map(|replicas| min_rolled_bytes(1_000_000, 100_000, replicas)), [5_000, 5_000, 100]);
+    }
+}

@@ -1,0 +1,108 @@
+//! The leader applies retention to the remote segments, deletes those that the log no longer uses, and reconciles its
+//! log start offset with the store.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use replica_manager::partition::{Mirrored, Tiered};
+use storage::Tiering;
+use tiering::{Chain, Event, PartitionCatalog};
+use types::{Offset, TimestampMs};
+
+use super::leader::Leader;
+use crate::remote::RemoteError;
+
+/// The time between two listings of the store for a gap that the first did not close.
+const GAP_SEARCH_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Leader<'_> {
+    /// Returns true if it has deleted segments.
+    pub(super) async fn expire(&self) -> Result<bool, RemoteError> {
+        let (chain, options, local_start) =
+            (self.chain()?, self.partition.log().options(), self.partition.local_start());
+        if options.delete && self.tiering() != Tiering::Off {
+            let now_ms = self.remote.logs.clock.now_ms();
+            let size = chain.size_below(local_start) + self.partition.log().size_from(local_start);
+            let retained_from = |limits: &storage::LogOptions| {
+                let oldest_ms = if limits.retention_ms < 0 { TimestampMs::MIN } else { now_ms - limits.retention_ms };
+                let excess = u64::try_from(limits.retention_bytes).map_or(0, |allowed| size.saturating_sub(allowed));
+                chain.retained_from(oldest_ms, excess, local_start)
+            };
+            let mirrored = Mirrored::of(self.partition)
+                .copied_retention()
+                .map_or(0, |(limits, end)| retained_from(&limits).min(end));
+            // Nothing is known about the records in a gap at the start until the store was searched for them.
+            if chain.covered_from(chain.log().start) > chain.log().start || tasks::now() < self.next_gap_search {
+                let start = retained_from(&options).max(mirrored);
+                if start > self.partition.log().log_start_offset() {
+                    // This can wait through an outage, in which an operator may raise the retention.
+                    self.remote.owner().await?;
+                    if !Arc::ptr_eq(&options, &self.partition.log().options()) {
+                        return Ok(true);
+                    }
+                }
+                self.move_start(start).await?;
+            }
+        }
+        let (chain, is_tiered) = (self.chain()?, self.partition.log().is_tiered());
+        let garbage = |catalog: &PartitionCatalog| match is_tiered {
+            true => catalog.garbage(&chain),
+            false => catalog.all().map(|segment| (segment.clone(), Event::DeleteStarted)).collect(),
+        };
+        let mut garbage = self.remote.catalog.with(self.id.key(), garbage)?.unwrap_or_default();
+        garbage.retain(|(segment, event)| !matches!(event, Event::CopyAborted) || self.can_abort(&chain, segment));
+        self.check()?;
+        if garbage.is_empty() {
+            return Ok(false);
+        }
+        self.remote.logs.partitions.store().uploads.log_starts_backed_up().await;
+        self.check()?;
+        self.remote.delete_segments(&self.id, self.epoch, garbage).await.map(|()| true)
+    }
+
+    async fn move_start(&self, offset: Offset) -> Result<(), RemoteError> {
+        let (log, offset) = (self.partition.log().clone(), offset.min(self.partition.high_watermark()));
+        if offset > log.log_start_offset() {
+            self.remote.owner().await?;
+            self.check()?;
+            self.remote.blocking(move || log.delete_records_before(offset)).await?;
+            self.partition.announce_log_start();
+            self.remote.logs.partitions.store().uploads.log_start_moved.notify_one();
+            tracing::info!(partition = %self.partition, log_start = offset, "moved the log start offset past deleted remote records");
+        }
+        Ok(())
+    }
+
+    /// Handles offsets that are neither local nor in the catalog. Either the log start offset is older than the last
+    /// expiry, after a crash or an election, or the catalog has lost records. The store shows which.
+    pub(super) async fn close_gap(&mut self) -> Result<bool, RemoteError> {
+        let local_start = self.partition.local_start();
+        let gap_in = |chain: &Chain| Some(chain.covered_from(chain.log().start)).filter(|&end| end < local_start);
+        let Some(gap) = gap_in(&*self.chain()?) else { return Ok(false) };
+        if tasks::now() < self.next_gap_search {
+            return Err(RemoteError::Gap(gap));
+        }
+        let resets = self.remote.catalog.reset_count();
+        self.remote.owner().await?;
+        self.remote.catch_up(self.id.key()).await?;
+        let (mut stored, chain) = (self.remote.list_segments(&self.id).await?, self.chain()?);
+        stored.retain(|it| !matches!(self.remote.catalog.state(self.id.key(), it), Ok(Some(tiering::State::Deleting))));
+        let found = Chain::new(stored.iter().cloned(), chain.history(), chain.log().start..self.partition.log_end());
+        // With a catalog that reaches the disk, an isolated older segment is left over from a deposed leader.
+        let is_intact = chain.covered_until(local_start) < local_start
+            && found.covered_until(local_start) == chain.covered_until(local_start);
+        if !is_intact {
+            self.remote.register(&self.id, &stored).await?;
+        }
+        let first = self.chain()?.pieces().first().map_or(local_start, |piece| piece.start);
+        // A catalog that has lost records again says nothing about the store.
+        if self.remote.catalog.reset_count() != resets {
+            return Err(RemoteError::Outdated);
+        }
+        self.move_start(first.min(local_start)).await?;
+        let Some(gap) = gap_in(&*self.chain()?) else { return Ok(true) };
+        self.next_gap_search = tasks::now() + GAP_SEARCH_INTERVAL;
+        *Tiered::of(self.partition).state().missing.lock() = Some(gap);
+        Err(RemoteError::Gap(gap))
+    }
+}

@@ -1,0 +1,181 @@
+//! Local retention. A replica deletes a segment only if its own catalog covers it, it finds the objects itself, and
+//! they have all its records (`holes`).
+//!
+//! A compacted topic is also compacted on each disk, below the tiered offset. With unlimited local retention, a replica
+//! downloads what it lacks of it (`download`).
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use replica_manager::partition::{Partition, TierRules, Tiered};
+use storage::{Log, StorageError, Tiering};
+use tiering::Chain;
+use types::{Offset, TimestampMs, canary};
+
+use super::{download, holes};
+use crate::remote::{CHECK_PERMITS, Remote, RemoteError};
+
+/// The segments that one round checks and deletes.
+const MAX_SEGMENTS: usize = 4;
+
+/// Deletes the segments that are due. Returns true if there may be more.
+pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> Result<bool, RemoteError> {
+    let (rules, log, now_ms) =
+        (*Tiered::of(partition).state().rules.lock(), partition.log().clone(), remote.logs.clock.now_ms());
+    if rules.tiering == Tiering::Off || log.size() == 0 {
+        return Ok(false);
+    }
+    let wants_all = download::is_due(partition);
+    let (truncations, start, chain) = (log.truncation_count(), partition.local_start(), remote.chain(partition)?);
+    log.set_tiered_end(if wants_all { 0 } else { chain.covered_from(start) });
+    // A download brings these segments back together with the values of the tombstones that they lack.
+    let outdated_end = if wants_all { log.purged_offset()? } else { 0 };
+    let (planned, directories) = (chain.clone(), remote.logs.directories.clone());
+    let plan = move || {
+        let end = deletable_end(&log, &rules, &planned, start..outdated_end, now_ms);
+        directories.retain(&log, now_ms);
+        end
+    };
+    let log_start = partition.log_start();
+    let end = remote.blocking(plan).await?;
+    if partition.log_start() != log_start {
+        partition.announce_log_start();
+    }
+    if end <= start {
+        return Ok(false);
+    }
+    let removable = Removable { rules, truncations, chain, offsets: start..end, reason: Reason::Expired };
+    check(remote, partition, &removable).await.1?;
+    delete(remote, partition, removable).await
+}
+
+/// Local segments that a chain covers, with the state in which they were chosen.
+#[derive(Clone)]
+pub(super) struct Removable {
+    pub(super) rules: TierRules,
+    pub(super) truncations: u64,
+    pub(super) chain: Arc<Chain>,
+    pub(super) offsets: Range<Offset>,
+    pub(super) reason: Reason,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Reason {
+    /// The local retention has ended.
+    Expired,
+    /// The disk needs the space now.
+    Evicted,
+}
+
+/// Looks for the segments' objects in parallel. Returns the offset up to which the store has them, and the error there.
+pub(super) async fn check(
+    remote: &Arc<Remote>,
+    partition: &Partition,
+    Removable { chain, offsets, .. }: &Removable,
+) -> (Offset, Result<(), RemoteError>) {
+    if let Err(error) = remote.owner().await {
+        return (offsets.start, Err(error));
+    }
+    let tiered = Tiered::of(partition);
+    let id = tiered.id();
+    for pieces in chain.within(offsets.clone()).chunks(CHECK_PERMITS as usize) {
+        let checks: Vec<_> = pieces.iter().map(|piece| remote.check_stored(&id, &piece.segment)).collect();
+        for (piece, checked) in pieces.iter().zip(tasks::join_all(checks).await) {
+            let start = piece.start.max(offsets.start);
+            let checked = match checked {
+                Ok(()) => Box::pin(holes::check_whole(remote, partition, chain, piece)).await,
+                failed => failed,
+            };
+            let is_unreadable = matches!(checked, Err(RemoteError::WrongStore(_) | RemoteError::Corrupt { .. }));
+            *tiered.state().unreadable.lock() = is_unreadable.then_some(start);
+            let is_lost = checked.as_ref().is_err_and(RemoteError::is_loss);
+            tiered.state().blocks_eviction.store(is_lost, Ordering::Relaxed);
+            if checked.is_err() {
+                return (start, checked);
+            }
+        }
+    }
+    (offsets.end, Ok(()))
+}
+
+/// Deletes the first few of the segments, which have passed the [`check`]. Returns false if the log has changed
+/// meanwhile.
+pub(super) async fn delete(
+    remote: &Arc<Remote>,
+    partition: &Arc<Partition>,
+    Removable { rules, truncations, offsets, reason, .. }: Removable,
+) -> Result<bool, RemoteError> {
+    let (partition, directories) = (partition.clone(), remote.logs.directories.clone());
+    let delete = move || {
+        let removal = {
+            // A compacted topic can become classic once its brokers report an unlimited local retention. So a deletion
+            // under the earlier rules must end before the new ones are applied, or not begin.
+            let tiered = Tiered::of(&partition);
+            let current = partition.log().options().compact.then(|| tiered.state().rules.lock());
+            if current.as_ref().is_some_and(|it| **it != rules) {
+                return Ok(matches!(reason, Reason::Expired));
+            }
+            partition.log().delete_local_before(offsets.end, truncations)
+        };
+        partition.log().record_end();
+        partition.waiters().wake();
+        let Some(removal) = removal? else { return Ok(false) };
+        match reason {
+            Reason::Expired => {
+                Tiered::of(&partition).state().expired_end.store(partition.local_start(), Ordering::Relaxed);
+                directories.later(removal);
+            }
+            Reason::Evicted => removal.run()?,
+        }
+        Ok(true)
+    };
+    remote.blocking(delete).await
+}
+
+/// The offset up to which the local segments from `start` on may leave the disk.
+pub(super) fn removable_end(log: &Log, chain: &Chain, start: Offset) -> Result<Offset, StorageError> {
+    let tiered_end =
+        if canary::planted("local-deletion-ignores-catalog") { Offset::MAX } else { chain.covered_from(start) };
+    // Until then, this replica would have to copy its whole log as the leader.
+    Ok(if tiered_end < log.purged_offset()? { start } else { tiered_end.min(log.high_watermark()) })
+}
+
+/// The end of the segments that can go. Rolls the active segment if it is due, so that a quiet partition is copied too.
+/// The range starts at the first local offset. Its segments go whatever the retention.
+fn deletable_end(
+    log: &Log,
+    rules: &TierRules,
+    chain: &Chain,
+    Range { start, end: outdated_end }: Range<Offset>,
+    now_ms: TimestampMs,
+) -> Result<Offset, StorageError> {
+    let limit = removable_end(log, chain, start)?;
+    let mut end = start;
+    let mut deletable = start;
+    let mut left = MAX_SEGMENTS;
+    while left > 0 {
+        let Some(segment) = log.local_segment(end)? else { break };
+        // Old timestamps must not roll a busy segment again and again, and future ones must not fill the disk.
+        let goes_by_file = segment.is_active || segment.newest_ms > now_ms;
+        let age_ms = now_ms.saturating_sub(segment.modified_ms.filter(|_| goes_by_file).unwrap_or(segment.newest_ms));
+        let is_expired = (0..age_ms).contains(&rules.local_retention_ms)
+            || u64::try_from(rules.local_retention_bytes).is_ok_and(|bytes| segment.newer_bytes >= bytes.max(1));
+        if !is_expired && segment.size > 0 && end >= outdated_end {
+            break;
+        }
+        if segment.is_active && rules.tiering == Tiering::Copying {
+            log.roll()?;
+        }
+        if segment.is_active || segment.offsets.end > limit {
+            break;
+        }
+        // A segment that compaction has emptied has no age, so it goes with the next one.
+        if segment.size > 0 || !log.options().compact || end < outdated_end {
+            deletable = segment.offsets.end;
+            left -= 1;
+        }
+        end = segment.offsets.end;
+    }
+    Ok(deletable)
+}

@@ -1,0 +1,81 @@
+//! Retention on a disk that runs short, without the store.
+//!
+//! Normally a segment is uploaded before retention deletes it, and the leader first checks the store's owner. So an
+//! outage of the store would keep expired records until the disk is full. The leader therefore deletes them as
+//! DeleteRecords does, which needs only the disk. The objects go when the store returns.
+
+use std::sync::Arc;
+
+use conditions::table::cluster::DISK_LOW;
+use replica_manager::partition::Partition;
+use storage::{Log, LogDirectory, StorageError};
+use tiering::Chain;
+use types::{Offset, TimestampMs};
+
+use crate::remote::{Remote, RemoteError};
+
+/// Applies retention to the replicas of one directory that this broker leads.
+pub(super) async fn expire(
+    remote: &Arc<Remote>,
+    directory: &Arc<LogDirectory>,
+    mut replicas: Vec<Arc<Partition>>,
+) -> Result<(), RemoteError> {
+    replicas.retain(|it| it.is_leader() && it.log().options().delete);
+    if replicas.is_empty() {
+        return Ok(());
+    }
+
+    let (own, directory) = (remote.clone(), directory.clone());
+    let work = move || {
+        for partition in replicas {
+            if let Err(error) = expire_one(&own, &directory, &partition) {
+                tracing::debug!(%partition, %error, "cannot apply retention without the object store");
+            }
+        }
+        Ok(())
+    };
+    remote.blocking(work).await
+}
+
+fn expire_one(remote: &Remote, directory: &LogDirectory, partition: &Partition) -> Result<(), RemoteError> {
+    let log = partition.log();
+    let now_ms = remote.logs.clock.now_ms();
+    let end = expired_end(log, &*remote.chain(partition)?, now_ms)?;
+    // A mirror's copy and a former leader reject the deletion.
+    if end <= log.local_start_offset() || partition.delete_records(end).is_err() {
+        return Ok(());
+    }
+
+    partition.announce_log_start();
+    directory.store_log_starts(std::slice::from_ref(log))?;
+    remote.logs.directories.retain(log, now_ms);
+    let what = format!(
+        "deleted the expired records of {partition} before offset {end}, to free disk space without the object store"
+    );
+    remote.logs.conditions.repaired(&DISK_LOW, what);
+    Ok(())
+}
+
+/// The end of the closed local segments that `retention.ms` or `retention.bytes` no longer keep.
+fn expired_end(log: &Log, chain: &Chain, now_ms: TimestampMs) -> Result<Offset, StorageError> {
+    let options = log.options();
+    let start = log.local_start_offset();
+    let oldest_ms = if options.retention_ms < 0 { TimestampMs::MIN } else { now_ms - options.retention_ms };
+    let allowed = u64::try_from(options.retention_bytes).unwrap_or(u64::MAX);
+
+    // Retention deletes in order, so all that only the store has must be known, and must have expired.
+    let excess = (chain.size_below(start) + log.size_from(start)).saturating_sub(allowed);
+    if chain.covered_from(chain.log().start) < start || chain.retained_from(oldest_ms, excess, start) < start {
+        return Ok(start);
+    }
+
+    let mut end = start;
+    while let Some(segment) = log.local_segment(end)? {
+        let has_expired = segment.newest_ms < oldest_ms || segment.newer_bytes >= allowed;
+        if !has_expired || segment.is_active || segment.offsets.end > log.high_watermark() {
+            break;
+        }
+        end = segment.offsets.end;
+    }
+    Ok(end)
+}

@@ -1,0 +1,137 @@
+//! An unclean election of `__remote_log_metadata` can lose the records of a compaction. The catalog then has no gap,
+//! but lists deleted segments, and their replacements as unfinished or not at all. The leader finds these in the store.
+//!
+//! After `vltava store claim`, the leader also removes the segments from the catalog that the store has lost.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bucket_client::ErrorKind;
+use replica_manager::partition::Tiered;
+use tiering::{Chain, Event, Owner, Segment, State};
+use types::Offset;
+
+use super::leader::Leader;
+use crate::remote::{RemoteError, claim_report};
+
+/// The segments whose records share a batch.
+const MAX_SEGMENTS_IN_BATCH: usize = 256;
+
+impl Leader<'_> {
+    fn is_reconciled(&self) -> bool {
+        self.reconciled_at == Some(self.remote.catalog.reset_count())
+    }
+
+    /// Lists the store once in each leader epoch, and again after the catalog has lost records.
+    pub(super) async fn reconcile(&mut self) -> Result<bool, RemoteError> {
+        if self.is_reconciled() || !self.partition.log().is_tiered() {
+            return Ok(false);
+        }
+        let (remote, key) = (self.remote, self.id.key());
+        let (resets, chain) = (remote.catalog.reset_count(), self.chain()?);
+        let mut missing: Vec<_> = chain.pieces().iter().collect();
+        if !missing.is_empty() {
+            let paths = remote.list_paths(&self.id).await?;
+            missing.retain(|it| !paths.contains(&it.segment.path(&self.id)));
+        }
+        if !missing.is_empty() {
+            remote.catch_up(key).await?;
+            missing.retain(|it| matches!(remote.catalog.state(key, &it.segment), Ok(Some(State::Finished))));
+        }
+        if !missing.is_empty() {
+            remote.owner().await?;
+            let mut stored = remote.list_segments(&self.id).await?;
+            stored.retain(|it| it.generation > 0 && it.end > chain.pieces()[0].start);
+            self.check()?;
+            remote.register(&self.id, &stored).await?;
+            let lost = missing.iter().rfind(|it| it.start < self.partition.local_start());
+            *Tiered::of(self.partition).state().missing.lock() = lost.map(|it| it.start);
+        }
+        self.reconciled_at = Some(resets);
+        Ok(false)
+    }
+
+    /// Runs once for each claim. An empty object records that, so that a later loss is not accepted too.
+    pub(super) async fn check_claim(&mut self) -> Result<(), RemoteError> {
+        let remote = self.remote;
+        let Some(owner) = remote.unchecked_claim(self.partition) else { return Ok(()) };
+        if !self.partition.log().is_tiered() {
+            return Ok(());
+        }
+        let marker = claim_report::marker(&self.id, owner.incarnation);
+        match remote.store.get(&marker, 0).await {
+            Err(error) if error.is_not_found() => {
+                self.drop_lost_segments(&owner).await?;
+                remote.store.put(&marker, Default::default()).await?;
+            }
+            read => drop(read?),
+        }
+        Tiered::of(self.partition).state().checked_in.store(owner.incarnation, Ordering::Relaxed);
+        remote.logs.partitions.store().uploads.log_start_moved.notify_one();
+        Ok(())
+    }
+
+    /// Those that are still on the disk are then copied again, and `close_gap` moves the log start past the others.
+    async fn drop_lost_segments(&mut self, owner: &Owner) -> Result<(), RemoteError> {
+        let remote = self.remote;
+        remote.catch_up(self.id.key()).await?;
+        self.reconciled_at = None;
+        self.reconcile().await?;
+        let segments = remote.catalog.segments(self.id.key()).ok_or(RemoteError::Loading)?;
+        let paths = remote.list_paths(&self.id).await?;
+        let mut lost = Vec::new();
+        for segment in segments.into_iter().filter(|it| owner.accepts_loss || it.start >= self.partition.local_start())
+        {
+            // Aiven's plug-in can store a segment outside the partition's directory.
+            let is_lost = match &segment.location {
+                None => !paths.contains(&segment.path(&self.id)),
+                Some(_) => match remote.check_stored(&self.id, &segment).await {
+                    Err(error) if !error.is_loss() => return Err(error),
+                    checked => checked.is_err(),
+                },
+            };
+            lost.extend(is_lost.then_some((segment, Event::DeleteStarted)));
+        }
+        self.report_loss(owner, &lost).await?;
+        for some in lost.chunks(MAX_SEGMENTS_IN_BATCH) {
+            remote.owner().await?;
+            self.check()?;
+            remote.record(&self.id, self.epoch, some).await?;
+        }
+        if !lost.is_empty() {
+            tracing::warn!(partition = %self.partition, segments = lost.len(), "gave up remote segments that the store has lost");
+        }
+        self.next_gap_search = tasks::now();
+        Ok(())
+    }
+
+    /// Writes down the offsets that only these segments have. The first report stays, because a repeated check no
+    /// longer finds the segments that the catalog has dropped.
+    async fn report_loss(&self, owner: &Owner, lost: &[(Arc<Segment>, Event)]) -> Result<(), RemoteError> {
+        let ids: BTreeSet<_> = lost.iter().map(|it| it.0.id).collect();
+        let chain = self.chain()?;
+        let local_start = self.partition.local_start();
+        let mut offsets: Vec<Range<Offset>> = Vec::new();
+        for piece in chain.within(chain.log().start..local_start).iter().filter(|it| ids.contains(&it.segment.id)) {
+            let start = offsets.pop_if(|last| last.end == piece.start).map_or(piece.start, |last| last.start);
+            offsets.push(start..piece.end.min(local_start));
+        }
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        tracing::warn!(partition = %self.partition, ?offsets, "the claim gives up records that are neither in the store nor on the disk");
+        let name = claim_report::name(&self.id, owner.incarnation);
+        match self.remote.store.create(&name, claim_report::encode(&offsets)).await {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Do other segments or the disk have the records of a replacement that the catalog lists as unfinished?
+    pub(super) fn can_abort(&self, chain: &Chain, segment: &Segment) -> bool {
+        let covered = chain.covered_from(segment.start.max(chain.log().start));
+        self.is_reconciled() && covered >= segment.end.min(self.partition.local_start())
+    }
+}

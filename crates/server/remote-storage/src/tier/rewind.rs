@@ -1,0 +1,120 @@
+//! The object store's part when a mirror truncates a tiered topic, in a failback or after a rehearsal.
+//!
+//! ```text
+//!  every replica downloads ─▶ every replica saves and truncates on its disk (mirrors) ─▶ the leader deletes
+//! ```
+//!
+//! The mirror's coordinator starts each step when the one before is complete, and each can be repeated. Segments with
+//! truncated records must leave the store, because a rebuild prefers the highest leader epoch and the mirror's later
+//! batches can have lower ones.
+
+use std::sync::Arc;
+
+use replica_manager::mirror_state::{Rewind, StoreStep};
+use replica_manager::partition::{Mirrored, Partition, Tiered};
+use tiering::{Chain, Cut, Event, PartitionCatalog};
+use types::Offset;
+
+use super::download;
+use super::leader::Leader;
+use crate::remote::{Remote, RemoteError};
+
+pub(super) fn is_due(partition: &Partition) -> bool {
+    partition.log().is_tiered() && Mirrored::of(partition).with(|it| it.truncates()) == Some(true)
+}
+
+/// Returns true if there is more to do.
+pub(super) async fn run(
+    remote: &Arc<Remote>,
+    partition: &Arc<Partition>,
+    leader: Option<&Leader<'_>>,
+) -> Result<bool, RemoteError> {
+    let mirrored = Mirrored::of(partition);
+    let epoch = leader.map_or_else(|| partition.leader_epoch(), |it| it.epoch);
+    let Some((step, false)) = mirrored.with(|it| it.store_step(partition.number(), epoch)).flatten() else {
+        return Ok(false);
+    };
+    let has_more = match (step, leader) {
+        (StoreStep::Download(rewind), _) => download_next(remote, partition, rewind).await?,
+        (StoreStep::Delete(offset), Some(leader)) => leader.delete_from(offset).await?,
+        (StoreStep::Delete(_), None) => false,
+    };
+    if !has_more {
+        mirrored.with(|it| it.finish_store_step(step, epoch));
+    }
+    Ok(has_more)
+}
+
+/// Returns false if the disk has all that is needed. A download can show that a transaction starts still earlier.
+async fn download_next(remote: &Arc<Remote>, partition: &Arc<Partition>, rewind: Rewind) -> Result<bool, RemoteError> {
+    if !partition.log().has_remote_only_records() {
+        return Ok(false);
+    }
+    remote.catch_up(partition.key()).await?;
+    let chain = remote.chain(partition)?;
+    let needed = first_needed(remote, partition, &chain, rewind).await?;
+    if needed.max(chain.log().start) >= partition.local_start() {
+        return Ok(false);
+    }
+    // Only the end of a whole segment has a producer snapshot.
+    let start = match chain.pieces().iter().rfind(|it| it.end <= needed && it.is_whole()) {
+        Some(before) => {
+            let state = remote.start_state(&Tiered::of(partition).id(), &before.segment).await?;
+            (state.offset, Some(state.producers))
+        }
+        None => (chain.log().start, None),
+    };
+    download::prepend(remote, partition, &chain, start, is_due).await
+}
+
+/// The replica saves the truncated records and the transactions that lose their markers. It must also keep the records
+/// of each segment that is deleted.
+async fn first_needed(
+    remote: &Remote,
+    partition: &Partition,
+    chain: &Chain,
+    Rewind { common_end, target }: Rewind,
+) -> Result<Offset, RemoteError> {
+    let mut needed = common_end;
+    if (partition.local_start()..partition.log_end()).contains(&common_end) {
+        let log = partition.log().clone();
+        let state = remote.blocking(move || log.start_state(common_end)).await?;
+        needed = state.last_stable_offset().filter(|it| *it < state.offset).unwrap_or(common_end);
+    }
+    let deleted = chain.pieces().iter().find(|it| it.start < target && it.segment.end > target);
+    Ok(deleted.map_or(needed, |it| it.start.min(needed)))
+}
+
+impl Leader<'_> {
+    /// Deletes the next segments that end after this offset. Returns false if there are none.
+    async fn delete_from(&self, offset: Offset) -> Result<bool, RemoteError> {
+        let remote = self.remote;
+        remote.owner().await?;
+        remote.catch_up(self.id.key()).await?;
+        self.check()?;
+        let name = Cut { leader_epoch: self.epoch, offset }.name(&self.id);
+        match remote.store.get(&name, 0).await {
+            Err(error) if error.is_not_found() => {
+                // The catalog can have lost segments, which a rebuild would still find.
+                let mut stored = remote.list_segments(&self.id).await?;
+                stored.retain(|it| it.end > offset);
+                remote.register(&self.id, &stored).await?;
+                remote.store.put(&name, Default::default()).await?;
+            }
+            read => drop(read?),
+        }
+        let truncated = |catalog: &PartitionCatalog| -> Vec<_> {
+            catalog.all().filter(|it| it.end > offset).map(|it| (it.clone(), Event::DeleteStarted)).collect()
+        };
+        let segments = remote.catalog.with(self.id.key(), truncated)?.unwrap_or_default();
+        self.check()?;
+        if !segments.is_empty() {
+            return remote.delete_segments(&self.id, self.epoch, segments).await.map(|()| true);
+        }
+        // A deleted segment may have had earlier records too. They are copied again when their local one is closed.
+        let log = self.partition.log().clone();
+        remote.blocking(move || log.roll().map(drop)).await?;
+        remote.logs.partitions.store().uploads.log_start_moved.notify_one();
+        Ok(false)
+    }
+}

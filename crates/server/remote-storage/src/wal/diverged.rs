@@ -1,0 +1,230 @@
+//! Finds what restored clusters have added to a bucket, and sets it aside so that an earlier cluster can continue.
+//!
+//! A restore raises every leader epoch by more than a step, so a partition's first epoch in a restored cluster
+//! separates that cluster's records, and those of its successors, from the earlier ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bucket_client::{Store, StoreError};
+use bytes::Bytes;
+use internal_records::MetadataRecord;
+use metadata::controller::RESTORED_EPOCH_STEP;
+use tiering::wal::{Key, Mark, Section, encode_marks};
+use tiering::{Cut, Lineage, MANIFEST_SUFFIX, PartitionId};
+use types::{LeaderEpoch, NO_NODE, Offset, SharedSort, Uuid};
+
+use super::LostOffsets;
+use super::objects::{self, ABANDONED, MARKS, MAX_REQUESTS_IN_FLIGHT, if_readable, retried};
+use super::receipts::{self, Receipts};
+use super::segments::read_manifest;
+use super::takeover;
+
+/// Ends the manifest of a segment that an abandoned incarnation has written.
+pub(super) const ABANDONED_SUFFIX: &str = ".abandoned";
+const WRITTEN: &str = "written by a restored cluster";
+const TRUNCATED: &str = "a mirror of a restored cluster has deleted the segments from here on";
+const COMPACTED: &str = "compacted by a restored cluster, so the keys that it wrote are missing";
+
+/// The content of `vltava/<incarnation>/epochs`. It outlives the metadata, which the next restored cluster deletes.
+pub(super) fn encode_first_epochs(records: &[MetadataRecord]) -> Bytes {
+    let first = records.iter().filter_map(|record| {
+        let MetadataRecord::Partition(it) = record else { return None };
+        Some(((it.topic_id, it.partition_id), Mark { leader_epoch: it.leader_epoch, ..Mark::default() }))
+    });
+    encode_marks(&first.collect())
+}
+
+/// Did this incarnation begin with a restore, and not with a claim?
+pub(super) async fn is_restore(store: &Store, incarnation: u64) -> Result<bool, StoreError> {
+    Ok(if_readable(store.size(&objects::epochs(incarnation)).await)?.is_some()
+        || if_readable(store.size(&receipts::name(incarnation, NO_NODE)).await)?.is_some())
+}
+
+async fn for_each_section(store: &Store, incarnation: u64, mut visit: impl FnMut(Section)) -> Result<(), StoreError> {
+    for some in objects::list_wal(store, vec![objects::wal(incarnation)]).await?.chunks(MAX_REQUESTS_IN_FLIGHT) {
+        for directory in objects::read_directories(store, some).await {
+            if_readable(directory)?.into_iter().flat_map(|it| it.sections).for_each(&mut visit);
+        }
+    }
+    Ok(())
+}
+
+/// What some incarnations have written.
+#[derive(Default)]
+pub(super) struct Diverged {
+    incarnations: Vec<u64>,
+    topics: BTreeMap<Uuid, String>,
+    /// For each partition, a leader epoch below which no restored cluster has led it.
+    first_epochs: BTreeMap<Key, LeaderEpoch>,
+    /// Of the segments with records of their own. The records of their truncations are among them.
+    manifests: Vec<String>,
+    /// By partition and cause.
+    offsets: BTreeMap<(Key, &'static str), Range<Offset>>,
+}
+
+impl Diverged {
+    /// `incarnations` are in ascending order.
+    pub(super) async fn find(store: &Store, incarnations: &[u64]) -> Result<Diverged, StoreError> {
+        let mut found = Diverged { incarnations: incarnations.to_vec(), ..Diverged::default() };
+        let Some(&last) = incarnations.last() else { return Ok(found) };
+        let receipts = Receipts::read(store, last).await?;
+        let mut restored = BTreeSet::new();
+        for &incarnation in incarnations {
+            let cluster_id = takeover::read_lineage(store, incarnation).await?.and_then(|it| it.cluster_id);
+            // The claim of an earlier cluster has lower epochs than the cluster that continues.
+            if is_restore(store, incarnation).await? || cluster_id.as_ref().is_some_and(|it| restored.contains(it)) {
+                restored.extend(cluster_id);
+                found.read_epochs(store, incarnation, &receipts).await?;
+            }
+            found.read_wal(store, incarnation).await?;
+        }
+        for directory in retried(|| store.list_directories("")).await? {
+            let Some(id) = objects::topic_id_in(&directory) else { continue };
+            let topic = directory.strip_suffix(&format!("-{id}")).unwrap_or_default();
+            found.topics.insert(id, topic.to_owned());
+            let epochs = found.first_epochs.range((id, 0)..=(id, i32::MAX));
+            let epochs: Vec<(i32, LeaderEpoch)> = epochs.map(|(key, epoch)| (key.1, *epoch)).collect();
+            for (number, epoch) in epochs {
+                found.read_segments(store, &PartitionId::new(topic, id, number), epoch).await?;
+            }
+        }
+        Ok(found)
+    }
+
+    /// Uses every object that has an epoch, because any can be lost, and release 0.1.0 wrote no `epochs`.
+    async fn read_epochs(&mut self, store: &Store, incarnation: u64, receipts: &Receipts) -> Result<(), StoreError> {
+        let mut epochs = Vec::new();
+        let mut names: Vec<String> = retried(|| store.list(MARKS)).await?.into_iter().map(|it| it.name).collect();
+        names.retain(|name| objects::incarnation_in(name) == Some(incarnation));
+        names.push(objects::epochs(incarnation));
+        for name in names {
+            let marks = objects::read_marks(store, &name).await?.unwrap_or_default();
+            epochs.extend(marks.iter().map(|(key, mark)| (*key, mark.leader_epoch)));
+        }
+        for (_, _, receipt) in receipts.all.iter().filter(|it| it.0 == incarnation) {
+            epochs.extend(receipt.logs.iter().map(|(key, log)| (*key, log.leader_epoch)));
+        }
+        let image = takeover::read_image(store, incarnation).await?.unwrap_or_default();
+        for topic in image.topics() {
+            self.topics.insert(topic.id, topic.name.to_string());
+            epochs.extend(topic.partitions.iter().map(|(number, it)| ((topic.id, *number), it.leader_epoch)));
+        }
+        for (key, epoch) in epochs {
+            let first = self.first_epochs.entry(key).or_insert(LeaderEpoch::MAX);
+            *first = (epoch - epoch % RESTORED_EPOCH_STEP).min(*first);
+        }
+        Ok(())
+    }
+
+    async fn read_wal(&mut self, store: &Store, incarnation: u64) -> Result<(), StoreError> {
+        for_each_section(store, incarnation, |section| {
+            if self.is_own(&section) {
+                self.add(section.key, WRITTEN, section.first..section.next);
+            }
+        })
+        .await
+    }
+
+    /// Has an earlier incarnation stored records that these did not start with? Then it has run after their restore.
+    pub(super) async fn lacks_records_of(
+        &self,
+        store: &Store,
+        earlier: u64,
+        receipts: &Receipts,
+    ) -> Result<bool, StoreError> {
+        let image = takeover::read_image(store, earlier).await?.unwrap_or_default();
+        let later = Vec::from_iter(receipts.all.iter().filter(|it| self.incarnations.contains(&it.0)));
+        let is_lacking = |key: Key, end: Offset| {
+            let own_start = self.offsets.get(&(key, WRITTEN)).map(|it| it.start);
+            let stored_end = || later.iter().filter_map(|it| it.2.logs.get(&key)).map(|it| it.end).max();
+            let is_newer = !self.first_epochs.contains_key(&key) && image.topic_by_id(key.0).is_some();
+            own_start.or_else(stored_end).or(is_newer.then_some(0)).is_some_and(|start| end > start)
+        };
+        let mut logs = receipts.all.iter().filter(|it| it.0 == earlier).flat_map(|it| &it.2.logs);
+        let mut is_found = logs.any(|(key, log)| is_lacking(*key, log.end));
+        // The receipts are up to ten seconds behind.
+        for_each_section(store, earlier, |it| is_found = is_found || is_lacking(it.key, it.next)).await?;
+        Ok(is_found)
+    }
+
+    /// A restored leader also uploads the old records again.
+    fn is_own(&self, section: &Section) -> bool {
+        let step_start = section.leader_epoch - section.leader_epoch % RESTORED_EPOCH_STEP;
+        section.batch_epoch >= self.first_epochs.get(&section.key).map_or(step_start, |first| step_start.min(*first))
+    }
+
+    async fn read_segments(&mut self, store: &Store, id: &PartitionId, first: LeaderEpoch) -> Result<(), StoreError> {
+        let directory = id.directory();
+        let mut compacted = Vec::new();
+        for object in retried(|| store.list(&directory)).await? {
+            // Its epoch would void all that the continuing cluster writes to WAL objects.
+            if let Some(cut) = Cut::parse(&object.name).filter(|it| it.leader_epoch >= first) {
+                self.add(id.key(), TRUNCATED, cut.offset..cut.offset.saturating_add(1));
+                self.manifests.push(object.name);
+                continue;
+            }
+            let Some(path) = object.name.strip_suffix(MANIFEST_SUFFIX) else { continue };
+            let Some(manifest) = if_readable(read_manifest(store, path).await)? else { continue };
+            let segment = manifest.segment;
+            if let Some(&(_, start)) = segment.epochs.iter().find(|it| it.0 >= first) {
+                self.add(id.key(), WRITTEN, start..segment.end);
+                self.manifests.push(object.name);
+            } else if segment.generation >> 32 >= first as u64 {
+                // The upper half of a generation is its leader's epoch.
+                compacted.push(segment);
+            }
+        }
+        let own_start = self.offsets.get(&(id.key(), WRITTEN)).map_or(Offset::MAX, |it| it.start);
+        for segment in compacted.iter().filter(|it| it.cleaned_to > own_start) {
+            self.add(id.key(), COMPACTED, segment.start..segment.end);
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, key: Key, cause: &'static str, offsets: Range<Offset>) {
+        let known = self.offsets.entry((key, cause)).or_insert(offsets.clone());
+        *known = known.start.min(offsets.start)..known.end.max(offsets.end);
+    }
+
+    /// What is given up with these incarnations.
+    pub(super) fn lost_offsets(&self) -> Vec<LostOffsets> {
+        let lost = self.offsets.iter().map(|(&((id, partition), cause), offsets)| LostOffsets {
+            topic: self.topics.get(&id).cloned().unwrap_or_else(|| id.to_string()),
+            partition,
+            offsets: offsets.clone(),
+            cause,
+        });
+        let mut lost: Vec<_> = lost.collect();
+        lost.shared_sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        lost
+    }
+
+    /// Moves the objects to where no broker and no restore reads them. Their leader epochs are higher than those of the
+    /// cluster that continues, so their records would otherwise win. It can be repeated after an interruption.
+    pub(super) async fn set_aside(&self, store: &Store) -> Result<(), StoreError> {
+        // First, because the other objects identify these.
+        for manifest in &self.manifests {
+            rename(store, manifest, &format!("{manifest}{ABANDONED_SUFFIX}")).await?;
+        }
+        for &incarnation in &self.incarnations {
+            let mut names = Vec::new();
+            for directory in [format!("vltava/{incarnation}"), MARKS.to_owned(), receipts::DIRECTORY.to_owned()] {
+                let is_shared = directory == MARKS || directory == receipts::DIRECTORY;
+                let listed = retried(|| store.list(&directory)).await?.into_iter().map(|it| it.name);
+                names.extend(listed.filter(|name| !is_shared || objects::incarnation_in(name) == Some(incarnation)));
+            }
+            // The lineage keeps the number from being used again, and lets that cluster claim the bucket in its turn.
+            names.retain(|name| *name != Lineage::name(incarnation) && *name != objects::challenge(incarnation));
+            for name in names {
+                rename(store, &name, &name.replacen("vltava", ABANDONED, 1)).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn rename(store: &Store, from: &str, to: &str) -> Result<(), StoreError> {
+    takeover::copy(store, from, to).await?;
+    retried(|| store.delete(from)).await
+}

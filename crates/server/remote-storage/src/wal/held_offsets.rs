@@ -1,0 +1,131 @@
+//! The backup takes a group's offsets only when the bucket has what was written before them to the group's changelogs,
+//! repartition topics or dead letter topic. After a restore, the group would otherwise skip input whose results are
+//! lost.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use groups::GroupRecord;
+use metadata::state::topics_of_group;
+use replica_manager::partition::{Diskless, Partition};
+use tokio::time::Instant;
+use types::{NO_OFFSET, Offset, Str, TimestampMs};
+use wire::list_offsets_request;
+use wire::tags::StoredEndField;
+
+use super::{Failure, OWNER_LEASE, Wal, is_diskless, objects};
+
+const LATEST: TimestampMs = -1;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The offsets of a partition's leader.
+#[derive(Clone, Copy)]
+struct Ends {
+    log: Offset,
+    stable: Offset,
+    stored: Offset,
+}
+
+impl Ends {
+    /// For a leader that does not upload, or that runs an earlier version.
+    const NOTHING_TO_AWAIT: Ends = Ends { log: 0, stable: Offset::MAX, stored: Offset::MAX };
+
+    fn of(partition: &Partition) -> Option<Ends> {
+        let diskless = Diskless::of(partition);
+        diskless.is_on().then(|| Ends {
+            stable: partition.log().last_stable_offset(),
+            stored: diskless.stored_end().unwrap_or(NO_OFFSET),
+            log: partition.log_end(),
+        })
+    }
+}
+
+/// How far the bucket reaches, for a leader's response to ListOffsets.
+pub fn stored_end(partition: &Partition) -> Option<StoredEndField> {
+    Ends::of(partition).map(|ends| StoredEndField { stable: ends.stable, stored: ends.stored })
+}
+
+fn group_of(record: &GroupRecord) -> Option<&Str> {
+    match record {
+        GroupRecord::OffsetCommit { key, .. } => Some(&key.group),
+        GroupRecord::Share(share) => Some(share.group_id()),
+        _ => None,
+    }
+}
+
+impl Wal {
+    /// Waits for the uploads. A group whose uploads take longer gets the records of its last backup, and the error
+    /// names it.
+    pub(super) async fn hold_offsets(
+        &self,
+        number: i32,
+        records: &mut Vec<GroupRecord>,
+        deadline: Instant,
+    ) -> Result<Option<Failure>, Failure> {
+        let image = self.logs.cluster.announced().1;
+        let ids: BTreeSet<Str> = records.iter().filter_map(group_of).cloned().collect();
+        let mut held = BTreeSet::new();
+        let mut failure = None;
+        for id in ids {
+            let names = topics_of_group(&image, &id);
+            let topics = names.iter().filter_map(|it| image.topic(it)).filter(|it| is_diskless(&image, (it.id, 0)));
+            let keys: Vec<(Str, i32)> =
+                topics.flat_map(|it| it.partitions.keys().map(|number| (it.name.clone(), *number))).collect();
+            let waits: Vec<_> = keys.iter().map(|key| self.await_stored(key, deadline)).collect();
+            if let Some(index) = tasks::join_all(waits).await.iter().position(|is_stored| !is_stored) {
+                let (topic, partition) = &keys[index];
+                failure = Some(Failure::Local(format!(
+                    "the offsets of group {id} wait for the upload of {topic}-{partition}, or for a transaction in it"
+                )));
+                held.insert(id);
+            }
+        }
+        if !held.is_empty() {
+            let is_held = |record: &GroupRecord| group_of(record).is_some_and(|id| held.contains(id));
+            let stored = objects::read_offsets(&self.store, self.incarnation(OWNER_LEASE).await?, number).await?;
+            // Without any start offsets, a share group would skip its backlog.
+            let known: BTreeSet<Str> = stored.iter().filter_map(group_of).cloned().collect();
+            let is_new_share =
+                |it: &GroupRecord| matches!(it, GroupRecord::Share(it) if !known.contains(it.group_id()));
+            records.retain(|it| !is_held(it) || is_new_share(it));
+            records.extend(stored.into_iter().filter(is_held));
+        }
+        Ok(failure)
+    }
+
+    /// The marker of a committed transaction can follow its offsets, so the open transactions must end first.
+    async fn await_stored(&self, key: &(Str, i32), deadline: Instant) -> bool {
+        let mut written = None;
+        let mut decided = None;
+        loop {
+            if let Some(ends) = self.ends_of(key).await {
+                if ends.stable >= ends.log.min(*written.get_or_insert(ends.log)) {
+                    decided.get_or_insert(ends.log);
+                }
+                if decided.is_some_and(|end: Offset| ends.stored >= end.min(ends.log)) {
+                    return true;
+                }
+            }
+            if tasks::now() >= deadline {
+                return false;
+            }
+            tasks::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn ends_of(&self, (topic, number): &(Str, i32)) -> Option<Ends> {
+        let leader = self.logs.cluster.image().leader_of(topic, *number)?;
+        if leader == self.logs.node {
+            let partition = self.logs.partitions.topic(topic)?.partition(*number).filter(|it| it.is_leader())?;
+            return Some(Ends::of(&partition).unwrap_or(Ends::NOTHING_TO_AWAIT));
+        }
+        let mut wanted =
+            list_offsets_request::Partition { partition_index: *number, timestamp: LATEST, ..Default::default() };
+        wanted.set_wants_stored_end(true);
+        let found = self.remote.list_offset(leader, self.logs.node, topic, wanted).await.ok()?;
+        if !found.has_stored_end() {
+            return Some(Ends::NOTHING_TO_AWAIT);
+        }
+        found.stored_end().map(|it| Ends { stable: it.stable, stored: it.stored, log: found.offset })
+    }
+}

@@ -1,0 +1,100 @@
+//! Lets an empty tiered partition have a leader while the store is down.
+//!
+//! After a restart, an empty log looks like a lost one, and only the bucket tells them apart. So the file
+//! `vltava-empty` in each log directory lists the replicas that were empty while they were in the ISR. Such a replica
+//! leads without the store if `__remote_log_metadata` has no segment for it either. A diskless one waits, because its
+//! records reach the bucket before any fsync. In mode `always` it leads too, because only the ISR has acknowledged
+//! them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::DirectMode;
+use replica_manager::partition::Tiered;
+use tiering::wal::Key;
+
+use super::{Elected, decode_keys, encode_keys};
+use crate::wal::{Failure, Wal, is_diskless};
+
+const FILE: &str = "vltava-empty";
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// The content of the files, by the index of their log directory.
+type Listed = Vec<BTreeSet<Key>>;
+
+impl Wal {
+    pub(in crate::wal) async fn keep_empty_replicas_listed(self: Arc<Self>) {
+        let directories = self.logs.directories.clone();
+        let read = move || {
+            let all = (0..).map_while(|index| directories.at(index));
+            Ok(all.map(|it| decode_keys(&it.read_cache(FILE).unwrap_or_default())).collect())
+        };
+        let Ok(mut listed): Result<Listed, _> = self.blocking(read).await else { return };
+        loop {
+            let offset = self.logs.cluster.published_offset();
+            let is_settled = self.update_lists(&mut listed).await;
+            if self.store.failure().is_some() {
+                self.lead_empty_replicas(&listed).await;
+            }
+            tasks::sleep(INTERVAL).await;
+            if is_settled {
+                self.logs.cluster.reached(offset + 1).await;
+            }
+        }
+    }
+
+    /// Returns true if only a change of the metadata can change the lists.
+    async fn update_lists(&self, listed: &mut Listed) -> bool {
+        let mut empty = vec![BTreeSet::new(); listed.len()];
+        let mut is_settled = true;
+        self.logs.partitions.for_each(|partition| {
+            if !partition.log().is_tiered() || partition.log_end() > 0 {
+                return;
+            }
+            is_settled = false;
+            let index = partition.directory();
+            if listed.get(index).is_some_and(|it| partition.is_confirmed() || it.contains(&partition.key())) {
+                empty[index].insert(partition.key());
+            }
+        });
+        for (index, keys) in empty.into_iter().enumerate() {
+            let directory = self.logs.directories.at(index).filter(|it| it.failure().is_none()).cloned();
+            let Some(directory) = directory.filter(|_| keys != listed[index]) else { continue };
+            let text = encode_keys(&keys);
+            let write = move || {
+                let written = directory.disk().write_durably(&directory.path().join(FILE), text.as_bytes());
+                written.map_err(|error| Failure::Local(error.to_string()))
+            };
+            match self.blocking(write).await {
+                Ok(()) => listed[index] = keys,
+                // The log directory reports its own failures.
+                Err(_) => is_settled = false,
+            }
+        }
+        is_settled
+    }
+
+    async fn lead_empty_replicas(&self, listed: &Listed) {
+        let pending: Vec<Elected> = self.rebuilds.pending.lock().values().map(|it| it.0.clone()).collect();
+        for elected in pending {
+            let partition = &elected.partition;
+            let key = partition.key();
+            let is_direct = Tiered::of(partition).state().rules.lock().remote.direct == DirectMode::Always;
+            if !listed.get(partition.directory()).is_some_and(|it| it.contains(&key))
+                || (is_diskless(&self.logs.cluster.announced().1, key) && !is_direct)
+            {
+                continue;
+            }
+            if !matches!(tasks::timeout(INTERVAL, Box::pin(self.remote.catch_up(key))).await, Some(Ok(()))) {
+                return;
+            }
+            let has_no_segment = matches!(self.remote.catalog.with(key, |_| ()), Ok(None));
+            if has_no_segment && partition.log_end() == 0 && !self.rebuilds.is_unfinished(partition) {
+                tracing::info!(%partition, "leading without the object store, because the partition never had records");
+                self.rebuilds.finish(&elected);
+                self.rebuilds.changed.notify_one();
+            }
+        }
+    }
+}

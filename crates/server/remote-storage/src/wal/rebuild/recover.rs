@@ -1,0 +1,270 @@
+//! Writes what the bucket holds into the logs of elected replicas. They share one survey and the downloads.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap, VecDeque};
+use std::sync::Arc;
+
+use bucket_client::ErrorKind;
+use bytes::Bytes;
+use metadata::controller::RESTORED_EPOCH_STEP;
+use replica_manager::partition::{AppendError, Partition, Tiered};
+use storage::{LogDirectory, StorageError};
+use tiering::rebuild::{Piece, Plan, continuation};
+use tiering::wal::{Reference, batches_in};
+use types::{CONSUMER_OFFSETS, NO_EPOCH, Offset};
+
+use super::Elected;
+use super::writes::{append_recovered, finish_rebuild};
+use crate::wal::objects::{self, MAX_REQUESTS_IN_FLIGHT};
+use crate::wal::survey::{Inventory, span, survey};
+use crate::wal::{Failure, OWNER_LEASE, Wal};
+
+const MAX_SECTIONS_PER_DOWNLOAD: usize = 4_096;
+
+/// The rebuild of one log.
+struct Recovery {
+    elected: Elected,
+    inventory: Inventory,
+    plan: Plan,
+    /// The end of the remote segments, if the log continues them.
+    tiered_end: Offset,
+    /// Still to append.
+    pieces: VecDeque<Piece>,
+    /// The end of the sections that could not be read.
+    unreadable_end: Offset,
+    failure: Option<Failure>,
+}
+
+impl Wal {
+    /// A replica that fails does not delay the others.
+    pub(super) async fn recover_all(self: &Arc<Self>, pending: Vec<Elected>) -> Result<(), Failure> {
+        let incarnation = self.incarnation(OWNER_LEASE).await?;
+        let (offsets, mut logs): (Vec<_>, Vec<_>) =
+            pending.into_iter().partition(|it| it.partition.topic_name() == CONSUMER_OFFSETS);
+        // The offsets of a rehearsal are capped at the ends of the rebuilt logs.
+        let (early, late) = offsets.split_at(if self.remote.is_read_only() { 0 } else { offsets.len() });
+        let mut results = self.recover_coordinators(incarnation, early).await;
+        while !logs.is_empty() {
+            let wanted: Vec<_> = logs.iter().map(|it| Tiered::of(&it.partition).id()).collect();
+            let found = survey(&self.store, incarnation, &wanted, self.downloads.budget.limit()).await?;
+            for object in found.unreadable {
+                tracing::error!(object, "an object is corrupt, so a rebuild cannot use its records");
+            }
+            let surveyed = logs.drain(..found.partitions.len()).zip(found.partitions);
+            let mut all: Vec<_> = surveyed.map(|(elected, inventory)| Recovery::new(elected, inventory)).collect();
+            self.record_unfinished(all.iter().map(|it| it.inventory.id.key()).collect()).await?;
+            for some in all.chunks_mut(MAX_REQUESTS_IN_FLIGHT) {
+                let starts: Vec<_> =
+                    some.iter_mut().map(|it| async { it.failure = self.start_log(it).await.err() }).collect();
+                tasks::join_all(starts).await;
+            }
+            while self.append_some(&mut all).await? {}
+            for some in all.chunks_mut(MAX_REQUESTS_IN_FLIGHT) {
+                let ends: Vec<_> = some.iter_mut().map(|it| self.complete(it)).collect();
+                results.extend(tasks::join_all(ends).await);
+            }
+            self.record_unfinished(Vec::new()).await?;
+        }
+        results.extend(self.recover_coordinators(incarnation, late).await);
+        results.into_iter().collect()
+    }
+
+    async fn recover_coordinators(self: &Arc<Self>, incarnation: u64, offsets: &[Elected]) -> Vec<Result<(), Failure>> {
+        let mut results = Vec::new();
+        for some in offsets.chunks(MAX_REQUESTS_IN_FLIGHT / 4) {
+            let all: Vec<_> = some.iter().map(|it| self.recover_offsets(incarnation, it.clone())).collect();
+            results.extend(tasks::join_all(all).await);
+        }
+        results
+    }
+
+    fn directory_of(&self, partition: &Partition) -> Result<Arc<LogDirectory>, Failure> {
+        Ok(self.logs.directories.at(partition.directory()).cloned().ok_or(AppendError::NotLeader)?)
+    }
+
+    async fn recover_offsets(self: &Arc<Self>, incarnation: u64, elected: Elected) -> Result<(), Failure> {
+        let mut records = objects::read_offsets(&self.store, incarnation, elected.partition.number()).await?;
+        if self.remote.is_read_only() {
+            Box::pin(self.cap_for_rehearsal(&mut records)).await?;
+        }
+        let wal = self.clone();
+        self.blocking(move || {
+            let Elected { partition, epoch, .. } = &elected;
+            let batches = objects::encode_offsets(&records, *epoch, wal.logs.clock.now_ms()).map_err(Failure::Local)?;
+            append_recovered(partition, *epoch, &wal.directory_of(partition)?, 0, &batches)?;
+            finish_rebuild(partition, *epoch, (0, 0), &wal.logs.clock, |_| false)?;
+            wal.rebuilds.finish(&elected);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Moves a log that ends before the WAL sections to their start, and chooses the pieces that it lacks.
+    async fn start_log(&self, recovery: &mut Recovery) -> Result<(), Failure> {
+        let (Elected { partition, epoch, .. }, inventory) = (recovery.elected.clone(), &recovery.inventory);
+        let (directory, log_start) = (self.directory_of(&partition)?, recovery.plan.offsets.start);
+        if let Some(offset) = recovery.replaced_from() {
+            let (partition, directory) = (partition.clone(), directory.clone());
+            self.blocking(move || Ok(append_recovered(&partition, epoch, &directory, offset, &Bytes::new())?)).await?;
+        }
+        if let Some(last) = recovery.plan.last_segment.map(|it| &inventory.segments[it]) {
+            self.remote.register(&inventory.id, &inventory.segments).await?;
+            let last_epoch = span(last).last_epoch;
+            let is_outdated = partition.log().latest_epoch().is_none_or(|own| own <= last_epoch);
+            if partition.log_end() < last.end && is_outdated {
+                let (state, partition) = (self.remote.start_state(&inventory.id, last).await?, partition.clone());
+                self.blocking(move || Ok(Tiered::of(&partition).start_from(epoch, &directory, log_start, &state)?))
+                    .await?;
+            }
+            if partition.log_end() >= last.end
+                && partition.epoch_before(last.end).map_err(AppendError::from)? == last_epoch
+            {
+                recovery.tiered_end = last.end;
+            }
+        } else if partition.log_end() < log_start && partition.log_start() == partition.log_end() {
+            self.blocking(move || Ok(append_recovered(&partition, epoch, &directory, log_start, &Bytes::new())?))
+                .await?;
+        }
+        Ok(recovery.choose_pieces().map_err(AppendError::from)?)
+    }
+
+    /// Downloads and appends the next pieces, in the order of their objects. Returns false if there are none.
+    async fn append_some(&self, all: &mut [Recovery]) -> Result<bool, Failure> {
+        let head = |index: usize, it: &Recovery| Some(Reverse((it.pieces.front()?.section.reference.object, index)));
+        let mut heads: BinaryHeap<_> = all.iter().enumerate().filter_map(|(index, it)| head(index, it)).collect();
+        let (mut chosen, mut left) = (Vec::new(), self.downloads.max_bytes());
+        while let Some(Reverse((_, index))) =
+            heads.pop().filter(|_| left > 0 && chosen.len() < MAX_SECTIONS_PER_DOWNLOAD)
+        {
+            let Some(piece) = all[index].pieces.pop_front() else { continue };
+            left = left.saturating_sub(piece.section.reference.length);
+            chosen.push((index, piece));
+            heads.extend(head(index, &all[index]));
+        }
+        let references: Vec<Reference> = chosen.iter().map(|it| it.1.section.reference).collect();
+        // The permit is released, because a retry needs another one. Only one rebuild runs at a time.
+        let (bodies, mut stopped) = (self.downloads.sections(&references).await.0, BTreeSet::new());
+        for ((index, piece), mut body) in chosen.into_iter().zip(bodies) {
+            let (recovery, reference) = (&mut all[index], piece.section.reference);
+            if stopped.contains(&index) {
+                continue;
+            }
+            if body.is_err() {
+                body = objects::read_section(&self.downloads, reference).await;
+            }
+            let Elected { partition, epoch, .. } = recovery.elected.clone();
+            let result = match body {
+                Ok(body) => {
+                    let (directory, records) =
+                        (self.directory_of(&partition)?, batches_in(&body, piece.offsets.clone()));
+                    self.blocking(move || {
+                        Ok(append_recovered(&partition, epoch, &directory, piece.offsets.start, &records)?)
+                    })
+                    .await
+                }
+                // Another leader may have uploaded the same records.
+                Err(error) if error.kind() == ErrorKind::Corrupt => {
+                    tracing::error!(%partition, %error, "skipping a corrupt section of a WAL object");
+                    stopped.insert(index);
+                    recovery.unreadable_end = recovery.plan.offsets.end;
+                    recovery.inventory.sections.retain(|it| *it != piece.section);
+                    recovery.choose_pieces().map_err(|error| Failure::Log(error.into()))
+                }
+                Err(error) => return Err(error.into()),
+            };
+            if let Err(error) = result {
+                stopped.insert(index);
+                (recovery.failure, recovery.pieces) = (Some(error), VecDeque::new());
+            }
+        }
+        Ok(!references.is_empty())
+    }
+
+    async fn complete(self: &Arc<Self>, recovery: &mut Recovery) -> Result<(), Failure> {
+        recovery.failure.take().map_or(Ok(()), Err)?;
+        let (elected, plan, wal) = (recovery.elected.clone(), &recovery.plan, self.clone());
+        let (partition, mut gaps) = (&recovery.elected.partition, plan.gaps.clone());
+        let (local, expected) =
+            (partition.local_start()..partition.log_end(), plan.committed.max(recovery.unreadable_end));
+        gaps.retain(|gap| gap.start < local.start || gap.end > local.end);
+        gaps.extend((local.end < expected).then_some(local.end..expected));
+        if !gaps.is_empty() {
+            let keep = objects::keep(partition.key(), elected.epoch);
+            if !self.remote.is_read_only() {
+                self.store.put(&keep, Bytes::new()).await?;
+                self.watched.has_loss.notify_one();
+            }
+            self.counts.gaps.add(gaps.len() as u64);
+            tracing::error!(%partition, ?gaps, keep, "the bucket lacks these offsets, so their records are lost; the partition's WAL objects stay until the keep object is deleted");
+        }
+        // Only decided transactions are tiered, so the marker of one that is still open there was lost.
+        let (offsets, decided_end) = (recovery.known_offsets().map_err(AppendError::from)?, recovery.tiered_end);
+        self.blocking(move || {
+            let Elected { partition, epoch, first_own_producer_id, .. } = &elected;
+            if partition.log_end() > 0 {
+                let aborted_transactions = finish_rebuild(partition, *epoch, offsets, &wal.logs.clock, |it| {
+                    it.producer_id < *first_own_producer_id || it.transaction_start < Some(decided_end)
+                })?;
+                let (log_start, log_end) = (partition.log_start(), partition.log_end());
+                tracing::info!(%partition, log_start, log_end, aborted_transactions, "rebuilt a log from the bucket");
+            }
+            wal.rebuilds.finish(&elected);
+            Ok(())
+        })
+        .await
+    }
+}
+
+impl Recovery {
+    fn new(elected: Elected, mut inventory: Inventory) -> Recovery {
+        inventory.sections.retain(|it| it.leader_epoch <= elected.epoch);
+        let plan = inventory.plan();
+        Recovery { elected, inventory, plan, tiered_end: 0, pieces: VecDeque::new(), unreadable_end: 0, failure: None }
+    }
+
+    /// Where a later leader has committed other records than the log has. The truncation keeps a copy of these.
+    fn replaced_from(&self) -> Option<Offset> {
+        let (Elected { partition, is_only_replica, .. }, plan) = (&self.elected, &self.plan);
+        let own = partition.log().latest_epoch()?;
+        let tiered = self.inventory.segments.iter().flat_map(|it| it.epochs.iter().copied());
+        let committed = plan.pieces.iter().filter(|it| *is_only_replica || it.offsets.start < plan.committed);
+        let later =
+            tiered.chain(committed.map(|it| (it.section.batch_epoch, it.offsets.start))).filter(|it| it.0 > own);
+        later.map(|it| it.1).min().filter(|it| (partition.local_start()..partition.log_end()).contains(it))
+    }
+
+    /// The log keeps the records that the bucket has too. Where they differ, the later leader's win.
+    fn choose_pieces(&mut self) -> Result<(), StorageError> {
+        let partition = &self.elected.partition;
+        let (from, end) = (partition.high_watermark().max(self.tiered_end), partition.log_end());
+        self.pieces = continuation(&self.inventory.sections, (from, partition.epoch_before(from)?)).into();
+        while let Some(Piece { section, offsets }) = self.pieces.front_mut().filter(|it| it.offsets.start < end) {
+            let own = partition.log().epoch_end_offset(section.batch_epoch)?;
+            if own.epoch == section.batch_epoch && partition.log().epoch_of(offsets.start)? == Some(own.epoch) {
+                offsets.start = own.end_offset.clamp(offsets.start, offsets.end);
+            }
+            if !offsets.is_empty() {
+                if offsets.start < end && section.leader_epoch <= partition.log().latest_epoch().unwrap_or(NO_EPOCH) {
+                    self.pieces.clear();
+                }
+                break;
+            }
+            self.pieces.pop_front();
+        }
+        Ok(())
+    }
+
+    /// The log start offset and the high watermark, as far as the bucket's apply to this log.
+    fn known_offsets(&self) -> Result<(Offset, Offset), StorageError> {
+        let (partition, plan) = (&self.elected.partition, &self.plan);
+        // The last records before a restore may have been acknowledged, and every replica would rebuild them too.
+        let is_restored = plan.highest_epoch / RESTORED_EPOCH_STEP < self.elected.epoch / RESTORED_EPOCH_STEP;
+        let committed = if is_restored { plan.offsets.end } else { plan.committed };
+        let last = plan.pieces.iter().rfind(|it| it.offsets.start < committed);
+        let is_same_log = last.map(|it| it.section.batch_epoch) == Some(partition.epoch_before(committed)?);
+        let log_start =
+            self.inventory.sections.iter().map(|it| it.log_start).fold(self.inventory.mark.log_start, Ord::max);
+        let log_start = log_start.min(plan.offsets.start);
+        Ok((log_start, if is_same_log { committed } else { self.tiered_end.max(log_start) }))
+    }
+}

@@ -1,0 +1,61 @@
+//! The writes of an elected replica that recovers records from the bucket. It is a follower until it has finished.
+
+use std::sync::Arc;
+
+use batch::{BatchBuilder, BatchView, EndTransactionMarker};
+use bytes::Bytes;
+use replica_manager::partition::{AppendError, Partition};
+use runtime::Clock;
+use storage::{ActiveProducer, LogDirectory};
+use types::{LeaderEpoch, Offset, SharedSort};
+
+/// Makes these batches the log from `offset` on. A log without records moves to them.
+pub(super) fn append_recovered(
+    partition: &Partition,
+    epoch: LeaderEpoch,
+    directory: &Arc<LogDirectory>,
+    offset: Offset,
+    records: &Bytes,
+) -> Result<(), AppendError> {
+    partition.as_follower(epoch, || {
+        // A log start offset can be inside a batch.
+        let base = BatchView::parse_stored(records).map_or(offset, |it| it.base_offset().min(offset));
+        if partition.log_start() == partition.log_end() && base != partition.log_end() {
+            partition.restart_log(directory, base)?;
+        } else if offset < partition.log_end() {
+            partition.truncate(directory, offset)?;
+        }
+        partition.checkpoint_truncation()?;
+        partition.log().append_as_follower(records, epoch).map(drop)
+    })
+}
+
+/// Aborts the open transactions that no coordinator will end, and fsyncs the log. Returns how many it aborted.
+pub(super) fn finish_rebuild(
+    partition: &Partition,
+    epoch: LeaderEpoch,
+    (log_start, committed): (Offset, Offset),
+    clock: &Clock,
+    is_orphaned: impl Fn(&ActiveProducer) -> bool,
+) -> Result<usize, AppendError> {
+    let mut open = partition.log().active_producers()?;
+    // The markers of a mirrored topic come from its source.
+    open.retain(|it| partition.check_writable(false).is_ok() && it.transaction_start.is_some() && is_orphaned(it));
+    open.shared_sort_by_key(|it| it.transaction_start);
+    partition.as_follower(epoch, || {
+        partition.checkpoint_truncation()?;
+        partition.log().advance_high_watermark(committed);
+        partition.log().advance_log_start(log_start.min(partition.high_watermark()))?;
+        for producer in &open {
+            let marker =
+                EndTransactionMarker { committed: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
+            let builder = BatchBuilder::end_transaction(producer.producer_id, producer.epoch, clock.now_ms(), marker);
+            let mut batch = builder.leader_epoch(epoch).build()?.to_vec();
+            batch::set_base_offset(&mut batch, partition.log_end());
+            partition.log().append_as_follower(&batch.into(), epoch)?;
+        }
+        Ok(())
+    })?;
+    partition.log().sync()?;
+    Ok(open.len())
+}

@@ -1,0 +1,133 @@
+//! Each broker writes a receipt for what it has put into the bucket. No other object refers to the newest WAL object,
+//! segment or backup, so only the receipts show a restore that one of these is gone.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bucket_client::{Store, StoreError};
+use parking_lot::Mutex;
+use replica_manager::partition::Diskless;
+use tiering::wal::{Key, Receipt, StoredLog};
+use types::NodeId;
+
+use super::objects::{self, MAX_BACKUP_BYTES};
+use super::{Failure, OWNER_LEASE, Wal, is_tiered};
+
+pub(super) const DIRECTORY: &str = "vltava/receipts";
+/// A receipt is written when the uploads pause for this long, or after [`MAX_DELAY`].
+const PAUSE: Duration = Duration::from_secs(1);
+const MAX_DELAY: Duration = Duration::from_secs(10);
+
+pub(super) fn name(incarnation: u64, broker: NodeId) -> String {
+    format!("{DIRECTORY}/{incarnation}-{broker}")
+}
+
+async fn read(store: &Store, name: &str) -> Result<Option<Receipt>, StoreError> {
+    objects::if_readable(objects::read(store, name, MAX_BACKUP_BYTES, |it| Receipt::decode(it)).await)
+}
+
+/// The receipts in a bucket. They must be read before the objects that they describe.
+#[derive(Default)]
+pub(super) struct Receipts {
+    /// Each with its incarnation and broker.
+    pub(super) all: Vec<(u64, NodeId, Receipt)>,
+    pub(super) corrupt: Vec<(u64, String)>,
+}
+
+impl Receipts {
+    /// Reads those up to this incarnation.
+    pub(super) async fn read(store: &Store, latest: u64) -> Result<Receipts, StoreError> {
+        let parse = |name: &str| -> Option<(u64, NodeId)> {
+            let (incarnation, broker) = name.rsplit('/').next()?.split_once('-')?;
+            incarnation.parse().ok().zip(broker.parse().ok())
+        };
+        let mut found = Receipts::default();
+        for object in objects::retried(|| store.list(DIRECTORY)).await? {
+            let Some((incarnation, broker)) = parse(&object.name).filter(|it| it.0 <= latest) else { continue };
+            match read(store, &object.name).await? {
+                Some(receipt) => found.all.push((incarnation, broker, receipt)),
+                None => found.corrupt.push((incarnation, object.name)),
+            }
+        }
+        Ok(found)
+    }
+
+    /// What the latest leader has stored.
+    pub(super) fn log(&self, key: Key) -> Option<StoredLog> {
+        self.all.iter().filter_map(|it| it.2.logs.get(&key).copied()).max()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct OwnReceipt {
+    /// The backups of this process.
+    backups: Mutex<Receipt>,
+    /// With the object's name. The lock is held during the next upload.
+    uploaded: tokio::sync::Mutex<Option<(String, Receipt)>>,
+}
+
+impl OwnReceipt {
+    pub(super) fn backups(&self) -> Receipt {
+        self.backups.lock().clone()
+    }
+
+    pub(super) fn forget_backups(&self) {
+        *self.backups.lock() = Receipt::default();
+    }
+}
+
+impl Wal {
+    /// Adds a finished backup to the next receipt.
+    pub(super) fn note_backup(&self, add: impl FnOnce(&mut Receipt)) {
+        add(&mut self.receipt.backups.lock());
+        self.uploads().stored.notify_one();
+    }
+
+    pub(super) async fn keep_receipt_written(self: Arc<Self>) {
+        let stored = &self.uploads().stored;
+        loop {
+            stored.notified().await;
+            tasks::timeout(MAX_DELAY, async { while tasks::timeout(PAUSE, stored.notified()).await.is_some() {} })
+                .await;
+            self.until_written("receipt", || self.write_receipt()).await;
+        }
+    }
+
+    /// Compares the receipt with its object again.
+    pub(super) async fn renew_receipt(&self) {
+        *self.receipt.uploaded.lock().await = None;
+        self.uploads().stored.notify_one();
+    }
+
+    /// It keeps the entries of earlier processes and leader epochs, because no successor may have replaced them.
+    pub(super) async fn write_receipt(&self) -> Result<(), Failure> {
+        let mut uploaded = self.receipt.uploaded.lock().await;
+        let name = name(self.incarnation(Duration::MAX).await?, self.logs.node);
+        let stored = match uploaded.clone().filter(|it| it.0 == name) {
+            Some((_, receipt)) => receipt,
+            None => read(&self.store, &name).await?.unwrap_or_default(),
+        };
+        let now_ms = self.logs.clock.now_ms();
+        let mut receipt = stored.clone();
+        let backups = self.receipt.backups();
+        receipt.metadata_offset = receipt.metadata_offset.max(backups.metadata_offset);
+        receipt.has_marks |= backups.has_marks;
+        receipt.offsets.extend(backups.offsets);
+        for partition in self.logs.partitions.all().iter().filter(|it| it.log().is_tiered()) {
+            if let Some(epoch) = partition.as_leader(|it| it.epoch()) {
+                Diskless::of(partition).note_stored(epoch, self.remote.stored_tiered_end(partition));
+            }
+        }
+        let (image, logs) = (self.logs.cluster.announced().1, &self.uploads().stored_logs);
+        logs.lock().retain(|key, _| is_tiered(&image, *key));
+        receipt.logs.extend(logs.lock().iter());
+        receipt.logs.retain(|key, _| is_tiered(&image, *key));
+        if receipt != stored {
+            receipt.time_ms = Some(now_ms);
+            self.incarnation(OWNER_LEASE).await?;
+            self.put_backup(&name, receipt.encode()).await?;
+        }
+        *uploaded = Some((name, receipt));
+        Ok(())
+    }
+}

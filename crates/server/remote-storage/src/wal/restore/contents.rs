@@ -1,0 +1,259 @@
+//! Reads and verifies the backup in a bucket: the metadata, each partition's log, and the groups' offsets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bucket_client::{ErrorKind, Store, StoreError};
+use controller_client::checkpoint::Checkpoint;
+use groups::GroupRecord;
+use metadata::ClusterImage;
+use replica_manager::fetchers::Downloads;
+use tiering::PartitionId;
+use tiering::wal::Key;
+use types::{CONSUMER_OFFSETS, LeaderEpoch, NO_NODE, Offset, SharedSort, TimestampMs};
+
+use super::{RestoreError, Restored, RestoredPartition};
+use crate::remote::CATALOG_TOPIC;
+use crate::wal::objects::{self, MAX_BACKUP_BYTES};
+use crate::wal::receipts::Receipts;
+use crate::wal::segments::{self, Filler};
+use crate::wal::survey::survey;
+use crate::wal::unmarked::Unmarked;
+use crate::wal::{group_offsets, is_diskless, is_tiered};
+
+/// Limits the time that a restore of a large bucket takes.
+const DEFAULT_VERIFY_BYTES: u64 = 16 << 30;
+const SURVEY_BYTES: usize = 256 << 20;
+const DOWNLOAD_BYTES: usize = 128 << 20;
+
+/// The backup of the cluster that owned the bucket last.
+pub(super) struct Backup {
+    incarnation: u64,
+    /// A later incarnation that has no metadata can still have records.
+    latest_incarnation: u64,
+    /// The objects of that incarnation before the backup was read.
+    pub(super) listed: Vec<String>,
+    /// What later incarnations have written, which the restore sets aside.
+    pub(super) abandoned: Option<String>,
+    metadata_offset: Offset,
+    pub(super) image: ClusterImage,
+    /// Partitions that have records in the bucket and are newer than the image.
+    unknown: BTreeSet<Key>,
+    /// The log end offset and the highest leader epoch of each tiered partition.
+    pub(super) ends: BTreeMap<Key, (Offset, LeaderEpoch)>,
+    /// By partition of `__consumer_offsets`.
+    pub(super) offsets: BTreeMap<i32, Vec<GroupRecord>>,
+    receipts: Receipts,
+    fillers: Vec<(Key, Filler)>,
+    unmarked: Vec<Unmarked>,
+    pub(super) report: Restored,
+}
+
+/// The newest backup of the metadata up to this incarnation, with its incarnation.
+pub(in crate::wal) async fn newest_image(
+    store: &Store,
+    latest_incarnation: u64,
+) -> Result<(u64, ClusterImage), RestoreError> {
+    Backup::open(store, latest_incarnation).await.map(|it| (it.incarnation, it.image))
+}
+
+/// The newest snapshot that can be read, with its incarnation and offset. Adds the names of newer, corrupt ones.
+async fn newest_snapshot(
+    store: &Store,
+    latest_incarnation: u64,
+    corrupt: &mut Vec<String>,
+) -> Result<(u64, Offset, Checkpoint), RestoreError> {
+    let mut failure = RestoreError::NoBackup(store.url().to_owned());
+    for incarnation in (0..=latest_incarnation).rev() {
+        let directory = objects::metadata(incarnation);
+        for object in objects::retried(|| store.list(&directory)).await?.into_iter().rev() {
+            let offset = object.name.rsplit('/').next().and_then(|it| it.parse().ok()).unwrap_or(0);
+            match objects::read(store, &object.name, MAX_BACKUP_BYTES, Checkpoint::decode).await {
+                Err(error) if error.kind() == ErrorKind::Corrupt => {
+                    corrupt.push(object.name);
+                    failure = error.into();
+                }
+                read => return Ok((incarnation, offset, read?)),
+            }
+        }
+    }
+    Err(failure)
+}
+
+impl Backup {
+    /// Reads the newest metadata up to this incarnation. A restore that was interrupted has left none.
+    pub(super) async fn open(store: &Store, latest_incarnation: u64) -> Result<Backup, RestoreError> {
+        let receipts = Receipts::read(store, latest_incarnation).await?;
+        let mut unreadable = Vec::new();
+        let (incarnation, metadata_offset, checkpoint) =
+            newest_snapshot(store, latest_incarnation, &mut unreadable).await?;
+        let mut image = ClusterImage::new();
+        checkpoint
+            .records
+            .iter()
+            .try_for_each(|it| image.apply(it))
+            .map_err(|it| RestoreError::Invalid(it.to_string()))?;
+        let report = Restored { metadata_ms: checkpoint.last_contained_ms, unreadable, ..Restored::default() };
+        Ok(Backup {
+            incarnation,
+            latest_incarnation,
+            listed: Vec::new(),
+            abandoned: None,
+            metadata_offset,
+            image,
+            unknown: BTreeSet::new(),
+            ends: BTreeMap::new(),
+            offsets: BTreeMap::new(),
+            receipts,
+            fillers: Vec::new(),
+            unmarked: Vec::new(),
+            report,
+        })
+    }
+
+    /// Reports the backups that a receipt lists and the bucket lacks.
+    async fn check_receipts(&mut self, store: &Store) -> Result<(), StoreError> {
+        let (Receipts { all, corrupt }, missing) = (&self.receipts, &mut self.report.unreadable);
+        missing.extend(corrupt.iter().filter(|it| it.0 >= self.incarnation).map(|it| it.1.clone()));
+        let times = all.iter().filter(|it| it.0 == self.incarnation && it.1 != NO_NODE).map(|it| (it.1, it.2.time_ms));
+        self.report.verified_until_ms.extend(self.image.brokers().values().map(|it| (it.id, None)).chain(times));
+        let newest = all.iter().filter_map(|it| Some((it.0, it.2.metadata_offset?))).max();
+        if let Some((incarnation, offset)) = newest.filter(|it| *it > (self.incarnation, self.metadata_offset)) {
+            missing.push(objects::version(&objects::metadata(incarnation), offset));
+        }
+        let directory = format!("vltava/{}/offsets", self.incarnation);
+        let listed = objects::retried(|| store.list(&directory)).await?;
+        for (incarnation, broker, receipt) in all {
+            if *incarnation != self.incarnation {
+                continue;
+            }
+            let marks = objects::marks(*incarnation, *broker);
+            if receipt.has_marks && objects::read_marks(store, &marks).await?.is_none() {
+                missing.push(marks);
+            }
+            for (number, epoch) in &receipt.offsets {
+                let directory = objects::offsets(*incarnation, *number);
+                let (name, prefix) = (objects::version(&directory, (*epoch).into()), directory + "/");
+                let newest = listed.iter().rfind(|it| it.name.starts_with(&prefix));
+                missing.extend(newest.is_none_or(|it| (&it.name, it.size) <= (&name, 0)).then_some(name));
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets consumers pass what is lost, and keeps the objects that may still have some of it.
+    pub(super) async fn accept_loss(&self, store: &Store) -> Result<(), StoreError> {
+        for key in &self.unknown {
+            store.put(&objects::keep(*key, LeaderEpoch::MAX), Default::default()).await?;
+        }
+        for object in &self.report.unreadable {
+            segments::set_aside(store, object).await?;
+        }
+        // Before the fillers, because a repeated restore finds no gap once they exist.
+        for unmarked in &self.unmarked {
+            unmarked.remove(store).await?;
+        }
+        for (key, filler) in &self.fillers {
+            store.put(&objects::keep(*key, self.ends[key].1.saturating_add(1)), Default::default()).await?;
+            for (name, content) in filler {
+                store.put(name, content.clone()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn read(
+        &mut self,
+        store: &Store,
+        verify_bytes: Option<u64>,
+        now_ms: TimestampMs,
+    ) -> Result<(), StoreError> {
+        self.check_receipts(store).await?;
+        self.read_partitions(store, verify_bytes.unwrap_or(DEFAULT_VERIFY_BYTES)).await?;
+        let coordinators = self.image.topic(CONSUMER_OFFSETS).map_or(0, |it| it.partitions.len() as i32);
+        for number in 0..coordinators {
+            let mut records = self.read_offsets(store, number).await?;
+            let end_of = |key: Key| self.ends.get(&key).map_or(0, |it| it.0);
+            records.retain_mut(|it| group_offsets::cap(it, &self.image, end_of, now_ms));
+            for record in &records {
+                match record {
+                    GroupRecord::Share(share) => self.report.share_offsets += share.offset_count(),
+                    _ => self.report.group_offsets += 1,
+                }
+            }
+            self.offsets.extend((!records.is_empty()).then_some((number, records)));
+        }
+        self.report.not_carried = crate::wal::state_topics::not_carried(&self.image, self.report.share_offsets);
+        Ok(())
+    }
+
+    /// A corrupt backup of offsets is a loss like any other, which the operator can accept.
+    async fn read_offsets(&mut self, store: &Store, number: i32) -> Result<Vec<GroupRecord>, StoreError> {
+        let records = objects::if_readable(objects::read_offsets(store, self.incarnation, number).await)?;
+        if records.is_none() {
+            let name = objects::newest(store, &objects::offsets(self.incarnation, number)).await?;
+            let name = name.filter(|it| !self.report.unreadable.contains(it));
+            self.report.unreadable.extend(name);
+        }
+        Ok(records.unwrap_or_default())
+    }
+
+    async fn read_partitions(&mut self, store: &Store, mut verify_bytes: u64) -> Result<(), StoreError> {
+        let (mut tiered, report) = (Vec::new(), &mut self.report);
+        for topic in self.image.topics().filter(|it| !types::is_internal(&it.name) && it.name != CATALOG_TOPIC) {
+            for &partition in topic.partitions.keys() {
+                if is_tiered(&self.image, (topic.id, partition)) {
+                    tiered.push(PartitionId::new(&topic.name, topic.id, partition));
+                } else {
+                    report.partitions.push(RestoredPartition {
+                        topic: topic.name.to_string(),
+                        partition,
+                        kind: "classic",
+                        ..Default::default()
+                    });
+                }
+            }
+        }
+        let (downloads, latest) =
+            (Downloads::new(store.clone(), runtime::Account::new(DOWNLOAD_BYTES)), self.latest_incarnation);
+        loop {
+            let mut found = survey(store, latest, &tiered[self.ends.len()..], SURVEY_BYTES).await?;
+            report.unverified_segments += found.verify_segments(store, &mut verify_bytes).await?;
+            found.verify(&downloads).await?;
+            found
+                .last_seen
+                .retain(|key, seen| *seen > (self.incarnation, self.metadata_offset) && !is_tiered(&self.image, *key));
+            self.unknown.extend(found.last_seen.keys());
+            report.unreadable.extend(found.unreadable);
+            for inventory in found.partitions {
+                let (plan, id) = (inventory.plan(), inventory.id);
+                self.ends.insert(id.key(), (plan.offsets.end, plan.highest_epoch));
+                let mut unmarked = Vec::new();
+                for gap in &plan.gaps {
+                    let filler = segments::filler(store, &id, &inventory.segments, gap.clone(), &mut unmarked).await?;
+                    self.fillers.extend(filler.map(|it| (id.key(), it)));
+                }
+                if !unmarked.is_empty() {
+                    self.unmarked.push(Unmarked::new(id.clone(), &inventory.segments, plan.offsets.clone(), unmarked));
+                }
+                let kind = if is_diskless(&self.image, id.key()) { "diskless" } else { "tiered" };
+                report.partitions.push(RestoredPartition {
+                    topic: id.topic.to_string(),
+                    partition: id.partition,
+                    kind,
+                    offsets: plan.offsets,
+                    gaps: plan.gaps,
+                });
+            }
+            if self.ends.len() == tiered.len() {
+                break;
+            }
+        }
+        report.unreadable.extend(
+            self.unknown.iter().map(|(id, _)| format!("the metadata snapshot that has the topic with id {id}")),
+        );
+        report.partitions.shared_sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        report.unreadable.sort_unstable();
+        report.unreadable.dedup();
+        Ok(())
+    }
+}

@@ -1,0 +1,152 @@
+//! The initial state of the new cluster: its metadata, and the objects that its first brokers read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bucket_client::{ErrorKind, Store};
+use controller_client::checkpoint::Checkpoint;
+use controller_client::format::Format;
+use internal_records::{MetadataRecord, PartitionRecord, ProducerIdsRecord};
+use metadata::controller::{BALANCER_DRAIN, RESTORED_EPOCH_STEP};
+use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
+use tiering::wal::Receipt;
+use types::{NO_NODE, NodeId, TimestampMs, Uuid};
+
+use super::contents::Backup;
+use super::{Restore, RestoreError, Restored};
+use crate::producer_ids::{RESTORED_PRODUCER_IDS, first_own_producer_id};
+use crate::remote::claim_of;
+use crate::wal::{diverged, objects, receipts};
+
+impl Restore {
+    /// Stores the new cluster's offsets and metadata. The first node's metadata wins.
+    pub(super) async fn write_initial(
+        &self,
+        store: &Store,
+        backup: &Backup,
+        incarnation: u64,
+        now_ms: TimestampMs,
+    ) -> Result<(), RestoreError> {
+        backup.accept_loss(store).await?;
+        let mut receipt = Receipt::default();
+        for (number, records) in &backup.offsets {
+            let content = objects::encode_offsets(records, 0, now_ms).map_err(RestoreError::Invalid)?;
+            store.put(&objects::version(&objects::offsets(incarnation, *number), 0), content).await?;
+            receipt.offsets.insert(*number, 0);
+        }
+        store.put(&receipts::name(incarnation, NO_NODE), receipt.encode()).await?;
+        let mut records = self.initial_records(backup);
+        store.put(&objects::epochs(incarnation), diverged::encode_first_epochs(&records)).await?;
+        records.push(claim_of(store, &self.format.cluster_id, incarnation).to_record());
+        let checkpoint = Checkpoint { quorum: Vec::new(), records, last_contained_ms: backup.report.metadata_ms };
+        let content =
+            checkpoint.encode(0, backup.image.metadata_version().level(), now_ms).map_err(RestoreError::Invalid)?;
+        match store.create(&objects::version(&objects::metadata(incarnation), 0), content).await {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn format_with(&self, backup: &Backup, mut records: Vec<MetadataRecord>) -> Format {
+        records.retain(|it| !matches!(it, MetadataRecord::FeatureLevel(_)));
+        let names = FEATURES.iter().map(|it| it.name).filter(|name| *name != KRAFT_VERSION).chain([METADATA_VERSION]);
+        let features = names.map(|name| format!("{name}={}", backup.image.feature_level(name))).collect();
+        Format { features, scram: records, ..self.format.clone() }
+    }
+
+    /// The report of a restore that has not stored its metadata.
+    pub(super) fn report_of(&self, backup: Backup) -> Restored {
+        let records = self.initial_records(&backup);
+        report_with(backup, &records)
+    }
+
+    /// The old metadata without its nodes. No partition has a leader.
+    pub(super) fn initial_records(&self, backup: &Backup) -> Vec<MetadataRecord> {
+        use MetadataRecord::{Partition, ProducerIds};
+        let mut records = backup.image.to_records();
+        records.retain(|it| !is_about_old_nodes(it));
+        let brokers: BTreeSet<NodeId> = self.brokers.iter().copied().collect();
+        let partitions = records.iter_mut().filter_map(|it| if let Partition(it) = it { Some(it) } else { None });
+        for (index, old) in partitions.enumerate() {
+            let mut replicas: Vec<NodeId> =
+                old.replicas.iter().copied().filter(|it| !old.removing_replicas.contains(it)).collect();
+            if !brokers.is_empty() {
+                replicas = brokers
+                    .iter()
+                    .copied()
+                    .cycle()
+                    .skip(index % brokers.len())
+                    .take(replicas.len().min(brokers.len()))
+                    .collect();
+            }
+            let stored_epoch = backup.ends.get(&(old.topic_id, old.partition_id)).map_or(0, |it| it.1);
+            *old = PartitionRecord {
+                topic_id: old.topic_id,
+                partition_id: old.partition_id,
+                leader: NO_NODE,
+                // At least one step higher, for the elections that the backup has missed and clients have seen.
+                leader_epoch: (old.leader_epoch.max(stored_epoch) / RESTORED_EPOCH_STEP + 2)
+                    .saturating_mul(RESTORED_EPOCH_STEP),
+                partition_epoch: 0,
+                isr: replicas.iter().copied().take(1).collect(),
+                directories: vec![Uuid::DIRECTORY_UNASSIGNED; replicas.len().min(old.directories.len())],
+                replicas,
+                ..PartitionRecord::default()
+            };
+        }
+        let next_producer_id = first_own_producer_id(&backup.image).saturating_add(RESTORED_PRODUCER_IDS);
+        records.push(ProducerIds(ProducerIdsRecord { broker_id: NO_NODE, next_producer_id, ..Default::default() }));
+        records
+    }
+}
+
+/// A drain names brokers by id, and the new cluster's brokers may have the same ids.
+fn is_about_old_nodes(record: &MetadataRecord) -> bool {
+    use MetadataRecord::{Config, ProducerIds, RegisterBroker, RegisterController};
+    match record {
+        RegisterBroker(_) | RegisterController(_) | ProducerIds(_) => true,
+        Config(config) => config.name == BALANCER_DRAIN,
+        _ => false,
+    }
+}
+
+/// Adds where the replicas go, and what is set aside. `records` are the new cluster's metadata. They may come from
+/// another node, whose restore had other `--brokers`.
+pub(super) fn report_with(backup: Backup, records: &[MetadataRecord]) -> Restored {
+    let mut report = backup.report;
+    report.not_carried.extend(backup.abandoned);
+
+    let mut factors: BTreeMap<Uuid, usize> = BTreeMap::new();
+    for record in records {
+        let MetadataRecord::Partition(partition) = record else { continue };
+        report.brokers.extend(&partition.replicas);
+        let factor = factors.entry(partition.topic_id).or_insert(usize::MAX);
+        *factor = partition.replicas.len().min(*factor);
+    }
+
+    for topic in backup.image.topics() {
+        let Some(&after) = factors.get(&topic.id) else { continue };
+        report.replication_factors.insert(topic.name.to_string(), after);
+        let counts = topic.partitions.values().map(|it| it.replicas.len().saturating_sub(it.removing_replicas.len()));
+        let before = counts.min().unwrap_or(after);
+        if after < before {
+            report.fewer_replicas.insert(topic.name.to_string(), (before, after));
+        }
+    }
+    report
+}
+
+#[cfg(test)]
+mod tests {
+    use internal_records::ConfigRecord;
+    use metadata::controller::BALANCER_ENABLE;
+
+    use super::*;
+
+    #[test]
+    fn restored_cluster_keeps_the_balancer_but_drains_no_broker() {
+        let config =
+            |name: &'static str| MetadataRecord::Config(ConfigRecord { name: name.into(), ..Default::default() });
+        assert!(is_about_old_nodes(&config(BALANCER_DRAIN)));
+        assert!(!is_about_old_nodes(&config(BALANCER_ENABLE)));
+    }
+}

@@ -1,0 +1,163 @@
+//! A restore checks the content of remote segments. With `--accept-loss` it sets the corrupt ones aside, and fills the
+//! gaps between the others.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use batch::{BatchError, Batches};
+use bucket_client::{ErrorKind, Store, StoreError};
+use bytes::Bytes;
+use storage::{GapFiller, RemoteIndex};
+use tiering::{Author, ChunkChecksums, Manifest, PartitionId, Sections, Segment, epochs_within};
+use tiering::{INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, MAX_INDEXES_BYTES, MAX_MANIFEST_BYTES};
+use types::{Offset, Uuid};
+
+use super::objects::{self, MAX_BACKUP_BYTES, corrupt};
+
+pub(super) async fn read_manifest(store: &Store, path: &str) -> Result<Manifest, StoreError> {
+    objects::read(store, &format!("{path}{MANIFEST_SUFFIX}"), MAX_MANIFEST_BYTES, |it| Manifest::decode(it)).await
+}
+
+pub(super) async fn read_indexes(store: &Store, path: &str) -> Result<(Manifest, Sections), StoreError> {
+    let (manifest, name) = (read_manifest(store, path).await?, format!("{path}{INDEXES_SUFFIX}"));
+    let read = || async {
+        let indexes = store.get(&name, MAX_INDEXES_BYTES).await?;
+        let sections = manifest.sections(&indexes).map_err(|error| corrupt(&name, error))?;
+        RemoteIndex::decode(manifest.segment.start, &sections).map(|_| sections).map_err(|error| corrupt(&name, error))
+    };
+    let sections = objects::retried(read).await?;
+    Ok((manifest, sections))
+}
+
+/// Downloads a segment. Returns the name of its object that is corrupt.
+pub(super) async fn verify(store: &Store, path: String) -> Result<Option<String>, StoreError> {
+    let (suffix, result) = match read_indexes(store, &path).await {
+        Ok((manifest, _)) => (LOG_SUFFIX, LogReader::new(store, &path, &manifest).verify().await),
+        Err(error) => (INDEXES_SUFFIX, Err(error)),
+    };
+    match result {
+        Err(error) if error.kind() == ErrorKind::Corrupt => Ok(Some(path + suffix)),
+        // A cluster that still runs has deleted a missing one.
+        result => objects::if_readable(result).map(|_| None),
+    }
+}
+
+/// Downloads and checks the batches of a segment.
+pub(super) struct LogReader<'r> {
+    store: &'r Store,
+    name: String,
+    manifest: &'r Manifest,
+    chunk: u32,
+    /// The start of a batch that continues in the next chunk.
+    incomplete: Vec<u8>,
+    next_offset: Offset,
+}
+
+impl<'r> LogReader<'r> {
+    pub(super) fn new(store: &'r Store, path: &str, manifest: &'r Manifest) -> LogReader<'r> {
+        let (name, next_offset) = (format!("{path}{LOG_SUFFIX}"), manifest.segment.start);
+        LogReader { store, name, manifest, chunk: 0, incomplete: Vec::new(), next_offset }
+    }
+
+    async fn download(&self, chunk: u32) -> Result<Bytes, StoreError> {
+        let stored = self.store.get_range(&self.name, self.manifest.chunks.stored(chunk)).await?;
+        self.manifest.chunks.decode(chunk, stored).map_err(|error| corrupt(&self.name, error))
+    }
+
+    /// The batches that end in the next chunk.
+    pub(super) async fn read(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
+        let Manifest { chunks, segment, .. } = self.manifest;
+        if self.chunk == chunks.count() {
+            return Ok(None);
+        }
+        let read = || async {
+            let bytes = [&self.incomplete[..], &self.download(self.chunk).await?[..]].concat();
+            let checked = check_batches(&bytes, self.next_offset..segment.end, chunks.has_checksums());
+            let checked = checked.filter(|it| it.0 == bytes.len() || self.chunk + 1 < chunks.count());
+            checked.map(|it| (bytes, it)).ok_or_else(|| corrupt(&self.name, "invalid batch"))
+        };
+        let (mut bytes, (length, next_offset)) = objects::retried(read).await?;
+        (self.chunk, self.incomplete, self.next_offset) = (self.chunk + 1, bytes.split_off(length), next_offset);
+        Ok(Some(bytes))
+    }
+
+    async fn verify(mut self) -> Result<(), StoreError> {
+        for chunk in 0..self.manifest.chunks.count() {
+            if self.manifest.chunks.has_checksums() {
+                objects::retried(|| self.download(chunk)).await?;
+            } else {
+                self.read().await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the length of the complete batches and the next offset, if they are valid and within these offsets.
+fn check_batches(bytes: &[u8], mut offsets: Range<Offset>, is_verified: bool) -> Option<(usize, Offset)> {
+    let mut length = 0;
+    for batch in Batches::stored(bytes).take_while(|it| !matches!(it, Err(BatchError::Incomplete { .. }))) {
+        let batch = batch.ok()?;
+        let is_within = offsets.contains(&batch.base_offset()) && offsets.contains(&batch.last_offset());
+        if !(is_verified || is_within && batch.check_crc().is_ok()) {
+            return None;
+        }
+        (offsets.start, length) = (batch.next_offset(), length + batch.size());
+    }
+    Some((length, offsets.start))
+}
+
+/// If the object is part of a segment, hides that segment from the brokers by renaming its manifest.
+pub(super) async fn set_aside(store: &Store, object: &str) -> Result<(), StoreError> {
+    let path = [LOG_SUFFIX, INDEXES_SUFFIX, MANIFEST_SUFFIX].into_iter().find_map(|it| object.strip_suffix(it));
+    let Some(name) = path.map(|path| format!("{path}{MANIFEST_SUFFIX}")) else { return Ok(()) };
+    if let Some(content) = objects::if_readable(store.get(&name, MAX_BACKUP_BYTES).await)? {
+        // Aiven's plug-in may be able to read its own manifest, such as an encrypted one.
+        let is_foreign = content.ends_with(b"}") && !String::from_utf8_lossy(&content).contains("chunkCrcs");
+        if object == name && is_foreign {
+            return Ok(());
+        }
+        store.put(&format!("{name}.corrupt"), content).await?;
+    }
+    store.delete(&name).await
+}
+
+/// The objects of a segment that takes the place of lost ones, in the order in which they are written.
+pub(super) type Filler = [(String, Bytes); 3];
+
+/// `None` if the gap is not between two segments, or cannot be filled. Adds the transactions that get no marker.
+pub(super) async fn filler(
+    store: &Store,
+    partition: &PartitionId,
+    segments: &[Arc<Segment>],
+    gap: Range<Offset>,
+    all_unmarked: &mut Vec<(i64, Range<Offset>)>,
+) -> Result<Option<Filler>, StoreError> {
+    let rank = |it: &&Arc<Segment>| (it.last_epoch(), it.generation);
+    let Some(before) = segments.iter().filter(|it| it.end == gap.start).max_by_key(rank) else { return Ok(None) };
+    let Some(after) = segments.iter().filter(|it| it.start == gap.end).max_by_key(rank) else { return Ok(None) };
+    let earlier = objects::if_readable(read_indexes(store, &before.path(partition)).await)?;
+    let later = objects::if_readable(read_indexes(store, &after.path(partition)).await)?;
+    let content = earlier.zip(later).and_then(|((_, earlier), (_, later))| {
+        GapFiller::new(gap.clone(), &earlier, (&later, after.end), before.max_timestamp)
+    });
+    let Some(GapFiller { batches, indexes, history, unmarked, .. }) = content else { return Ok(None) };
+    all_unmarked.extend(unmarked);
+    let [one, other] = [before, after].map(|it| u128::from_be_bytes(it.id.to_bytes()));
+    let segment = Segment {
+        // Nodes that restore at the same time write the same objects.
+        id: Uuid::from_random((one ^ other.rotate_left(1)).to_be_bytes()),
+        start: gap.start,
+        end: gap.end,
+        size: batches.len() as u32,
+        max_timestamp: before.max_timestamp,
+        epochs: epochs_within(&history, gap),
+        has_aborted: !indexes[4].is_empty(),
+        ..Segment::default()
+    };
+    let mut checksums = ChunkChecksums::default();
+    checksums.update(&batches);
+    let (indexes, manifest) = Manifest::encode(partition, &segment, &Author::default(), checksums, &indexes);
+    let all = [(LOG_SUFFIX, batches.into()), (INDEXES_SUFFIX, indexes), (MANIFEST_SUFFIX, manifest)];
+    Ok(Some(all.map(|(suffix, content)| (segment.path(partition) + suffix, content))))
+}

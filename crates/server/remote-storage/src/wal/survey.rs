@@ -1,0 +1,218 @@
+//! Reads what the bucket holds of some partitions: the receipts, the WAL directories, the marks and the manifests.
+//!
+//! It reads in that order. An object that a sweeper deletes meanwhile is then covered by what is read later.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bucket_client::{ErrorKind, Store, StoreError};
+use replica_manager::fetchers::Downloads;
+use tiering::rebuild::{self, Plan, Span};
+use tiering::wal::{Key, Mark, Section, StoredLog};
+use tiering::{Cut, INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, Manifest, PartitionId, Segment};
+use types::{NO_EPOCH, Offset, SharedSort};
+
+use super::objects::{self, MAX_REQUESTS_IN_FLIGHT};
+use super::receipts::Receipts;
+use super::segments::{self, read_indexes, read_manifest};
+
+const MAX_DIRECTORIES_IN_FLIGHT: usize = 128;
+/// The manifests of one partition that are read at once.
+const MAX_MANIFESTS_IN_FLIGHT: usize = 4;
+
+/// The objects of one partition.
+pub(super) struct Inventory {
+    pub(super) id: PartitionId,
+    pub(super) segments: Vec<Arc<Segment>>,
+    pub(super) sections: Vec<Section>,
+    pub(super) mark: Mark,
+    stored: Option<StoredLog>,
+}
+
+impl Inventory {
+    pub(super) fn plan(&self) -> Plan {
+        let spans: Vec<_> = self.segments.iter().map(|it| span(it)).collect();
+        let mut plan = rebuild::plan(&spans, &self.sections, self.mark);
+        self.stored.into_iter().for_each(|stored| plan.compare_with(stored, self.mark));
+        plan
+    }
+}
+
+pub(super) fn span(segment: &Segment) -> Span {
+    Span { offsets: segment.start..segment.end, last_epoch: segment.epochs.last().map_or(NO_EPOCH, |it| it.0) }
+}
+
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) partitions: Vec<Inventory>,
+    /// The names of objects that are corrupt.
+    pub(super) unreadable: Vec<String>,
+    /// For every partition in the WAL objects, the latest incarnation and metadata offset at which it existed.
+    pub(super) last_seen: BTreeMap<Key, (u64, Offset)>,
+}
+
+impl Survey {
+    /// Downloads the newest segments that fit into `bytes`, and drops the corrupt ones. Returns how many did not fit.
+    pub(super) async fn verify_segments(&mut self, store: &Store, bytes: &mut u64) -> Result<usize, StoreError> {
+        let mut all = Vec::new();
+        for (index, inventory) in self.partitions.iter().enumerate() {
+            let start = inventory.plan().offsets.start;
+            all.extend(inventory.segments.iter().filter(|it| it.end > start).map(|it| (index, it.clone())));
+        }
+        all.shared_sort_by_key(|it| std::cmp::Reverse(it.1.max_timestamp));
+        let count = all.len();
+        all.retain(|it| bytes.checked_sub(it.1.size.into()).map(|left| *bytes = left).is_some());
+        for some in all.chunks(MAX_REQUESTS_IN_FLIGHT) {
+            let paths = some.iter().map(|(index, segment)| segment.path(&self.partitions[*index].id));
+            let checks: Vec<_> = paths.map(|path| segments::verify(store, path)).collect();
+            let results = tasks::join_all(checks).await;
+            for ((index, segment), result) in some.iter().zip(results) {
+                let (Some(name), inventory) = (result?, &mut self.partitions[*index]) else { continue };
+                inventory.segments.retain(|it| it.id != segment.id);
+                self.unreadable.push(name);
+                self.unreadable.extend(check_indexes(store, inventory).await?);
+            }
+        }
+        Ok(count - all.len())
+    }
+
+    /// Downloads the sections of every partition's log, and drops the corrupt ones.
+    pub(super) async fn verify(&mut self, downloads: &Downloads) -> Result<(), StoreError> {
+        let mut planned: Vec<_> =
+            self.partitions.iter().flat_map(|it| it.plan().pieces).map(|it| it.section.reference).collect();
+        planned.shared_sort_by_key(|it| (it.object, it.position));
+        let mut rest = &planned[..];
+        while !rest.is_empty() {
+            let (mut count, mut left) = (0, downloads.budget.limit());
+            while count < rest.len() && left > 0 {
+                (count, left) = (count + 1, left.saturating_sub(rest[count].length as usize));
+            }
+            let bodies = downloads.sections(&rest[..count]).await.0;
+            for (reference, body) in rest.iter().zip(bodies) {
+                match if body.is_ok() { body } else { objects::read_section(downloads, *reference).await } {
+                    Err(error) if error.kind() == ErrorKind::Corrupt => {
+                        self.unreadable.push(reference.object.to_string());
+                        // The emptied section still records the high watermark.
+                        let all = self.partitions.iter_mut().flat_map(|it| &mut it.sections);
+                        all.filter(|it| it.reference == *reference).for_each(|it| it.next = it.first);
+                    }
+                    // A cluster that still runs has tiered the records of a missing object.
+                    result => drop(objects::if_readable(result)?),
+                }
+            }
+            rest = &rest[count..];
+        }
+        Ok(())
+    }
+}
+
+/// Surveys as many of the first partitions as fit into `max_bytes`, and at least one.
+pub(super) async fn survey(
+    store: &Store,
+    incarnation: u64,
+    mut wanted: &[PartitionId],
+    max_bytes: usize,
+) -> Result<Survey, StoreError> {
+    let mut sections: BTreeMap<Key, Vec<Section>> = wanted.iter().map(|it| (it.key(), Vec::new())).collect();
+    let (mut survey, mut count) = (Survey::default(), 0);
+    let receipts = Receipts::read(store, incarnation).await?;
+    let listed = objects::list_wal(store, (0..=incarnation).map(objects::wal).collect()).await?;
+    let (earlier_marks, mut is_tight) = (objects::read_all_marks(store, incarnation).await?.0, false);
+    let is_untiered =
+        |it: &Section| !earlier_marks.get(&it.key).is_some_and(|mark| mark.supersedes(it.leader_epoch, it.next));
+    for some in listed.chunks(MAX_DIRECTORIES_IN_FLIGHT) {
+        let directories = objects::read_directories(store, some).await;
+        for ((id, _), directory) in some.iter().zip(directories) {
+            if directory.as_ref().is_err_and(|it| it.kind() == ErrorKind::Corrupt) {
+                survey.unreadable.push(id.to_string());
+            }
+            let Some(directory) = objects::if_readable(directory)? else { continue };
+            for section in directory.sections {
+                let seen = survey.last_seen.entry(section.key).or_default();
+                *seen = (id.incarnation, directory.metadata_offset).max(*seen);
+                if let Some(found) = sections.get_mut(&section.key).filter(|_| !is_tight || is_untiered(&section)) {
+                    found.push(section);
+                    count += 1;
+                }
+            }
+        }
+        // Tiered sections only stand in for a missing segment, so they go first.
+        if count * size_of::<Section>() > max_bytes && !std::mem::replace(&mut is_tight, true) {
+            sections.values_mut().for_each(|found| found.retain(is_untiered));
+            count = sections.values().map(Vec::len).sum();
+        }
+        while let Some((last, others @ [_, ..])) =
+            wanted.split_last().filter(|_| count * size_of::<Section>() > max_bytes)
+        {
+            count -= sections.remove(&last.key()).map_or(0, |it| it.len());
+            wanted = others;
+        }
+    }
+    let (marks, corrupt) = objects::read_all_marks(store, incarnation).await?;
+    survey.unreadable.extend(corrupt);
+    survey.partitions.extend(wanted.iter().map(|id| Inventory {
+        id: id.clone(),
+        segments: Vec::new(),
+        sections: sections.remove(&id.key()).unwrap_or_default(),
+        mark: marks.get(&id.key()).copied().unwrap_or_default(),
+        stored: receipts.log(id.key()),
+    }));
+    for some in survey.partitions.chunks_mut(MAX_REQUESTS_IN_FLIGHT) {
+        let reads: Vec<_> = some.iter_mut().map(|it| read_segments(store, it)).collect();
+        for corrupt in tasks::join_all(reads).await {
+            survey.unreadable.extend(corrupt?);
+        }
+    }
+    Ok(survey)
+}
+
+/// Adds the segments that have all three objects, and applies the truncations. Returns the names of corrupt objects.
+async fn read_segments(store: &Store, inventory: &mut Inventory) -> Result<Vec<String>, StoreError> {
+    let (directory, mut corrupt) = (inventory.id.directory(), Vec::new());
+    let listed = objects::retried(|| store.list(&directory)).await?;
+    for cut in listed.iter().filter_map(|it| Cut::parse(&it.name)) {
+        cut.apply(&mut inventory.sections, &mut inventory.mark, inventory.stored.as_mut());
+    }
+    let size = |name: String| listed.binary_search_by(|it| it.name.cmp(&name)).ok().map(|index| listed[index].size);
+    let mut paths: Vec<&str> = listed.iter().filter_map(|it| it.name.strip_suffix(MANIFEST_SUFFIX)).collect();
+    paths.retain(|path| [LOG_SUFFIX, INDEXES_SUFFIX].iter().all(|suffix| size(format!("{path}{suffix}")).is_some()));
+    for some in paths.chunks(MAX_MANIFESTS_IN_FLIGHT) {
+        let reads: Vec<_> = some.iter().map(|path| read_manifest(store, path)).collect();
+        let results = tasks::join_all(reads).await;
+        for (path, result) in some.iter().zip(results) {
+            let log = format!("{path}{LOG_SUFFIX}");
+            let expected = |it: &Manifest| it.chunks.stored(it.chunks.count().saturating_sub(1)).end;
+            match result {
+                Ok(manifest) if size(log.clone()) < Some(expected(&manifest)) => corrupt.push(log),
+                Ok(manifest) => inventory.segments.push(Arc::new(manifest.segment)),
+                Err(error) if error.is_not_found() => {}
+                Err(error) if error.kind() == ErrorKind::Corrupt => corrupt.push(format!("{path}{MANIFEST_SUFFIX}")),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    corrupt.extend(check_indexes(store, inventory).await?);
+    Ok(corrupt)
+}
+
+/// Drops the segments whose indexes are needed and corrupt, and returns those objects' names. The log starts with the
+/// epochs and producers of the last segment, and a gap is filled from those on both sides.
+async fn check_indexes(store: &Store, inventory: &mut Inventory) -> Result<Vec<String>, StoreError> {
+    let (mut corrupt, mut intact) = (Vec::new(), Vec::new());
+    loop {
+        let (plan, segments) = (inventory.plan(), &inventory.segments);
+        let borders = |it: &Segment| {
+            plan.gaps.iter().any(|gap| gap.start > plan.offsets.start && (it.end == gap.start || it.start == gap.end))
+        };
+        let needed: Vec<_> =
+            plan.last_segment.into_iter().chain((0..segments.len()).filter(|it| borders(&segments[*it]))).collect();
+        let Some(index) = needed.into_iter().find(|it| !intact.contains(&segments[*it].id)) else { return Ok(corrupt) };
+        let (id, path) = (segments[index].id, segments[index].path(&inventory.id));
+        if objects::if_readable(read_indexes(store, &path).await)?.is_some() {
+            intact.push(id);
+        } else {
+            corrupt.push(format!("{path}{INDEXES_SUFFIX}"));
+            inventory.segments.remove(index);
+        }
+    }
+}

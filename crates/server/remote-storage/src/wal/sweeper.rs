@@ -1,0 +1,148 @@
+//! Deletes the WAL objects whose sections are all tiered, deleted or truncated.
+//!
+//! The sweeper decides by the marks in the bucket, which a rebuild reads too. Each broker sweeps its own objects, and
+//! the first active one also those of absent brokers and earlier incarnations.
+//!
+//! An object that has records of a deleted topic must not wait for its other partitions' segments, so these are rolled.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bucket_client::{Store, StoreError};
+use conditions::table::store::STORE_CLEANUP_FAILING;
+use replica_manager::partition::{AppendError, Tiered};
+use tiering::wal::{Key, ObjectId};
+use types::{LeaderEpoch, Offset, SharedSort, Uuid, canary};
+
+use super::objects::{self, MAX_REQUESTS_IN_FLIGHT};
+use super::{BACKGROUND_BACKOFF, Failure, OWNER_LEASE, Wal, first_active_broker, is_tiered};
+
+/// The memory that remembering one object takes.
+const REMEMBERED_BYTES: usize = 128;
+
+/// A section that keeps its object. The directory is read again only when this section is no longer needed.
+#[derive(Clone, Copy)]
+struct Needed {
+    key: Key,
+    leader_epoch: LeaderEpoch,
+    next: Offset,
+    metadata_offset: Offset,
+}
+
+impl Wal {
+    pub(super) async fn keep_sweeping(self: Arc<Self>) {
+        let mut remembered = BTreeMap::new();
+        let mut idle_at = None;
+        let mut topics = BTreeSet::new();
+        let mut retry = self.logs.conditions.retry(BACKGROUND_BACKOFF);
+        let interval = self.interval("vltava.backup.offsets.interval.ms");
+        let mut pause = interval;
+        loop {
+            tasks::sleep(pause).await;
+            // A remembered object may have records of a topic that is gone now.
+            let before = std::mem::replace(&mut topics, self.tiered_topics());
+            if !before.is_subset(&topics) {
+                remembered.clear();
+            }
+            let state = Some((self.counts.objects.value(), self.logs.cluster.image().brokers().clone()));
+            let swept = if idle_at == state { Ok(0) } else { self.sweep(&mut remembered).await };
+            idle_at = state.filter(|_| matches!(swept, Ok(0)));
+            pause = match self.clean_up().await.and(swept) {
+                Ok(_) => {
+                    retry.succeeded();
+                    interval
+                }
+                Err(Failure::Remote(error)) if error.is_about_owner() => retry.expected(),
+                Err(error) => retry.passing(STORE_CLEANUP_FAILING.because(error)),
+            };
+        }
+    }
+
+    fn tiered_topics(&self) -> BTreeSet<Uuid> {
+        let image = self.logs.cluster.image();
+        image.topics().map(|it| it.id).filter(|id| is_tiered(&image, (*id, 0))).collect()
+    }
+
+    /// Rolls the segment that has this section, if this broker leads its partition.
+    async fn hasten(&self, section: &Needed) -> Result<(), Failure> {
+        let partition = self.logs.partitions.topic_by_id(section.key.0).and_then(|it| it.partition(section.key.1));
+        let Some(partition) = partition.filter(|it| it.is_leader() && it.log().closed_end() < section.next) else {
+            return Ok(());
+        };
+        self.blocking(move || {
+            partition.log().roll().map_err(AppendError::from)?;
+            Tiered::of(&partition).state().changed.notify_one();
+            Ok(())
+        })
+        .await
+    }
+
+    /// Returns the number of objects that it has found.
+    async fn sweep(&self, remembered: &mut BTreeMap<ObjectId, Needed>) -> Result<usize, Failure> {
+        let (store, node, incarnation) = (&self.store, self.logs.node, self.incarnation(OWNER_LEASE).await?);
+        let (offset, image) = self.logs.cluster.announced();
+        let mut directories = vec![format!("{}/{node}", objects::wal(incarnation))];
+        if first_active_broker(&image) == Some(node) {
+            let brokers = store.list_directories(&objects::wal(incarnation)).await?;
+            let is_absent = |name: &String| {
+                name.rsplit('/').next().and_then(|id| id.parse().ok()).is_some_and(|id| !image.is_active(id))
+            };
+            directories.extend(brokers.into_iter().filter(is_absent).chain((0..incarnation).map(objects::wal)));
+        }
+        let mut listed = objects::list_wal(store, directories).await?;
+        let found = listed.len();
+        if found == 0 {
+            remembered.clear();
+            return Ok(0);
+        }
+        // A rebuild writes its `keep` object before its first mark.
+        let (marks, kept) = (objects::read_all_marks(store, incarnation).await?.0, objects::list_kept(store).await?);
+        let is_dropped = |id: &ObjectId, it: &Needed| {
+            (id.incarnation < incarnation || it.metadata_offset <= offset) && !is_tiered(&image, it.key)
+        };
+        let is_needed = |id: &ObjectId, it: &Needed| {
+            let is_dropped = is_dropped(id, it);
+            let is_kept = kept.iter().any(|(key, epoch)| *key == it.key && it.leader_epoch < *epoch);
+            let next = it.next - Offset::from(canary::planted("sweeps-untiered-records"));
+            is_kept || !(is_dropped || marks.get(&it.key).is_some_and(|mark| mark.supersedes(it.leader_epoch, next)))
+        };
+        remembered.retain(|id, it| is_needed(id, it) && listed.binary_search_by_key(id, |it| it.0).is_ok());
+        listed.retain(|(id, _)| !remembered.contains_key(id));
+        let capacity = self.downloads.budget.limit() / 2 / REMEMBERED_BYTES;
+        let mut failure = None;
+        for some in listed.chunks(MAX_REQUESTS_IN_FLIGHT) {
+            let (mut unneeded, directories) = (Vec::new(), objects::read_directories(store, some).await);
+            for ((id, _), directory) in some.iter().zip(directories) {
+                let Some(directory) = objects::if_readable(directory)? else { continue };
+                // The smallest section is of the slowest partition, whose segment is probably tiered last.
+                let (metadata_offset, mut sections) = (directory.metadata_offset, directory.sections);
+                sections.shared_sort_by_key(|it| it.reference.length);
+                let all = sections.iter().map(|it| Needed {
+                    key: it.key,
+                    leader_epoch: it.leader_epoch,
+                    next: it.next,
+                    metadata_offset,
+                });
+                let (needed, others): (Vec<_>, Vec<_>) = all.partition(|it| is_needed(id, it));
+                if others.iter().any(|it| is_dropped(id, it)) {
+                    for section in &needed {
+                        failure = self.hasten(section).await.err().or(failure);
+                    }
+                }
+                match needed.first().copied() {
+                    Some(needed) => remembered.extend((remembered.len() < capacity).then_some((*id, needed))),
+                    None => unneeded.push(id.to_string()),
+                }
+            }
+            self.incarnation(OWNER_LEASE).await?;
+            let results = delete_all(store, &unneeded).await;
+            self.counts.swept.add(results.iter().flatten().count() as u64);
+            failure = results.into_iter().find_map(Result::err).map(Failure::from).or(failure);
+        }
+        failure.map_or(Ok(found), Err)
+    }
+}
+
+pub(super) async fn delete_all(store: &Store, names: &[String]) -> Vec<Result<(), StoreError>> {
+    tasks::join_all(names.iter().map(|name| store.delete(name)).collect()).await
+}

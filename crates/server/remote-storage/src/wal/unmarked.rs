@@ -1,0 +1,91 @@
+//! Removes the records of the aborted transactions for whose markers an accepted gap has too few offsets. A reader that
+//! relies on the markers, such as a mirror, would commit these records with their producer's next transaction.
+//!
+//! Each affected segment gets a copy of a higher generation. The leader deletes the original, as after a compaction.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use batch::{BatchView, Batches};
+use bucket_client::{Store, StoreError};
+use storage::{AbortedList, IndexBuilder, RemoteIndex, StartState};
+use tiering::{Author, Chain, ChunkChecksums, Manifest, PartitionId, Piece, Segment, epochs_within, history_of};
+use tiering::{INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX};
+use types::{Offset, Uuid};
+
+use super::objects::corrupt;
+use super::segments::{LogReader, read_indexes};
+
+/// The transactions without a marker in one partition.
+pub(super) struct Unmarked {
+    partition: PartitionId,
+    /// Each with its producer id and the offsets that it spans.
+    transactions: Vec<(i64, Range<Offset>)>,
+    pieces: Vec<Piece>,
+}
+
+impl Unmarked {
+    pub(super) fn new(
+        partition: PartitionId,
+        segments: &[Arc<Segment>],
+        log: Range<Offset>,
+        transactions: Vec<(i64, Range<Offset>)>,
+    ) -> Unmarked {
+        let mut pieces = Chain::new(segments.iter().cloned(), &history_of(segments), log).pieces().to_vec();
+        pieces.retain(|piece| transactions.iter().any(|(_, it)| it.start < piece.end && piece.start < it.end));
+        Unmarked { partition, transactions, pieces }
+    }
+
+    /// It can be repeated after an interruption.
+    pub(super) async fn remove(&self, store: &Store) -> Result<(), StoreError> {
+        for piece in &self.pieces {
+            self.rewrite(store, piece).await?;
+        }
+        Ok(())
+    }
+
+    fn contains(&self, batch: &BatchView<'_>) -> bool {
+        batch.is_transactional()
+            && !batch.is_control()
+            && self.transactions.iter().any(|it| it.0 == batch.producer_id() && it.1.contains(&batch.last_offset()))
+    }
+
+    async fn rewrite(&self, store: &Store, Piece { segment: old, start, .. }: &Piece) -> Result<(), StoreError> {
+        let source = old.path(&self.partition);
+        let (manifest, sections) = read_indexes(store, &source).await?;
+        let mut aborted = AbortedList::new(0..Offset::MAX);
+        let old_index = RemoteIndex::decode(old.start, &sections).map_err(|error| corrupt(&source, error))?;
+        old_index.collect_aborted(*start..old.end, &mut aborted);
+        let mut segment = Segment {
+            // Nodes that restore at the same time write the same objects.
+            id: Uuid::from_random(
+                u128::from_be_bytes(old.id.to_bytes()).wrapping_add(*start as u128 + 1).to_be_bytes(),
+            ),
+            start: *start,
+            epochs: epochs_within(&old.epochs, *start..old.end),
+            generation: old.generation + 1,
+            ..Segment::clone(old)
+        };
+        let (path, mut reader) = (segment.path(&self.partition), LogReader::new(store, &source, &manifest));
+        let mut log = store.upload(&format!("{path}{LOG_SUFFIX}"));
+        let (mut index, mut checksums) = (IndexBuilder::new(*start), ChunkChecksums::default());
+        while let Some(batches) = reader.read().await? {
+            let mut kept = Vec::new();
+            for batch in Batches::stored(&batches).map_while(Result::ok) {
+                if batch.last_offset() >= *start && !self.contains(&batch) {
+                    kept.extend_from_slice(batch.bytes());
+                }
+            }
+            index.add(&kept).map_err(|error| corrupt(&source, error))?;
+            checksums.update(&kept);
+            log.write(kept.into()).await?;
+        }
+        log.finish().await?;
+        segment.size = checksums.size() as u32;
+        let [_, _, producers, epochs, _] = sections.map(Vec::from);
+        let sections = index.finish(StartState { offset: segment.end, epochs, producers }, &aborted);
+        let (indexes, manifest) = Manifest::encode(&self.partition, &segment, &Author::default(), checksums, &sections);
+        store.put(&format!("{path}{INDEXES_SUFFIX}"), indexes).await?;
+        store.put(&format!("{path}{MANIFEST_SUFFIX}"), manifest).await
+    }
+}

@@ -1,0 +1,182 @@
+//! What a broker checks in the bucket even while it writes nothing: that the cluster still owns it, that no restore is
+//! testing whether the owner runs, that the backup is still there, and that no records wait for too long.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bucket_client::StoreError;
+use conditions::Condition;
+use conditions::table::store::{BACKUP_BEHIND, DISKLESS_BACKLOG, STORE_RECORDS_LOST};
+use config::DirectMode;
+use parking_lot::Mutex;
+use replica_manager::partition::{Diskless, Partition};
+use tokio::sync::Notify;
+
+use super::takeover::CHALLENGE_INTERVAL;
+use super::{BACKGROUND_BACKOFF, Failure, OWNER_LEASE, Wal, objects};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// A lifecycle rule or an operator can delete a backup that has no reason to be written again.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_LAG_OF_WAITING_WRITES: Duration = Duration::from_secs(5);
+/// Records that replicate directly are uploaded every five seconds.
+const MAX_LAG_OF_BACKUP: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(super) struct Watched {
+    /// The incarnation has changed.
+    pub(super) is_claimed: Notify,
+    /// A rebuild has written a `keep` object.
+    pub(super) has_loss: Notify,
+    /// Why the last upload of records failed, unless one has succeeded since.
+    pub(super) upload_error: Mutex<Option<String>>,
+}
+
+pub(super) fn start(wal: &Arc<Wal>) {
+    wal.background.spawn(wal.clone().respond_to_challenges());
+    wal.background.spawn(wal.clone().keep_backup_present());
+    wal.background.spawn(wal.clone().report_backlogs());
+    wal.background.spawn(wal.clone().report_losses());
+}
+
+impl Wal {
+    /// The check raises its own conditions.
+    pub(super) async fn keep_owner_checked(self: Arc<Self>) {
+        loop {
+            let _ = self.incarnation(OWNER_LEASE).await;
+            tasks::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// It also responds after a takeover, so that a restore which gave up too early returns the bucket.
+    ///
+    /// New WAL objects also show a restore that the cluster runs, so each one postpones the next GET.
+    async fn respond_to_challenges(self: Arc<Self>) {
+        let mut retry = self.logs.conditions.retry(BACKGROUND_BACKOFF);
+        loop {
+            tasks::sleep(CHALLENGE_INTERVAL).await;
+            while let Some(due) = self.downloads.last_upload().map(|at| at + CHALLENGE_INTERVAL)
+                && due > tasks::now()
+            {
+                tasks::sleep_until(due).await;
+            }
+            // A restore may have missed the uploads during an outage, so they postpone no retry. The store reports
+            // its own failures.
+            while self.delete_challenge().await.is_err() {
+                tasks::sleep(retry.expected()).await;
+            }
+            retry.succeeded();
+        }
+    }
+
+    async fn delete_challenge(&self) -> Result<(), StoreError> {
+        let Some(owner) = self.remote.last_owner() else { return Ok(()) };
+        let name = objects::challenge(owner.incarnation);
+        match self.store.get(&name, 0).await {
+            Err(error) if error.is_not_found() => Ok(()),
+            Err(error) => Err(error),
+            Ok(_) => self.store.delete(&name).await,
+        }
+    }
+
+    async fn keep_backup_present(self: Arc<Self>) {
+        loop {
+            let is_claimed = tasks::timeout(AUDIT_INTERVAL, self.watched.is_claimed.notified()).await.is_some();
+            if is_claimed {
+                self.renew_metadata().await;
+                self.renew_offsets(|_| true).await;
+            } else if let Err(error) = self.audit().await {
+                tracing::debug!(%error, "cannot check the backup");
+                continue;
+            }
+            self.renew_marks().await;
+            self.renew_receipt().await;
+        }
+    }
+
+    /// Writes the missing parts of the backup again.
+    async fn audit(&self) -> Result<(), Failure> {
+        let incarnation = self.incarnation(OWNER_LEASE).await?;
+        self.remote.check_lineage(incarnation).await?;
+        let written = self.receipt.backups();
+        if let Some(offset) = written.metadata_offset
+            && self.is_missing(&objects::version(&objects::metadata(incarnation), offset)).await?
+        {
+            self.renew_metadata().await;
+        }
+        let mut lost = BTreeSet::new();
+        for (number, epoch) in written.offsets {
+            if self.is_missing(&objects::version(&objects::offsets(incarnation, number), epoch.into())).await? {
+                lost.insert(number);
+            }
+        }
+        if !lost.is_empty() {
+            self.renew_offsets(|number| lost.contains(&number)).await;
+        }
+        Ok(())
+    }
+
+    async fn is_missing(&self, name: &str) -> Result<bool, Failure> {
+        Ok(objects::if_readable(self.store.size(name).await)?.is_none_or(|size| size == 0))
+    }
+
+    async fn report_backlogs(self: Arc<Self>) {
+        let raiser = self.logs.conditions.raiser();
+        loop {
+            tasks::sleep(CHECK_INTERVAL).await;
+            let mut found = Vec::new();
+            // Spares a broker without diskless topics the visit of each partition.
+            if self.uploads().has_diskless.load(std::sync::atomic::Ordering::Relaxed) {
+                found.extend(self.logs.partitions.all().iter().filter_map(|it| self.backlog_of(it)));
+            }
+            raiser.set(found);
+        }
+    }
+
+    fn backlog_of(&self, partition: &Partition) -> Option<Condition> {
+        let diskless = Diskless::of(partition);
+        let lag = diskless.upload_lag()?;
+        let (kind, limit) = match diskless.mode()? {
+            DirectMode::Never => (&DISKLESS_BACKLOG, MAX_LAG_OF_WAITING_WRITES),
+            _ => (&BACKUP_BEHIND, MAX_LAG_OF_BACKUP),
+        };
+        if lag <= limit {
+            return None;
+        }
+        let error = self.remote.problem().map(|it| it.to_string()).or_else(|| self.watched.upload_error.lock().clone());
+        let usual = match diskless.awaits_backup() {
+            true => "the metadata backup must be written first",
+            false => "the store or the link to it is slower than the producers",
+        };
+        let cause = format!("records have waited {} s: {}", lag.as_secs(), error.as_deref().unwrap_or(usual));
+        Some(kind.because(cause).topic(partition.topic_name()))
+    }
+
+    /// The `keep` objects store this condition until `vltava store dismiss` deletes them.
+    async fn report_losses(self: Arc<Self>) {
+        let raiser = self.logs.conditions.raiser();
+        loop {
+            let listed = match self.incarnation(Duration::MAX).await {
+                Ok(_) => objects::list_kept(&self.store).await.ok(),
+                Err(_) => None,
+            };
+            if let Some(kept) = &listed {
+                let image = self.logs.cluster.image();
+                raiser.set(kept.iter().map(|((id, number), epoch)| {
+                    let topic = image.topic_by_id(*id).map_or_else(|| id.to_string(), |it| it.name.to_string());
+                    let condition =
+                        STORE_RECORDS_LOST.because(STORE_RECORDS_LOST.usual_cause).partition(topic, *number);
+                    condition
+                        .path(objects::keep((*id, *number), *epoch))
+                        .with("id", id)
+                        .with("url", self.store.location())
+                }));
+            }
+            match listed {
+                Some(kept) if kept.is_empty() => self.watched.has_loss.notified().await,
+                _ => tasks::sleep(2 * CHECK_INTERVAL).await,
+            }
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The HTTP API. A table has the ACLs of its topic.
+//!
+//! | route | permission on the topic |
+//! |---|---|
+//! | `GET /tables`, `GET /tables/T`, the catalog's listings | Describe |
+//! | loading a table from the catalog | Read |
+//! | `POST /tables/T/resume`, creating or changing a table in the catalog | Alter |
+//! | `DELETE /tables/T`, `POST /tables/T/empty` and `/rebuild`, dropping a table from the catalog | Delete |
+//! | `GET /metrics` | Describe on the cluster |
+
+mod catalog;
+mod describe;
+mod manage;
+mod metrics;
+mod reset;
+mod tokens;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::Path;
+use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::response::Response;
+use axum::routing::{get, post};
+use http_server::{Caller, HttpError, Operation, Resource, json_response};
+use serde_json::Value;
+
+use self::reset::Reset;
+#[cfg(test)]
+pub(crate) use self::reset::start_over;
+pub(crate) use self::tokens::TokenAccess;
+use crate::Shared;
+use crate::error::Error;
+
+type State = axum::extract::State<Arc<Shared>>;
+
+pub(crate) fn router(shared: Arc<Shared>, access: Arc<TokenAccess>) -> Router {
+    let own = Router::new()
+        .route("/metrics", get(metrics::print))
+        .route("/tables", get(list))
+        .route("/tables/{topic}", get(describe).delete(drop_table))
+        .route("/tables/{topic}/resume", post(resume))
+        .route("/tables/{topic}/empty", post(empty))
+        .route("/tables/{topic}/rebuild", post(rebuild));
+    // An external catalog has its own users and rules, which a proxy would bypass.
+    let router = if shared.config.catalog.is_none() { own.merge(catalog::routes(access)) } else { own };
+    router.fallback(async || HttpError::new(404, "there is no such route")).with_state(shared)
+}
+
+impl From<Error> for HttpError {
+    fn from(error: Error) -> HttpError {
+        let is_conflict = matches!(error, Error::Stopped(_) | Error::Table(iceberg::Error::Conflict(_)));
+        HttpError::new(if is_conflict { 409 } else { 503 }, error.to_string())
+    }
+}
+
+/// Also rejects a name that no topic can have, so that it never becomes part of a path.
+fn require(caller: &Caller, operation: Operation, topic: &str) -> Result<(), HttpError> {
+    caller.require(operation, Resource::topic(topic))?;
+    types::validate_topic_name(topic).map_err(|error| HttpError::new(400, error.to_string()))
+}
+
+fn ok(value: &Value) -> Response {
+    json_response(StatusCode::OK, value)
+}
+
+fn no_table(topic: &str) -> HttpError {
+    HttpError::new(404, format!("the topic {topic} has no table; `vltava.table.enable=true` gives it one"))
+}
+
+/// The URL under which the caller reaches this process.
+fn own_url(shared: &Shared, headers: &HeaderMap) -> String {
+    let is_plain = |host: &&str| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte));
+    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).filter(is_plain);
+    let scheme = shared
+        .url
+        .split_once("://")
+        .map(|(scheme, _)| scheme)
+        .filter(|_| shared.config.http.server.listeners.len() == 1);
+    scheme.zip(host).map_or_else(|| shared.url.clone(), |(scheme, host)| format!("{scheme}://{host}"))
+}
+
+async fn list(shared: State, caller: Caller) -> Result<Response, HttpError> {
+    Ok(ok(&describe::list(&shared, |topic| caller.may(Operation::Describe, Resource::topic(topic))).await?))
+}
+
+async fn describe(
+    shared: State,
+    caller: Caller,
+    Path(topic): Path<String>,
+    headers: HeaderMap,
+) -> Result<Response, HttpError> {
+    require(&caller, Operation::Describe, &topic)?;
+    // The columns' names can come from the records.
+    let shows_columns = caller.may(Operation::Read, Resource::topic(&topic));
+    Ok(ok(&describe::one(&shared, &topic, &own_url(&shared, &headers), shows_columns)
+        .await?
+        .ok_or_else(|| no_table(&topic))?))
+}
+
+async fn resume(shared: State, caller: Caller, Path(topic): Path<String>) -> Result<Response, HttpError> {
+    require(&caller, Operation::Alter, &topic)?;
+    let accepted = manage::resume(&shared, &topic).await?.ok_or_else(|| no_table(&topic))?;
+    Ok(ok(&serde_json::json!({"topic": topic, "accepted": accepted})))
+}
+
+async fn empty(shared: State, caller: Caller, Path(topic): Path<String>) -> Result<Response, HttpError> {
+    reset_table(&shared, &caller, &topic, Reset::Empty).await
+}
+
+async fn rebuild(shared: State, caller: Caller, Path(topic): Path<String>, uri: Uri) -> Result<Response, HttpError> {
+    let reset = Reset::Rebuild { discards_rows: discards_rows(&uri), undoes_edits: has_flag(&uri, "undo-edits=true") };
+    reset_table(&shared, &caller, &topic, reset).await
+}
+
+async fn reset_table(shared: &Shared, caller: &Caller, topic: &str, reset: Reset) -> Result<Response, HttpError> {
+    require(caller, Operation::Delete, topic)?;
+    if !reset::reset(shared, topic, reset).await? {
+        return Err(no_table(topic));
+    }
+    Ok(ok(&serde_json::json!({"topic": topic})))
+}
+
+fn discards_rows(uri: &Uri) -> bool {
+    has_flag(uri, "discard-rows=true")
+}
+
+fn has_flag(uri: &Uri, flag: &str) -> bool {
+    uri.query().is_some_and(|query| query.split('&').any(|pair| pair == flag))
+}
+
+async fn drop_table(shared: State, caller: Caller, Path(topic): Path<String>, uri: Uri) -> Result<Response, HttpError> {
+    require(&caller, Operation::Delete, &topic)?;
+    let table_name = manage::table_name(&shared, &topic).await?;
+    if !manage::drop_table(&shared, &topic, &table_name, discards_rows(&uri)).await? {
+        return Err(no_table(&topic));
+    }
+    let is_rebuilt = shared.topics.borrow().get(&topic).is_some_and(|it| !it.has_service_name);
+    Ok(ok(&serde_json::json!({"topic": topic, "rebuilds": is_rebuilt})))
+}

@@ -1,0 +1,115 @@
+//! The password or token with which an instance or a queue's member authenticates.
+//!
+//! Such a consumer outlives the request that created it, and belongs to the caller rather than to one token. So each
+//! request passes its credentials on. If they expire between two requests, the consumer keeps its state and waits.
+
+use http_server::{Caller, Credentials};
+use parking_lot::Mutex;
+use runtime::Clock;
+use vltava_client::{ClientConfig, Secret};
+
+use crate::callers::{Acting, Who};
+use crate::error::{Code, Error, Result};
+use crate::shared::Shared;
+
+/// `None` for a consumer that has the proxy's own credentials.
+pub(crate) struct Login(Option<Own>);
+
+struct Own {
+    secret: Secret,
+    is_token: bool,
+    /// The request whose credentials `secret` has, and when they expire.
+    source: Mutex<(Caller, i64)>,
+}
+
+impl Own {
+    /// Lets the client try the same secret again. After a rejection, it waits for a renewal.
+    fn retry(&self) {
+        // The lock keeps this from overwriting the token of another request.
+        let _source = self.source.lock();
+        if self.secret.rejection().is_some() {
+            self.secret.renew_token(&self.secret);
+        }
+    }
+}
+
+/// A password or a token.
+struct Presented {
+    text: String,
+    is_token: bool,
+    expires_at_ms: i64,
+}
+
+impl Presented {
+    fn of(who: &Who) -> Option<Presented> {
+        match (who.acting, who.caller.credentials()) {
+            (Acting::Own, Credentials::Basic { password, .. }) => {
+                Some(Presented { text: password, is_token: false, expires_at_ms: i64::MAX })
+            }
+            (Acting::Own, Credentials::Bearer(token)) => {
+                let expires_at_ms = security::jwt::expires_at_ms(&token).unwrap_or(i64::MAX);
+                Some(Presented { text: token, is_token: true, expires_at_ms })
+            }
+            _ => None,
+        }
+    }
+}
+
+pub(crate) fn has_token(who: &Who) -> bool {
+    who.acting == Acting::Own && matches!(who.caller.credentials(), Credentials::Bearer(_))
+}
+
+impl Login {
+    /// Gives the settings of a caller's client a secret of their own, which later requests renew.
+    pub(crate) fn new(client: &mut ClientConfig, who: &Who) -> Login {
+        Login(Presented::of(who).map(|presented| {
+            let secret = Secret::from(presented.text).awaiting_renewal();
+            let setting = if presented.is_token { &mut client.sasl_token } else { &mut client.sasl_password };
+            *setting = Some(secret.clone());
+            Own {
+                secret,
+                is_token: presented.is_token,
+                source: Mutex::new((who.caller.clone(), presented.expires_at_ms)),
+            }
+        }))
+    }
+
+    /// Takes the credentials of a request, unless it has valid ones that last longer. It fails with 401 if its own are
+    /// no longer valid and the request has the other kind, because a client cannot change its mechanism.
+    pub(crate) async fn renew(&self, shared: &Shared, who: &Who) -> Result<()> {
+        let (Some(own), Some(presented)) = (&self.0, Presented::of(who)) else { return Ok(()) };
+        if types::canary::planted("proxy-keeps-first-token") {
+            return Ok(());
+        }
+
+        let (current, expires_at_ms) = own.source.lock().clone();
+        let is_same_kind = presented.is_token == own.is_token;
+        if !is_same_kind || presented.expires_at_ms < expires_at_ms {
+            match shared.access.authenticate(current.credentials()).await {
+                Err(error) if error.code == 401 && is_same_kind => {}
+                Err(error) if error.code == 401 => return Err(Code::Unauthenticated.with(error)),
+                Ok(_) | Err(_) => {
+                    own.retry();
+                    return Ok(());
+                }
+            }
+        }
+
+        let mut source = own.source.lock();
+        // Another request may have brought a newer token in the meantime.
+        if source.1 == expires_at_ms || presented.expires_at_ms >= source.1 {
+            own.secret.renew_token(&presented.text.into());
+            *source = (who.caller.clone(), presented.expires_at_ms);
+        }
+        Ok(())
+    }
+
+    /// The error for a request that has got no records because a broker rejects valid credentials. A token that has
+    /// expired during the request is no error: the next request brings another.
+    pub(crate) fn rejection(&self) -> Option<Error> {
+        let own = self.0.as_ref().filter(|own| Clock::system().now_ms() < own.source.lock().1)?;
+        own.secret
+            .rejection()
+            .map(|cause| Code::Unauthenticated.with(format_args!("a broker rejects the credentials: {cause}")))
+    }
+}

@@ -1,0 +1,38 @@
+//! Names the caller of a change in the cluster's history.
+//!
+//! The brokers record the requests that the proxy sends. The proxy itself reports the changes that it denies to a
+//! caller with a certificate, because no broker sees those.
+
+use activity::history::{Caller, Change};
+use activity::reporter::Reporter;
+use http_server::{Operation, Resource};
+use vltava_client::Admin;
+
+use super::Cluster;
+use crate::callers::Acting;
+use crate::error::Result;
+
+impl Cluster {
+    /// The client that makes a change for this caller.
+    pub(super) fn changing_admin(&self) -> Admin {
+        self.admin.for_caller(&self.caller().to_json())
+    }
+
+    /// Checks the permission for a change, and reports a denial.
+    pub(super) fn require_change(&self, operation: Operation, resource: Resource<'_>, change: Change) -> Result<()> {
+        self.call.who.require(operation, resource).inspect_err(|_| {
+            let shared = &self.call.shared;
+            let client = shared.config.client.client_id.clone();
+            let Caller { user, address } = self.caller();
+            let reporter =
+                shared.reporter.get_or_init(|| Reporter::start("the REST proxy", shared.config.client.clone()));
+            reporter.denied(Change { user, address, client, ..change });
+        })
+    }
+
+    fn caller(&self) -> Caller {
+        let who = &self.call.who;
+        let user = if who.acting == Acting::Delegated { who.caller.principal().to_string() } else { String::new() };
+        Caller { user, address: who.caller.address().to_string() }
+    }
+}

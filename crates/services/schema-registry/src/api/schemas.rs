@@ -1,0 +1,103 @@
+//! `/schemas`: schemas by id and by GUID.
+
+use http_server::HttpError;
+use serde_json::json;
+
+use super::call::{Call, resolve_alias};
+use crate::error::{Code, Result, schema_not_found};
+use crate::model::Guid;
+use crate::permissions::{may_describe, may_read};
+use crate::records::to_json;
+use crate::state::{State, Version};
+use crate::subject::{self, DEFAULT_CONTEXT, context_of};
+
+/// The entries of one response to `GET /schemas`.
+const MAX_LISTED_SCHEMAS: usize = 1000;
+
+fn forbidden(call: &Call) -> HttpError {
+    let principal = call.caller.principal();
+    Code::Forbidden.with(format!("{principal} lacks the permission DESCRIBE on every subject that has this schema"))
+}
+
+/// A version with the id in the path that the caller may read. The one under `?subject=` is preferred.
+///
+/// That parameter also names the context. If it has no context and the subject lacks the id, the subjects of that name
+/// in other contexts come next. Each context counts ids from 1, so the default context may have another schema under it.
+fn find<'a>(call: &Call, state: &'a State) -> Result<&'a Version> {
+    let text = call.path.parameter(0);
+    let not_found = || Code::SchemaNotFound.with(format!("Schema {text} not found"));
+    let id = text.parse().map_err(|_| not_found())?;
+    let requested = call.query.get("subject").unwrap_or_default();
+    let subject = resolve_alias(state, subject::qualify(&call.path.context, requested));
+    let (context, name) = subject::split(&subject);
+    let under = |subject: &str| state.versions(subject, true).filter(|version| version.id == id).last();
+    let mut preferred = under(&subject);
+    if preferred.is_none() && context == DEFAULT_CONTEXT && !name.is_empty() && !requested.starts_with(":.") {
+        preferred = state.contexts().find_map(|other| under(&subject::join(other, name)));
+    }
+    let context = preferred.map_or(context, |version| context_of(&version.subject));
+    state.uses(context, id).next().ok_or_else(not_found)?;
+    let live = state.uses(context, id).filter(|version| !version.is_deleted);
+    let mut candidates = preferred.into_iter().chain(live).chain(state.uses(context, id));
+    candidates.find(|version| may_read(&call.caller, state, version)).ok_or_else(|| forbidden(call))
+}
+
+pub(super) fn by_id(call: &Call, state: &State) -> Result<Vec<u8>> {
+    let version = find(call, state)?;
+    let mut entry = call.entry(state, version)?;
+    entry.id = None;
+    entry.max_id = call.query.flag("fetchMaxId").then(|| state.highest_id(context_of(&version.subject)));
+    Ok(to_json(&entry))
+}
+
+pub(super) fn text_by_id(call: &Call, state: &State) -> Result<Vec<u8>> {
+    Ok(call.entry(state, find(call, state)?)?.definition.schema.as_bytes().to_vec())
+}
+
+fn uses<'a>(call: &'a Call, state: &'a State) -> Result<impl Iterator<Item = &'a Version>> {
+    let found = find(call, state)?;
+    let all = state.uses(context_of(&found.subject), found.id);
+    Ok(all.filter(|it| (call.wants_deleted() || !it.is_deleted) && may_describe(&call.caller, &it.subject)))
+}
+
+pub(super) fn subjects_of_id(call: &Call, state: &State) -> Result<Vec<u8>> {
+    let mut subjects: Vec<&str> = uses(call, state)?.map(|version| &*version.subject).collect();
+    subjects.dedup();
+    call.list(subjects.into_iter())
+}
+
+pub(super) fn versions_of_id(call: &Call, state: &State) -> Result<Vec<u8>> {
+    call.list(uses(call, state)?.map(|version| json!({"subject": &*version.subject, "version": version.number})))
+}
+
+/// For each id of the GUID in the path, a version that the caller may read. There is at least one.
+fn find_guid<'a>(call: &Call, state: &'a State) -> Result<Vec<&'a Version>> {
+    let guid = Guid::parse(call.path.parameter(0)).ok_or_else(schema_not_found)?;
+    let ids = state.contexts().flat_map(|context| state.ids(context, guid).map(move |id| (context, id)));
+    let mut ids = ids.peekable();
+    ids.peek().ok_or_else(schema_not_found)?;
+    let readable =
+        |(context, id)| state.uses(context, id).find(|it| it.guid() == guid && may_read(&call.caller, state, it));
+    let versions: Vec<&Version> = ids.filter_map(readable).collect();
+    if versions.is_empty() { Err(forbidden(call)) } else { Ok(versions) }
+}
+
+pub(super) fn by_guid(call: &Call, state: &State) -> Result<Vec<u8>> {
+    let mut entry = call.entry(state, find_guid(call, state)?[0])?;
+    entry.id = None;
+    Ok(to_json(&entry))
+}
+
+pub(super) fn ids_of_guid(call: &Call, state: &State) -> Result<Vec<u8>> {
+    call.list(find_guid(call, state)?.iter().map(|it| json!({"context": context_of(&it.subject), "id": it.id})))
+}
+
+pub(super) fn list(call: &Call, state: &State) -> Result<Vec<u8>> {
+    let (with_deleted, latest_only) = (call.wants_deleted(), call.query.flag("latestOnly"));
+    let versions = call.subjects(state).into_iter().flat_map(|subject| {
+        let older = if latest_only { state.versions(subject, with_deleted).count().saturating_sub(1) } else { 0 };
+        state.versions(subject, with_deleted).skip(older)
+    });
+    let entries = call.page(versions, MAX_LISTED_SCHEMAS)?.into_iter().map(|version| call.entry(state, version));
+    Ok(to_json(&entries.collect::<Result<Vec<_>>>()?))
+}

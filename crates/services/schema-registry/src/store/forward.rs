@@ -1,0 +1,62 @@
+//! Forwards a command to the writer, with the caller's credentials. The writer authorizes it again.
+
+use std::time::Duration;
+
+use access::Origin;
+use http_server::{Caller, HttpError};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE};
+use serde_json::Value;
+
+use super::{Instance, Store};
+use crate::decide::Command;
+use crate::error::{Code, Result};
+use crate::records::to_json;
+
+/// The path that takes forwarded commands. The writer's instance id follows it.
+pub(crate) const FORWARD_PATH: [&str; 2] = ["vltava", "writer"];
+/// A writer that takes longer is replaced.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
+/// A response has one schema, or the version numbers of one subject.
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
+
+impl Store {
+    /// The inner result is the writer's verdict on the command. The outer error means that there is none.
+    pub(super) async fn forward(
+        &self,
+        writer: &Instance,
+        caller: &Caller,
+        origin: &Origin,
+        command: &Command,
+    ) -> Result<Result<Value>> {
+        let failed = |cause: &dyn std::fmt::Display| {
+            Code::ForwardingFailed.with(format!("cannot forward the write to {}: {cause}", writer.url))
+        };
+        let client = match self.peers.get() {
+            Some(client) => client,
+            None => {
+                let client = self.config.http.peer_client().map_err(|error| failed(&error))?;
+                self.peers.get_or_init(|| client)
+            }
+        };
+        let request = client.post(format!("{}/{}/{}", writer.url, FORWARD_PATH.join("/"), writer.id));
+        let request = request.headers(origin.headers());
+        let mut request =
+            request.timeout(FORWARD_TIMEOUT).header(CONTENT_TYPE, "application/json").body(to_json(command));
+        if let Some(authorization) = caller.authorization() {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        let mut response = request.send().await.map_err(|error| failed(&http_client::Error::from(error)))?;
+        let bytes = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(|error| failed(&error))?;
+        let mut body: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        if let Some(result) = body.get_mut("result").filter(|_| response.status().is_success()) {
+            return Ok(Ok(result.take()));
+        }
+        // Only the registry's own five-digit codes are verdicts. The writer may also reject a caller that this registry
+        // has authorized, because it sees another address and another certificate.
+        let (code, message) = (body["error_code"].as_u64().unwrap_or(0), body["message"].as_str().unwrap_or_default());
+        match code {
+            40400..50000 => Ok(Err(HttpError::new(code as u32, message))),
+            _ => Err(failed(&format!("HTTP {} {message}", response.status()))),
+        }
+    }
+}
