@@ -10,13 +10,14 @@ const LEVELS: &[(u8, &[&str])] = &[
     (1, &["wire-codec", "batch", "config", "observe", "state-machine", "tasks", "allocator", "balancing"]),
     (2, &["wire", "security", "tls", "http-client", "streams-plan", "conditions", "activity-reports"]),
     (3, &["internal-records", "replication", "storage", "bucket-client", "net", "oauth", "aws", "kerberos"]),
-    (4, &["quorum", "metadata", "groups", "transactions", "shares", "tiering", "client", "http-server"]),
-    (5, &["formats", "access", "activity", "health", "redrive", "record-filter"]),
+    (4, &["quorum", "metadata", "groups", "transactions", "shares", "tiering", "client"]),
+    (5, &["formats", "http-server", "activity", "health", "redrive", "record-filter"]),
     (
         6,
         &[
             "iceberg",
             "replica-manager",
+            "metadata-files",
             "streams",
             "schema-registry",
             "rest-proxy",
@@ -32,7 +33,7 @@ const LEVELS: &[(u8, &[&str])] = &[
     (11, &["request-path"]),
     (12, &["broker"]),
     (13, &["simulation", "terminal"]),
-    (14, &["testkit", "log-commands", "server-commands"]),
+    (14, &["testkit", "server-commands"]),
     (15, &["client-commands"]),
     (16, &["kafka-tools"]),
     (17, &["cli"]),
@@ -153,6 +154,15 @@ fn code_that_decides_cannot_do_io() {
     assert!(reachable("storage").contains("runtime"));
 }
 
+/// They would wait for the longest chain of crates in the build.
+#[test]
+fn client_commands_depend_on_no_crate_of_the_server() {
+    let crates = crates();
+    let mut found = reachable("client-commands");
+    found.retain(|name| crates.get(name).is_some_and(|path| folder_of(path) == "server"));
+    assert_eq!(found, BTreeSet::new());
+}
+
 /// Cargo only warns of such an entry, and a crate of the request path would then be built without optimization.
 #[test]
 fn every_profile_entry_names_a_package() {
@@ -234,16 +244,13 @@ fn each_crate_has_one_test_binary_with_all_its_test_files() {
 type Layers = &'static [&'static [&'static str]];
 
 const REPLICA_MANAGER: Layers = &[
-    &["coordinator_key", "memory", "metrics", "mirror_state", "quotas"],
+    &["memory", "metrics", "mirror_state", "quotas"],
     &["cluster", "partition"],
     &["peers", "directories", "fetch_sessions"],
     &["fetchers"],
 ];
 
-const CONTROLLER_CLIENT: Layers = &[
-    &["checkpoint", "controller_link", "format_scram", "live_config"],
-    &["format", "isr", "producer_ids", "topic_client"],
-];
+const CONTROLLER_CLIENT: Layers = &[&["controller_link", "live_config"], &["isr", "producer_ids", "topic_client"]];
 const LOG_UPKEEP: Layers = &[&["log_manager", "pace"], &["moves", "scrub"], &["compaction"]];
 const CONTROLLER: Layers = &[&["kraft"], &["balancer", "detector", "fitness"]];
 const COORDINATORS: Layers = &[&["coordinator"], &["share_partitions"], &["survey"]];
@@ -312,13 +319,13 @@ const CLIENT_COMMANDS: Layers = &[
     &["conditions", "csv", "load", "ownership", "schemas", "usage"],
     &["groups", "quorum", "topics"],
     &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "features",
-      "logdirs", "manifests", "mirrors", "partitions", "profile", "quotas", "stdio", "tokens", "transactions", "users"],
+      "logdirs", "manifests", "mirrors", "partitions", "profile", "quotas", "produce_consume", "tokens", "transactions", "users"],
     &["clients", "sql"],
     &["demo", "top"],
 ];
 
 const SERVER_COMMANDS: Layers = &[
-    &["format", "http_login", "service", "silent_owner"],
+    &["format", "http_login", "log", "service", "silent_owner"],
     &["proxy", "registry", "tables"],
     &["worker"],
     &["serve"],

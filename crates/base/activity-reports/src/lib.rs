@@ -7,13 +7,13 @@
 pub mod backlog;
 pub mod balancer;
 pub mod changes;
-mod history;
 pub mod load;
 mod query;
+mod series;
 pub mod usage;
 
-pub use history::{Axis, DAY_MS, History, Key, Values};
 pub use query::{Client, ClientQuery, ClientRate, GraphQuery, GroupLag, Query, Report, Selection, Subject};
+pub use series::{Axis, DAY_MS, History, Key, Values};
 
 /// The console's client id. What it fetches is left out of a topic's rates, but counts as a use of the topic.
 pub const CONSOLE_CLIENT_ID: &str = "vltava-console";

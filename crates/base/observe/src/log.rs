@@ -255,6 +255,7 @@ mod tests {
             levels.targets().would_enable(target, &tracing::Level::DEBUG)
         };
         for (logger, target) in [
+            ("access", "http_server::access::login"),
             ("broker", "controller_client::isr"),
             ("metadata_link::isr", "controller_client::isr"),
             ("node", "server_commands::serve"),
@@ -268,6 +269,7 @@ mod tests {
         ] {
             assert!(applies(logger, target), "{logger} and {target}");
         }
+        assert!(!applies("vltava_http", "http_server::access::login"));
         assert!(!applies("iceberg", "iceberg_tables::writer"));
         assert!(!applies("controller", "controller_client::isr"));
     }

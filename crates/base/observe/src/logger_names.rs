@@ -17,9 +17,11 @@ const LOGGERS: &[(&str, &str)] = &[
     ("controller", "broker"),
     ("controller_client", "broker"),
     ("coordinators", "broker"),
+    ("http_server::access", "access"),
     ("http_server", "vltava_http"),
     ("iceberg_tables", "tables"),
     ("log_upkeep", "broker"),
+    ("metadata_files", "broker"),
     ("mirrors", "broker::mirrors"),
     ("remote_storage", "broker"),
     ("replica_manager", "broker"),
@@ -33,8 +35,12 @@ const LOGGERS: &[(&str, &str)] = &[
 ];
 
 /// Further names that set the level of a module. No line shows them, but a `--log` option may use them.
-const ALIASES: &[(&str, &str)] =
-    &[("controller_client", "metadata_link"), ("remote_storage", "object_storage"), ("replica_manager", "replicas")];
+const ALIASES: &[(&str, &str)] = &[
+    ("controller_client", "metadata_link"),
+    ("metadata_files", "metadata_link"),
+    ("remote_storage", "object_storage"),
+    ("replica_manager", "replicas"),
+];
 
 /// The logger of an event's target, if it has another name.
 fn logger_of(target: &str) -> Option<String> {
@@ -102,6 +108,7 @@ mod tests {
         assert_eq!(logger_of("remote_storage::wal::uploader").as_deref(), Some("broker::wal::uploader"));
         assert_eq!(logger_of("controller_client::isr").as_deref(), Some("broker::isr"));
         assert_eq!(logger_of("schema_registry::store").as_deref(), Some("registry::store"));
+        assert_eq!(logger_of("http_server::access::login").as_deref(), Some("access::login"));
         assert_eq!(logger_of("replication"), None);
     }
 }

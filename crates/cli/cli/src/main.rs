@@ -35,8 +35,8 @@ enum Command {
     Dev(dev::Dev),
     Format(server_commands::format::Format),
     Restore(server_commands::restore::Restore),
-    Produce(client_commands::stdio::produce::Produce),
-    Consume(client_commands::stdio::consume::Consume),
+    Produce(client_commands::produce_consume::produce::Produce),
+    Consume(client_commands::produce_consume::consume::Consume),
     #[cfg(feature = "sql")]
     Sql(Box<client_commands::sql::Sql>),
     Topics(client_commands::topics::Topics),
@@ -74,7 +74,7 @@ enum Command {
     #[cfg(feature = "tables")]
     Tables(server_commands::tables::Tables),
     Store(server_commands::store_check::Store),
-    Log(client_commands::log::Log),
+    Log(server_commands::log::Log),
     Bench(client_commands::bench::Bench),
     Completion(client_commands::completion::Completion),
     KafkaTools(tool_list::ToolList),

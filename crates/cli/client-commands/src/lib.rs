@@ -24,6 +24,7 @@ pub mod manifests;
 pub mod mirrors;
 pub mod ownership;
 pub mod partitions;
+pub mod produce_consume;
 pub mod profile;
 pub mod quorum;
 pub mod quotas;
@@ -31,12 +32,9 @@ pub mod quotas;
 pub mod schemas;
 #[cfg(feature = "sql")]
 pub mod sql;
-pub mod stdio;
 pub mod tokens;
 pub mod top;
 pub mod topics;
 pub mod transactions;
 mod usage;
 pub mod users;
-
-pub use log_commands as log;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Args, Parser};
-use client_commands::stdio::reading::{self, Ends, Outcome};
+use client_commands::produce_consume::reading::{self, Ends, Outcome};
 use runtime::Random;
 use terminal::connect::warn_while_unreachable;
 use terminal::exit::Failure;

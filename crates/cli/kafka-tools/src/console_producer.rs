@@ -4,10 +4,10 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use clap::{ArgAction, Parser};
-use client_commands::stdio::line_format::LineFormat;
-use client_commands::stdio::lines::{self, Source, Unread};
-use client_commands::stdio::produce::CODECS;
-use client_commands::stdio::sending::Sending;
+use client_commands::produce_consume::line_format::LineFormat;
+use client_commands::produce_consume::lines::{self, Source, Unread};
+use client_commands::produce_consume::produce::CODECS;
+use client_commands::produce_consume::sending::Sending;
 use config::text::Content;
 use terminal::exit::Failure;
 use terminal::pairs::{default, properties, set};

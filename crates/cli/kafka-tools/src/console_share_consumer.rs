@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Parser};
-use client_commands::stdio::sharing::{self, Acknowledgement};
+use client_commands::produce_consume::sharing::{self, Acknowledgement};
 use terminal::exit::Failure;
 use terminal::pairs::{self, Pairs, default, set};
 use terminal::{login_file, parse};

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use batch::{BatchView, Records};
 use bytes::Bytes;
 use clap::Parser;
-use client_commands::log::control_records::control;
-use client_commands::log::described::Decoder;
 use internal_records::describe::CoordinatorLog;
 use runtime::Disk;
+use server_commands::log::control_records::control;
+use server_commands::log::described::Decoder;
 use storage::inspect::{BatchFile, FileKind, Found, SmallFile, base_offset, read_small};
 use terminal::exit::Failure;
 

@@ -1,7 +1,7 @@
 //! How `kafka-console-consumer` prints a record: Kafka's formatters, by the names of their classes.
 
-use client_commands::log::described::document;
 use internal_records::describe::CoordinatorLog;
+use server_commands::log::described::document;
 use terminal::output::time::type_name;
 use vltava_client::ConsumerRecord;
 

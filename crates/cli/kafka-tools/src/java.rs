@@ -3,7 +3,7 @@
 //! An entry's bucket follows from its hash code, with the upper half mixed into the lower. The table doubles when it is
 //! three quarters full. Entries within a bucket keep their insertion order.
 
-pub(crate) use client_commands::log::described::double;
+pub(crate) use server_commands::log::described::double;
 use types::{SharedSort, TopicPartition};
 
 /// The number of buckets in a map with the default capacity.

@@ -38,7 +38,7 @@ pub(crate) struct ProducerPerfTest {
     #[arg(long)]
     payload_monotonic: bool,
     /// The delimiter between payloads in the file.
-    #[arg(long, value_name = "TEXT", default_value = "\\n", value_parser = client_commands::stdio::template::unescaped)]
+    #[arg(long, value_name = "TEXT", default_value = "\\n", value_parser = client_commands::produce_consume::template::unescaped)]
     payload_delimiter: String,
     /// Maximum records per second; -1 disables throttling.
     #[arg(long, value_name = "RECORDS", allow_hyphen_values = true)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{Parser, ValueEnum};
-use client_commands::stdio::reading::write;
+use client_commands::produce_consume::reading::write;
 use runtime::Clock;
 use serde_json::{Value, json};
 use terminal::exit::Failure;

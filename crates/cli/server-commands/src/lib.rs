@@ -1,10 +1,12 @@
-//! Assembles a process from files, environment variables and flags: a node with its services, a development cluster,
-//! a Connect worker or a Schema Registry.
+//! The commands that start a server process or work on its files: `serve`, `format`, `restore`, `log`, `dev`, and the
+//! commands of Connect, the Schema Registry, the REST proxy and the Iceberg tables. They assemble a process from files,
+//! environment variables and flags.
 
 pub mod dev;
 pub mod format;
 #[cfg(any(feature = "connect", feature = "tables"))]
 mod http_login;
+pub mod log;
 #[cfg(feature = "proxy")]
 pub mod proxy;
 #[cfg(feature = "registry")]

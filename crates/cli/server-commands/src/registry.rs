@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use access::{HttpSettings, Service};
 use clap::{Args, Subcommand};
+use http_server::access::{HttpSettings, Service};
 use schema_registry::RegistryConfig;
 use terminal::exit::Failure;
 

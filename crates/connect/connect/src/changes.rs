@@ -2,10 +2,10 @@
 //!
 //! The leader reports a change when it writes it. The worker that denies a request reports that.
 
-use access::Origin;
 use activity::history::{Change, kind};
 use config::secrets::{MASK, Masker};
 use connect_api::Properties;
+use http_server::access::Origin;
 use serde_json::Value;
 
 use crate::catalog::{CLASS_KEY, Catalog};

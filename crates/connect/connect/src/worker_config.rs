@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use access::{HttpSettings, Service};
 use connect_api::{Config, ConfigError, Key, KeyType, Properties};
+use http_server::access::{HttpSettings, Service};
 use observe::{Loggers, Registry};
 use vltava_client::{AdminConfig, ClientConfig, NewTopic};
 
@@ -351,7 +351,7 @@ fn unknown_keys(given: &Properties) -> Vec<String> {
     let known = || defined.iter().map(|key| key.name.as_str()).chain(OTHER_KEYS.iter().copied());
     let is_known = |key: &str| {
         vltava_client::config::is_known_key(key)
-            || access::is_http_key(key)
+            || http_server::access::is_http_key(key)
             || known().any(|known| key == known || (known.ends_with('.') && key.starts_with(known)))
     };
     let warning = |key: &String| match config::nearest_of(known(), key) {

@@ -2,6 +2,7 @@
 
 mod backoff;
 pub mod canary;
+pub mod coordinator_key;
 mod error_code;
 mod shared_map;
 mod sort;

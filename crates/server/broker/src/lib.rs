@@ -17,11 +17,11 @@ mod metric_names;
 mod publish;
 mod survey;
 
-pub use controller_client::format::{
+pub use lifecycle::{DirectoryPreview, Preview, Server, ServerOptions, StartError, preview, preview_beside};
+pub use metadata_files::format::{
     DirectoryUse, Format, FormatError, Formatted, controller_host, names_other_controllers,
 };
-pub use controller_client::format_scram::scram_user;
-pub use lifecycle::{DirectoryPreview, Preview, Server, ServerOptions, StartError, preview, preview_beside};
+pub use metadata_files::format_scram::scram_user;
 pub use remote_storage::wal::{Claim, ClaimError, Claimed, Orphan, dismiss_loss, orphans, owning_cluster};
 pub use remote_storage::wal::{LostOffsets, SilentOwner, reported_losses, silent_owner};
 pub use remote_storage::wal::{Restore, RestoreError, Restored, RestoredPartition};

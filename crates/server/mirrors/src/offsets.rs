@@ -9,8 +9,8 @@ use groups::{
 };
 use metadata::ClusterImage;
 use metadata::image::mirror::key::COMMON_ENDS;
-use replica_manager::coordinator_key::partition_of;
 use tasks::BoxFuture;
+use types::coordinator_key::partition_of;
 use types::{CONSUMER_OFFSETS, ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset, Str};
 use wire::mirror_task::{Commit, Group, Range};
 use wire::{MirrorReport, MirrorTask, mirror_update};

@@ -5,7 +5,6 @@
 #![allow(missing_docs, reason = "the items are public only for the broker's other crates")]
 
 pub mod cluster;
-pub mod coordinator_key;
 pub mod directories;
 pub mod fetch_sessions;
 pub mod fetchers;

@@ -9,10 +9,12 @@
 //! | Which keys are there? | `config.rs`; TLS in `encryption.rs` |
 //! | When is a connection accepted or closed? | `server.rs`, `connection.rs` |
 //! | Which requests of browsers are rejected? | `browser.rs` |
+//! | How does a service get its listeners, and its callers from the cluster? | `access/` |
 //! | Who is the caller, and what may it do? | `caller.rs` |
 //! | How are queries and bodies read? | `extract.rs`; gzip in `compression.rs` |
 //! | Has a response reached its client? | `delivery.rs` |
 
+pub mod access;
 mod browser;
 mod caller;
 mod compression;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use ::config::Scope;
 use ::config::service::tables::KEYS;
-use access::{HttpSettings, Service, is_http_key};
 use bucket_client::StoreConfig;
 use formats::client::ClientOptions;
+use http_server::access::{HttpSettings, Service, is_http_key};
 use http_server::{ConfigError, Properties};
 use iceberg::Expiry;
 use iceberg::catalog::RestOptions;

@@ -5,9 +5,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use ::config::service::proxy::KEYS;
-use access::{HttpSettings, Service, is_http_key};
 use aws_lc_rs::hmac;
 use formats::client::ClientOptions;
+use http_server::access::{HttpSettings, Service, is_http_key};
 use http_server::{ConfigError, Credentials, Listener, Properties};
 use vltava_client::{AdminConfig, ClientConfig, ConsumerConfig, KeyWarning, ProducerConfig, ShareConsumerConfig};
 

@@ -2,8 +2,8 @@
 //!
 //! A version appears with its id and without its text, which a permanent deletion must remove for good.
 
-use access::Origin;
 use activity::history::{Change, kind};
+use http_server::access::Origin;
 use serde_json::{Map, Value, json};
 
 use crate::decide::Command;

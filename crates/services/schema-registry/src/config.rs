@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ::config::service::registry::KEYS;
-use access::{HttpSettings, Service, is_http_key};
+use http_server::access::{HttpSettings, Service, is_http_key};
 use http_server::{ConfigError, Listener, Properties};
 use vltava_client::{AdminConfig, ClientConfig, KeyWarning};
 

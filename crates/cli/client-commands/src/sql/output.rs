@@ -5,7 +5,7 @@ use terminal::output::{Table, counted};
 use topic_sql::{Event, Run, Step, Value};
 
 use super::explain;
-use crate::stdio::reading::write;
+use crate::produce_consume::reading::write;
 
 /// A table's columns fit their cells, so a long result is printed as several tables.
 const TABLE_ROWS: usize = 1_000;

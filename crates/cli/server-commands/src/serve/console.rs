@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use ::console::{Console, ConsoleConfig};
-use access::HttpSettings;
 use config::{SecurityProtocol, Settings};
 use http_server::Listener;
+use http_server::access::HttpSettings;
 use terminal::exit::Failure;
 use terminal::pairs::{self, set};
 

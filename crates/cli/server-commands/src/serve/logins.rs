@@ -1,8 +1,8 @@
 //! The logins and requests of a node that `vltava serve --check` tries.
 
-use access::{Service, log_in};
 use broker::Preview;
 use config::Settings;
+use http_server::access::{Service, log_in};
 use vltava_client::raw::RawDialer;
 use vltava_client::{ConnectFailure, SecurityProtocol};
 

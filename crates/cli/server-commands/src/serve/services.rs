@@ -8,11 +8,11 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use access::{HttpSettings, Service};
 use broker::Server;
 use conditions::table::services::SERVICE_STOPPED;
 use conditions::{Conditions, Raiser};
 use config::{SecurityProtocol, Settings};
+use http_server::access::{HttpSettings, Service};
 use terminal::exit::Failure;
 use terminal::pairs::Pairs;
 use tokio::sync::oneshot;

@@ -5,8 +5,8 @@ use std::fmt::Display;
 use std::pin::Pin;
 use std::time::Duration;
 
-use access::HttpSettings;
 use bucket_client::{ErrorKind, Store, StoreConfig};
+use http_server::access::HttpSettings;
 use serde_json::{Value, json};
 use terminal::output::Report;
 use vltava_client::{ConnectError, ConnectFailure};

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use access::{HttpSettings, Service};
 use conditions::table::services::SERVICE_OPEN;
 use conditions::{Conditions, Owner, Raiser};
 use config::Settings;
+use http_server::access::{HttpSettings, Service};
 use runtime::{Clock, Random};
 use vltava_client::{Admin, AdminConfig, AdminError, ConfigResource, DescribeConfigs, ErrorCode};
 

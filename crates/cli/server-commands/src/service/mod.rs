@@ -15,9 +15,9 @@ use std::process::ExitCode;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use access::{HttpSettings, Service};
 use bucket_client::StoreConfig;
 use config::Settings;
+use http_server::access::{HttpSettings, Service};
 use observe::Loggers;
 use terminal::exit::Failure;
 use terminal::output::Report;

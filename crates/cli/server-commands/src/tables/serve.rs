@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use access::{HttpSettings, Service};
 use bucket_client::StoreConfig;
 use clap::Args;
+use http_server::access::{HttpSettings, Service};
 use iceberg_tables::{Tables, TablesConfig};
 use terminal::exit::Failure;
 

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use access::Origin;
 use activity::history::Change;
 use connect_api::{ConfigError, ConnectorType, Properties};
+use http_server::access::Origin;
 use serde_json::Value;
 use tokio::sync::{OwnedMutexGuard, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};

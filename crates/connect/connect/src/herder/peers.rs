@@ -3,12 +3,12 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use access::HttpSettings;
 use aws_lc_rs::hmac;
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use http_server::access::HttpSettings;
 use serde_json::Value;
 
 use super::{Existing, Herder, NewConnector};

@@ -11,12 +11,12 @@ mod status;
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::Origin;
 use activity::reporter::Reporter;
 use axum::Router;
 use axum::extract::{FromRequest, FromRequestParts, Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use http_server::access::Origin;
 use http_server::{Body, Caller, HttpError, Query, json_response};
 use serde_json::{Value, json};
 use tokio::sync::watch;

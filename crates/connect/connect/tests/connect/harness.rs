@@ -61,8 +61,8 @@ pub struct Api {
 impl Api {
     pub async fn start(config: WorkerConfig) -> Api {
         let worker = Worker::start(config, Plugins::new(vec![Arc::new(Counter)])).await.unwrap();
-        let settings = access::HttpSettings::from_properties(
-            access::Service::Connect,
+        let settings = http_server::access::HttpSettings::from_properties(
+            http_server::access::Service::Connect,
             &[].into(),
             "localhost:0",
             &ClientConfig::default(),

@@ -62,8 +62,12 @@ async fn connector_is_stopped_only_when_its_task_has_ended() {
     let plugins = Plugins::new(vec![Arc::new(Slow { has_stopped: has_stopped.clone() })]);
     let config = config(Mode::Distributed, broker.address(), &[("task.shutdown.graceful.timeout.ms", "60000")]);
     let worker = Worker::start(config, plugins).await.unwrap();
-    let settings =
-        access::HttpSettings::from_properties(access::Service::Connect, &[].into(), "localhost:0", &Default::default());
+    let settings = http_server::access::HttpSettings::from_properties(
+        http_server::access::Service::Connect,
+        &[].into(),
+        "localhost:0",
+        &Default::default(),
+    );
     let api = Api { worker, user: None, client: settings.unwrap().peer_client_within(testkit::DEADLINE).unwrap() };
     api.until("/health", |health| health["status"] == "healthy").await;
     api.expect(201, "PUT /connectors/c/config", json!({"connector.class": "Slow"})).await;

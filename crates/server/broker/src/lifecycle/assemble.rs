@@ -16,7 +16,6 @@ use controller::detector::FailureDetector;
 use controller::fitness::Fitness;
 use controller::kraft::{Driver, DriverParts, Kraft, Liveness};
 use controller_client::controller_link::ControllerLink;
-use controller_client::format::controller_endpoints;
 use controller_client::isr::IsrManager;
 use controller_client::live_config::LiveConfig;
 use controller_client::producer_ids::ProducerIds;
@@ -32,6 +31,7 @@ use log_upkeep::moves::Moves;
 use log_upkeep::scrub::Scrubber;
 use metadata::ClusterImage;
 use metadata::controller::ControllerOptions;
+use metadata_files::format::controller_endpoints;
 use mirrors::{MirrorParts, Mirrors};
 use observe::Registry;
 use quorum::{QuorumOptions, ReplicaKey, VoterSet};
@@ -153,7 +153,7 @@ pub fn assemble(
         bootstrap,
         snapshot_bytes: node.settings.get_long(key!("metadata.log.max.record.bytes.between.snapshots")) as u64,
         keep_bytes: u64::try_from(node.settings.get_long(key!("metadata.max.retention.bytes"))).unwrap_or(u64::MAX),
-        names_other_controllers: controller_client::format::names_other_controllers(&node.settings),
+        names_other_controllers: metadata_files::format::names_other_controllers(&node.settings),
         failed: Box::new(move |reason| failed.set(Some(reason))),
         disk: options.disk,
         directory: opened.metadata_directory,

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use config::Settings;
-use controller_client::format::{Format, directories};
+use metadata_files::format::{Format, directories};
 use quorum::{CheckpointName, Stage};
 use runtime::Disk;
 use storage::{DirectoryError, LogDirectory};

@@ -9,12 +9,12 @@ use broker_state::node::Node;
 use conditions::Raiser;
 use conditions::table::nodes::{BROKER_UNREGISTERED, CONTROLLER_FAILING};
 use controller::kraft::ActiveController;
-use controller_client::format::controller_endpoints;
 use metadata::controller::{
     BrokerHeartbeat, Completeness, HeartbeatReply, LogReport, RegisterBroker, RegisterController, balancer_feature,
 };
 use metadata::image::Endpoint;
 use metadata::{Answer, ClusterImage, Command, Refusal};
+use metadata_files::format::controller_endpoints;
 use replica_manager::directories::is_electable;
 use types::{Backoff, ErrorCode, Uuid};
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use broker_state::authentication::ListenerSecurity;
 use controller::kraft;
-use controller_client::format::directories;
 use controller_client::live_config::LiveConfig;
+use metadata_files::format::directories;
 use replica_manager::peers::{Role, client_config};
 use runtime::Space;
 use storage::{DirectoryError, LogDirectory};

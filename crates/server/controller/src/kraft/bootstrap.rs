@@ -6,11 +6,11 @@
 
 use std::path::Path;
 
-use controller_client::checkpoint::{BOOTSTRAP, Checkpoint};
 use internal_records::MetadataRecord;
 use metadata::MetadataVersion;
 use metadata::controller::Bootstrap;
 use metadata::features::METADATA_VERSION;
+use metadata_files::checkpoint::{BOOTSTRAP, Checkpoint};
 use quorum::{ControlRecord, SnapshotId};
 use runtime::Disk;
 use types::CLUSTER_METADATA;

@@ -6,8 +6,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use controller_client::checkpoint::Checkpoint;
 use internal_records::{MetadataRecord, TopicRecord};
+use metadata_files::checkpoint::Checkpoint;
 use quorum::{QuorumState, ReplicaKey, SnapshotId};
 use runtime::{Clock, Random, SimulatedDisk};
 use storage::{Log, LogDirectory, LogOptions};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use batch::{BatchBuilder, Batches, Records};
 use bytes::Bytes;
-use controller_client::checkpoint::{Checkpoint, Visitor, control_batch, decode_record};
 use internal_records::MetadataRecord;
+use metadata_files::checkpoint::{Checkpoint, Visitor, control_batch, decode_record};
 use quorum::{
     CheckpointName, ControlRecord, EpochStart, QUORUM_STATE_FILE, QuorumState, RecoveredLog, SnapshotId, SnapshotInfo,
     Stage,

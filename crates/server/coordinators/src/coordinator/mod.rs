@@ -32,8 +32,8 @@ pub use hosted::Terms;
 pub use markers::{Marker, MarkerWriter, Written};
 pub use options::{group_options, share_coordinator_options, transaction_options};
 pub use persister::Persister;
-pub use replica_manager::coordinator_key::partition_of;
 pub use topics::ClusterTopics;
+pub use types::coordinator_key::partition_of;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conditions::table::store::BACKUP_BEHIND;
-use controller_client::checkpoint::Checkpoint;
 use metadata::ClusterImage;
+use metadata_files::checkpoint::Checkpoint;
 use replica_manager::partition::{Diskless, Partition};
 use tiering::wal::{Mark, Marks, encode_marks};
 use tokio::sync::{Mutex, Notify};

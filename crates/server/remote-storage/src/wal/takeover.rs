@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use bucket_client::{ErrorKind, Store, StoreError};
-use controller_client::checkpoint::Checkpoint;
 use metadata::ClusterImage;
 use metadata::image::Endpoint;
+use metadata_files::checkpoint::Checkpoint;
 use tiering::wal::ObjectId;
 use tiering::{Lineage, Owner};
 use tokio::time::Instant;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::Mutex;
-use state_machine::SharedMap;
+use types::SharedMap;
 use types::{Str, Uuid};
 
 use super::{Activity, Partition, StoreContext};

@@ -7,8 +7,8 @@ mod producer_state;
 use std::path::Path;
 use std::time::Duration;
 
-use controller_client::format::Format;
 use metadata::MetadataVersion;
+use metadata_files::format::Format;
 use runtime::{Fault, Random};
 use types::{ErrorCode, NodeId};
 use wire::{FetchRequest, fetch_request, fetch_response};

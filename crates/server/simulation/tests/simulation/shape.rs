@@ -1,7 +1,7 @@
 //! `Shape`: the nodes of a run, their roles and their settings.
 
 use config::Settings;
-use controller_client::format::Format;
+use metadata_files::format::Format;
 use runtime::Random;
 use types::{NodeId, Uuid};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_state::node::Node;
-use controller_client::format::Format;
+use metadata_files::format::Format;
 use parking_lot::Mutex;
 use runtime::{Clock, Random};
 use simulation::BEGINNING_MS;

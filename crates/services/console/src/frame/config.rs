@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ::config::service::console::KEYS;
-use access::{HttpSettings, Service};
+use http_server::access::{HttpSettings, Service};
 use http_server::{ConfigError, Properties};
 use security::sasl::Mechanism;
 use vltava_client::{AdminConfig, ClientConfig, SecurityProtocol};

@@ -53,7 +53,7 @@ pub(super) async fn principal(client: &ClientConfig) -> Result<Option<String>, E
 
 pub(super) async fn is_accepted(client: &ClientConfig) -> Result<bool, Error> {
     let dialer = RawDialer::for_brokers(client.clone(), "vltava-console");
-    match access::log_in(&dialer, &client.bootstrap_servers).await {
+    match http_server::access::log_in(&dialer, &client.bootstrap_servers).await {
         Ok(_) => return Ok(true),
         Err(error) if matches!(error.reason, ConnectFailure::Authentication(_)) => return Ok(false),
         Err(error) => tracing::warn!(%error, "the console cannot verify a login"),

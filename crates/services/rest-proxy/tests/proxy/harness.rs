@@ -1,9 +1,9 @@
 //! Starts proxies and calls them.
 
-use access::{HttpSettings, Service};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http_server::Properties;
+use http_server::access::{HttpSettings, Service};
 use rest_proxy::{Proxy, ProxyConfig};
 use serde_json::{Value, json};
 use testkit::{TestBroker, eventually_eq, wait_until};

@@ -8,11 +8,11 @@ mod subjects;
 
 use std::sync::Arc;
 
-use access::Origin;
 use axum::Router;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use http_server::access::Origin;
 use http_server::{Body, Caller, Operation, Query, Resource};
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use access::Origin;
+use http_server::access::Origin;
 use http_server::{Caller, HttpError};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE};
 use serde_json::Value;

@@ -10,8 +10,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::Origin;
 use activity::history;
+use http_server::access::Origin;
 use http_server::{Caller, HttpError};
 use serde_json::Value;
 use types::Backoff;

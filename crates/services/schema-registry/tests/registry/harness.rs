@@ -1,7 +1,7 @@
 //! Starts registries and calls them.
 
-use access::{HttpSettings, Service};
 use http_server::Properties;
+use http_server::access::{HttpSettings, Service};
 use schema_registry::{Registry, RegistryConfig};
 use serde_json::{Value, json};
 use testkit::TestBroker;

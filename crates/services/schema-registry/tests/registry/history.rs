@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use access::Origin;
 use activity::history::{self, Change, ChangeQuery, kind};
+use http_server::access::Origin;
 use http_server::{Caller, Grant};
 use reqwest::header::{HeaderMap, HeaderValue};
 use runtime::Random;

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use batch::{BatchBuilder, Batches, Records};
 use bytes::Bytes;
 use config::Settings;
-use controller_client::checkpoint::Checkpoint;
-use controller_client::format::Format;
 use internal_records::MetadataRecord;
 use metadata::image::feature_record;
+use metadata_files::checkpoint::Checkpoint;
+use metadata_files::format::Format;
 use quorum::SnapshotId;
 use runtime::{Clock, Disk, Random};
 

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use controller_client::checkpoint::Checkpoint;
+use metadata_files::checkpoint::Checkpoint;
 use quorum::{ControlRecord, EpochEnd, Input, LogIdentity, QuorumState, SnapshotInfo};
 use types::{LeaderEpoch, Offset};
 

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bucket_client::{ErrorKind, Store, StoreError};
-use controller_client::checkpoint::Checkpoint;
 use groups::GroupRecord;
 use metadata::ClusterImage;
+use metadata_files::checkpoint::Checkpoint;
 use replica_manager::fetchers::Downloads;
 use tiering::PartitionId;
 use tiering::wal::Key;

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bucket_client::{ErrorKind, Store};
-use controller_client::checkpoint::Checkpoint;
-use controller_client::format::Format;
 use internal_records::{MetadataRecord, PartitionRecord, ProducerIdsRecord};
 use metadata::controller::{BALANCER_DRAIN, RESTORED_EPOCH_STEP};
 use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
+use metadata_files::checkpoint::Checkpoint;
+use metadata_files::format::Format;
 use tiering::wal::Receipt;
 use types::{NO_NODE, NodeId, TimestampMs, Uuid};
 

@@ -15,9 +15,9 @@ pub use report::{RestoreError, Restored, RestoredPartition};
 
 use bucket_client::Store;
 use config::Settings;
-use controller_client::checkpoint::Checkpoint;
-use controller_client::format::{Format, FormatError, directories};
 use metadata::image::StoreClaim;
+use metadata_files::checkpoint::Checkpoint;
+use metadata_files::format::{Format, FormatError, directories};
 use runtime::{Clock, Disk};
 use storage::DirectoryError;
 use tiering::Owner;

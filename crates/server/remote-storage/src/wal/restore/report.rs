@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bucket_client::StoreError;
-use controller_client::format::FormatError;
+use metadata_files::format::FormatError;
 use types::{NodeId, Offset, TimestampMs};
 
 /// What the bucket holds.

@@ -21,7 +21,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 
-use controller_client::format::Format;
+use metadata_files::format::Format;
 use parking_lot::Mutex;
 use runtime::Random;
 use types::NodeId;

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 
 use bucket_client::Faults;
 use bytes::Bytes;
-use controller_client::format::Format;
+use metadata_files::format::Format;
 use remote_storage::wal::{Claim, Restore, RestoreError, Restored};
 use replica_manager::partition::{Diskless, Partition};
 use tiering::rebuild::{Plan, Span, plan};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use batch::BatchBuilder;
 use bucket_client::Faults;
-use controller_client::format::Format;
+use metadata_files::format::Format;
 use remote_storage::wal::Restore;
 use types::{ErrorCode, NodeId};
 use wire::{EndTxnRequest, InitProducerIdRequest, InitProducerIdResponse, OffsetCommitRequest, offset_commit_request};

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use batch::{BatchBuilder, Batches};
 use config::Settings;
-use controller_client::format::Format;
+use metadata_files::format::Format;
 use replica_manager::partition::Partition;
 use replica_manager::peers::{Address, Dialed, PeerError, Role, Transport};
 use runtime::Random;

@@ -1,0 +1,311 @@
+//! The fields of `--fields` as JSON or CSV, and the warnings of what such a line does not show as it is.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use record_filter::{Cell, Column, Fields, content, csv};
+use terminal::exit::Failure;
+use vltava_client::ConsumerRecord;
+
+use super::unseen::Unseen;
+use crate::produce_consume::cells::{Field, Table, Type, quoted};
+use crate::produce_consume::json;
+
+/// More members than this are data, such as the keys of a map, and no columns.
+const MAX_MEMBERS: usize = 2_000;
+/// Each kind of warning is printed for at most this many columns.
+const MAX_WARNED_COLUMNS: usize = 5;
+
+pub(super) struct Chosen {
+    typed: Vec<Column>,
+    /// For each typed column that is a spread, the names of its members.
+    members: Vec<Vec<String>>,
+    /// The typed columns with each spread replaced by its members.
+    columns: Vec<Column>,
+    unseen: Unseen,
+    /// The fields in the schemas of the values, by the sources of their columns.
+    declared: BTreeMap<String, Field>,
+    has_header: bool,
+    /// Programs rely on the quotes around the JSON numbers of plain fields. With `*`, `as` or `integer`, only text has
+    /// quotes, so that `produce` can tell the two apart.
+    quotes_numbers: bool,
+    /// A file may be opened by a spreadsheet. It gets a byte-order mark, and apostrophes before formulas.
+    is_file: bool,
+    /// The kinds of warning that were printed, each with its column.
+    warned: BTreeSet<(&'static str, String)>,
+}
+
+impl Chosen {
+    pub(super) fn parse(text: &str) -> Result<Chosen, Failure> {
+        let typed = Column::list(text).map_err(|error| Failure::usage(error).about("--fields"))?;
+        if typed.is_empty() {
+            return Err(Failure::usage("--fields: expected fields such as key,value.total,header.source"));
+        }
+        let mut chosen = Chosen {
+            members: vec![Vec::new(); typed.len()],
+            columns: Vec::new(),
+            unseen: Unseen::new(
+                typed.iter().filter(|column| !column.is_spread() && column.source() != "timestamp").cloned().collect(),
+            ),
+            quotes_numbers: typed
+                .iter()
+                .all(|it| !it.is_spread() && it.name() == it.source() && !it.source().starts_with("integer(")),
+            typed,
+            declared: BTreeMap::new(),
+            has_header: false,
+            is_file: terminal::output_is_file(),
+            warned: BTreeSet::new(),
+        };
+        chosen.expand();
+        Ok(chosen)
+    }
+
+    pub(super) fn reads(&self, part: usize) -> bool {
+        self.typed.iter().any(|column| column.reads(part))
+    }
+
+    pub(super) fn has_spread(&self) -> bool {
+        self.typed.iter().any(Column::is_spread)
+    }
+
+    /// Gives `value.*` the fields of a schema in their order, also those that a Protobuf record leaves out.
+    pub(super) fn declare(&mut self, table: &Table) {
+        let Some(index) = self.typed.iter().position(|column| column.source() == "value.*") else { return };
+        for field in table.fields().iter().filter(|field| !field.name.starts_with('@')) {
+            let known = &mut self.members[index];
+            if !self.has_header && known.len() < MAX_MEMBERS && !known.contains(&field.name) {
+                known.push(field.name.clone());
+            }
+            self.declared.insert(format!("value.{}", field.name), field.clone());
+        }
+        self.expand();
+    }
+
+    /// Adds a column for each member that is new.
+    pub(super) fn learn(&mut self, record: &ConsumerRecord, fields: &Fields<'_>) -> Result<(), Failure> {
+        let mut has_grown = false;
+        for (column, known) in self.typed.iter().zip(&mut self.members).filter(|(column, _)| column.is_spread()) {
+            let names = fields.member_names(column).unwrap_or_default();
+            if names == *known {
+                continue;
+            }
+            for name in names {
+                if known.contains(&name) {
+                    continue;
+                }
+                if self.has_header || known.len() >= MAX_MEMBERS {
+                    let member = column.member(&name, true);
+                    return Err(Failure::new(terminal::visible(&format!(
+                        "offset {} of {} has {}, for which the CSV has no column left; list the fields instead of {}, or \
+                         omit --csv",
+                        record.offset,
+                        record.partition,
+                        member.name(),
+                        column.name()
+                    ))));
+                }
+                known.push(name);
+                has_grown = true;
+            }
+        }
+        if has_grown {
+            self.expand();
+        }
+        Ok(())
+    }
+
+    fn expand(&mut self) {
+        let mut taken: BTreeSet<&str> = self.typed.iter().map(Column::name).collect();
+        self.columns.clear();
+        for (column, members) in self.typed.iter().zip(&self.members) {
+            match column.is_spread() {
+                true => self.columns.extend(members.iter().map(|name| column.member(name, !taken.insert(name)))),
+                false => self.columns.push(column.clone()),
+            }
+        }
+    }
+
+    /// The first line of a CSV file, once.
+    pub(super) fn header(&mut self) -> String {
+        if std::mem::replace(&mut self.has_header, true) {
+            return String::new();
+        }
+        // A spreadsheet needs the mark, and a program behind a pipe would take it as part of the first name.
+        let mark = if self.is_file { csv::BYTE_ORDER_MARK } else { "" };
+        let quote =
+            |column: &Column| if self.is_file { csv::guarded(column.name()).0 } else { csv::quoted(column.name()) };
+        format!("{mark}{}\n", self.columns.iter().map(quote).collect::<Vec<_>>().join(","))
+    }
+
+    pub(super) fn json(&mut self, record: &ConsumerRecord, fields: &Fields<'_>) -> String {
+        let names =
+            |column: &Column| column.is_spread().then(|| fields.member_names(column)).flatten().unwrap_or_default();
+        let members: Vec<Vec<String>> = self.typed.iter().map(names).collect();
+        if members != self.members {
+            self.members = members;
+            self.expand();
+        }
+        self.observe(record, fields);
+        fields.json(&self.columns) + "\n"
+    }
+
+    /// A row, after the header if that is still missing. Null is empty.
+    pub(super) fn row(&mut self, record: &ConsumerRecord, fields: &Fields<'_>) -> Result<String, Failure> {
+        self.learn(record, fields)?;
+        self.observe(record, fields);
+        let row = self.header();
+        let columns = std::mem::take(&mut self.columns);
+        let cells: Vec<String> =
+            columns.iter().map(|column| self.cell(record, column, self.unambiguous(column, fields))).collect();
+        self.columns = columns;
+        if cells != [""] {
+            return Ok(row + &cells.join(",") + "\n");
+        }
+        // `""` would be loaded as empty text. PostgreSQL also writes an empty line.
+        if self.declared.get(self.columns[0].source()).is_some_and(|it| it.text_type().is_some() && it.is_optional()) {
+            self.warn("nulls", &self.columns[0].clone(), record, &|| {
+                "has null, which is an empty line that many programs skip; add a field such as offset".to_owned()
+            });
+            return Ok(row + "\n");
+        }
+        // Readers skip an empty line.
+        self.warn("nulls", &self.columns[0].clone(), record, &|| {
+            "has null, which a single column shows as empty text; add a field such as offset".to_owned()
+        });
+        Ok(row + "\"\"\n")
+    }
+
+    /// The cell of a column, in a form that `produce` does not take for another value of its field.
+    fn unambiguous<'f>(&self, column: &Column, fields: &'f Fields<'_>) -> Cell<'f> {
+        let cell = fields.typed_cell(column);
+        let Some(field) = self.declared.get(column.source()) else { return cell };
+        let is_union =
+            field.types.iter().any(|it| matches!(it, Type::Branch(all) if all.iter().any(|it| it == "string")));
+        let is_string = || {
+            let object = fields.json(std::slice::from_ref(column));
+            record_filter::members(object.as_bytes())
+                .is_some_and(|all| all.iter().all(|(_, json)| json.starts_with(b"\"")))
+        };
+        let has_members = || self.typed.iter().any(|it| it.source() == "value.*" && fields.member_names(it).is_some());
+        match (cell, &field.default) {
+            // An empty cell would be null, and readers get the default for a record that is older than the field.
+            (Cell::Missing, Some(default)) if field.is_optional() && has_members() => {
+                match serde_json::from_str::<String>(default) {
+                    Ok(text) => Cell::Text(text.into()),
+                    Err(_) if default.starts_with(['{', '[']) => Cell::Text(default.clone().into()),
+                    Err(_) => Cell::Literal(default.clone().into()),
+                }
+            }
+            (Cell::Text(text), _) if is_union && text.trim_start().starts_with(['{', '[']) && is_string() => {
+                Cell::Text(format!(r#"{{"string":{}}}"#, quoted(&text)).into())
+            }
+            (cell, _) => cell,
+        }
+    }
+
+    /// The digits of a time's fraction. pandas needs one width for a column.
+    fn time_digits(&self, column: &Column) -> Option<usize> {
+        let [Type::Time(kind)] = &self.declared.get(column.source())?.types[..] else { return None };
+        kind.digits()
+    }
+
+    fn cell(&mut self, record: &ConsumerRecord, column: &Column, cell: Cell<'_>) -> String {
+        let is_whole = ["key", "value"].contains(&column.source());
+        let (written, text, is_changed) = match cell {
+            Cell::Missing | Cell::Null => return String::new(),
+            Cell::Binary(bytes) => return csv::quoted(&content::as_base64(bytes).to_string()),
+            Cell::Text(text) if let Some(time) = self.time_digits(column).and_then(|it| padded(&text, it)) => {
+                return csv::quoted(&time);
+            }
+            // `produce` would decode it.
+            Cell::Text(text) if is_whole && json::base64_bytes(&text).is_some() => {
+                return csv::quoted(&content::as_base64(text.as_bytes()).to_string());
+            }
+            Cell::Literal(text) if self.quotes_numbers && (column.reads(0) || column.reads(1)) => {
+                (csv::quoted(&text), text.clone(), csv::loses_digits(&text))
+            }
+            Cell::Literal(text) => (text.to_string(), text.clone(), csv::loses_digits(&text)),
+            Cell::Text(text) => match csv::guarded(&text) {
+                (cell, true) if self.is_file => {
+                    self.warn("formulas", column, record, &|| {
+                        "has text that a spreadsheet would run as a formula, so it gets an apostrophe at its start, or after a \
+                         semicolon, tab or line break. `produce --csv` removes these from the unchanged file, and a \
+                         pipe gets the exact text"
+                            .to_owned()
+                    });
+                    return cell;
+                }
+                (_, true) => {
+                    self.warn("formulas", column, record, &|| {
+                        "has text that a spreadsheet would run as a formula. Only in a file does it get an apostrophe \
+                         in front"
+                            .to_owned()
+                    });
+                    return csv::quoted(&text);
+                }
+                (cell, false) => (cell, text.clone(), csv::is_changed_by_spreadsheets(&text)),
+            },
+        };
+        if is_changed && !terminal::is_displayed() {
+            self.warn("values that a spreadsheet changes", column, record, &|| {
+                let text = config::text::excerpt(&*text);
+                format!("has values such as '{text}', which a spreadsheet changes unless it imports the column as text")
+            });
+        }
+        written
+    }
+
+    /// Notes which fields a record has, and warns of what its line leaves out or hides.
+    fn observe(&mut self, record: &ConsumerRecord, fields: &Fields<'_>) {
+        self.unseen.observe(fields);
+
+        let typed = std::mem::take(&mut self.typed);
+        for column in &typed {
+            let source = column.source().trim_end_matches(".*");
+            let is_bytes = ["key", "value"].contains(&source) || source.starts_with("header");
+            if column.is_spread() && is_bytes && fields.member_names(column).is_none() {
+                self.warn("values without members", column, record, &|| {
+                    format!("shows nothing of a tombstone or of what is no JSON object; the field `{source}` shows it")
+                });
+            } else if is_bytes && matches!(fields.typed_cell(column), Cell::Binary(bytes) if is_integer(bytes)) {
+                self.warn("binary integers", column, record, &|| {
+                    format!("may hold binary integers; the field 'integer({source})' prints them as numbers")
+                });
+            }
+        }
+        self.typed = typed;
+    }
+
+    fn warn(&mut self, kind: &'static str, column: &Column, record: &ConsumerRecord, message: &dyn Fn() -> String) {
+        if self.warned.insert((kind, column.name().to_owned()))
+            && self.warned.iter().filter(|it| it.0 == kind).count() <= MAX_WARNED_COLUMNS
+        {
+            let place = format!("first at offset {} of {}", record.offset, record.partition);
+            terminal::warn(&terminal::visible(&format!("{} {} ({place})", column.name(), message())));
+        }
+    }
+
+    /// Warns of the fields that no record had, and names the columns whose warnings were left out.
+    pub(super) fn finish(&self) {
+        self.unseen.warn("printed record");
+        for kind in self.warned.iter().map(|it| it.0).collect::<BTreeSet<_>>() {
+            let names: Vec<&str> = self.warned.iter().filter(|it| it.0 == kind).map(|it| it.1.as_str()).collect();
+            if names.len() > MAX_WARNED_COLUMNS {
+                terminal::warn(&terminal::visible(&format!("these columns all have {kind}: {}", names.join(", "))));
+            }
+        }
+    }
+}
+
+/// A time in ISO 8601 with this many digits in its fraction. `None` for other text.
+fn padded(text: &str, digits: usize) -> Option<String> {
+    let time = text.trim_end_matches('Z');
+    let (whole, fraction) = time.split_once('.').unwrap_or((time, ""));
+    let is_time =
+        whole.matches(':').count() == 2 && time.bytes().all(|it| it.is_ascii_digit() || b"-T:.".contains(&it));
+    (is_time && !time.starts_with('-')).then(|| format!("{whole}.{fraction:0<digits$}{}", &text[time.len()..]))
+}
+
+/// Whether the bytes look like those of Kafka's integer serializers. Text in another encoding does not start like this.
+pub(super) fn is_integer(bytes: &[u8]) -> bool {
+    content::binary_integer(bytes).is_some() && !(b' '..0xff).contains(&bytes[0])
+}

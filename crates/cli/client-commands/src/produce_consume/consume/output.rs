@@ -1,0 +1,125 @@
+//! How `vltava consume` prints a record: by a template, as JSON, as chosen fields, or in the long form.
+
+use record_filter::{Fields, content};
+use terminal::connect::settings::Settings;
+use terminal::exit::Failure;
+use vltava_client::ConsumerRecord;
+
+use super::Purpose;
+use super::chosen::{self, Chosen};
+use crate::produce_consume::json;
+use crate::produce_consume::registry::Decoding;
+use crate::produce_consume::template::Template;
+
+/// The fields of `--csv` without `--fields`.
+pub(super) const USUAL_FIELDS: &str = "partition,offset,timestamp,key,value";
+
+pub(super) enum Form {
+    Template(Template),
+    /// The whole record, as `produce --json-lines` reads it.
+    Json,
+    JsonFields(Chosen),
+    Csv(Chosen),
+    Long,
+}
+
+pub(super) struct Printer {
+    form: Form,
+    decoding: Decoding,
+}
+
+impl Printer {
+    pub(super) fn new(form: Form, settings: &Settings, is_raw: bool) -> Result<Printer, Failure> {
+        let (printed, purpose) = match &form {
+            Form::Template(template) => (template.prints(), Purpose::Records),
+            Form::Json => ([true; 2], Purpose::Records),
+            Form::JsonFields(chosen) | Form::Csv(chosen) => ([0, 1].map(|part| chosen.reads(part)), Purpose::Fields),
+            Form::Long => ([true; 2], Purpose::Fields),
+        };
+        let decoding = Decoding::new(settings, printed.map(|is_printed| is_printed && !is_raw), purpose)?;
+        Ok(Printer { form, decoding })
+    }
+
+    /// Whether the header of a CSV file depends on the records.
+    pub(super) fn needs_survey(&self) -> bool {
+        matches!(&self.form, Form::Csv(chosen) if chosen.has_spread())
+    }
+
+    /// Gives the members of a record their columns.
+    pub(super) async fn survey(&mut self, record: &ConsumerRecord) -> Result<(), Failure> {
+        let Form::Csv(chosen) = &mut self.form else { return Ok(()) };
+        let [key, value] = self.decoding.decode(record).await?;
+        value.new_table().iter().for_each(|table| chosen.declare(table));
+        chosen.learn(record, &Fields::new(record, [key.or(record.key.as_deref()), value.or(record.value.as_deref())]))
+    }
+
+    /// Prints the first line of a CSV file, unless that has to wait for the members of the first record.
+    pub(super) fn print_header(&mut self, is_surveyed: bool) -> Result<(), Failure> {
+        match &mut self.form {
+            Form::Csv(chosen) if is_surveyed || !chosen.has_spread() => {
+                Ok(terminal::print(&terminal::data(&chosen.header()))?)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn finish(&self) {
+        if let Form::JsonFields(chosen) | Form::Csv(chosen) = &self.form {
+            chosen.finish();
+        }
+    }
+
+    pub(super) async fn print(
+        &mut self,
+        record: &ConsumerRecord,
+        delivery_count: Option<i16>,
+        output: &mut Vec<u8>,
+    ) -> Result<(), Failure> {
+        let decoded @ [key, value] = self.decoding.decode(record).await?;
+        let parts = [key.or(record.key.as_deref()), value.or(record.value.as_deref())];
+        match &mut self.form {
+            Form::Template(template) => {
+                let append = if terminal::is_displayed() { terminal::append_escaped } else { Vec::extend_from_slice };
+                template.render(record, parts, output, append);
+            }
+            Form::Json => {
+                output.extend_from_slice(terminal::json(json::line(record, delivery_count, decoded)).as_bytes())
+            }
+            Form::JsonFields(chosen) => {
+                output.extend_from_slice(terminal::json(chosen.json(record, &Fields::new(record, parts))).as_bytes());
+            }
+            Form::Csv(chosen) => {
+                value.new_table().iter().for_each(|table| chosen.declare(table));
+                output.extend_from_slice(terminal::data(&chosen.row(record, &Fields::new(record, parts))?).as_bytes());
+            }
+            Form::Long => long(record, parts, output),
+        }
+        Ok(())
+    }
+}
+
+/// The time, the position, the key, the value and the headers on one line.
+fn long(record: &ConsumerRecord, [key, value]: [Option<&[u8]>; 2], output: &mut Vec<u8>) {
+    let time = Some(record_filter::time::format(record.timestamp_ms)).filter(|time| !time.is_empty());
+    let start = format!("{}  {}@{}", time.as_deref().unwrap_or("(no time)"), record.partition, record.offset);
+    output.extend_from_slice(start.as_bytes());
+    for (part, null) in [(key, "(no key)"), (value, "(tombstone)")] {
+        output.extend_from_slice(b"  ");
+        append(output, part.map_or(null.as_bytes(), |it| if it.is_empty() { b"(empty)" } else { it }));
+    }
+
+    for (index, header) in record.headers.iter().enumerate() {
+        output.extend_from_slice(if index == 0 { b"  [" } else { b", " });
+        terminal::append_escaped(output, &header.key);
+        output.push(b'=');
+        append(output, header.value.as_deref().unwrap_or(b"(null)"));
+    }
+    output.extend_from_slice(if record.headers.is_empty() { b"\n" } else { b"]\n" });
+}
+
+fn append(output: &mut Vec<u8>, bytes: &[u8]) {
+    match content::integer(bytes).filter(|_| chosen::is_integer(bytes)) {
+        Some(integer) => output.extend_from_slice(format!("{integer} (int{})", 8 * bytes.len()).as_bytes()),
+        None => terminal::append_escaped(output, bytes),
+    }
+}

@@ -1,0 +1,98 @@
+//! `--filter` and `--key`: which records `vltava consume` prints. The expressions are those of the console.
+
+use record_filter::{Cell, Fields, Filter};
+use terminal::connect::settings::Settings;
+use terminal::exit::Failure;
+use terminal::output::counted;
+use vltava_client::ConsumerRecord;
+
+use super::Purpose;
+use super::unseen::Unseen;
+use crate::produce_consume::produce::PROGRESS;
+use crate::produce_consume::registry::Decoding;
+
+pub(in crate::produce_consume) struct Selector {
+    filter: Filter,
+    /// It is apart from that of the output, which a pipe may get undecoded.
+    decoding: Decoding,
+    unseen: Unseen,
+    /// True until the warning that a missing member does not equal null.
+    may_miss_nulls: bool,
+    read: u64,
+    matched: u64,
+    /// False once a line of progress would get between the records on a terminal.
+    shows_progress: bool,
+}
+
+/// The filter of these flags.
+pub(super) fn filter(expressions: &[String], key: Option<&str>) -> Result<Filter, Failure> {
+    let mut filter = Filter::default();
+    if let Some(key) = key {
+        filter.require_key(key);
+    }
+    for expression in expressions {
+        filter.require_expression(expression).map_err(|error| Failure::usage(error).about("--filter"))?;
+    }
+    Ok(filter)
+}
+
+impl Selector {
+    pub(super) fn new(filter: Filter, settings: &Settings, is_raw: bool) -> Result<Selector, Failure> {
+        // A path selects nothing in the wire format, so it needs decoding even if the output is raw.
+        let is_decoded =
+            |part: usize| filter.reads()[part] && (!is_raw || filter.paths().iter().any(|it| it.reads(part)));
+        let decoding = Decoding::new(settings, [0, 1].map(is_decoded), Purpose::Filter)?;
+        let may_miss_nulls = filter.tests_null();
+        let unseen = Unseen::new(filter.paths().to_vec());
+        Ok(Selector { filter, decoding, unseen, may_miss_nulls, read: 0, matched: 0, shows_progress: true })
+    }
+
+    pub(in crate::produce_consume) async fn accepts(&mut self, record: &ConsumerRecord) -> Result<bool, Failure> {
+        if self.filter.is_empty() {
+            return Ok(true);
+        }
+        let [key, value] = self.decoding.decode(record).await?;
+        let parts = [key.or(record.key.as_deref()), value.or(record.value.as_deref())];
+        let is_match = self.filter.accepts(record, parts);
+        let fields = Fields::new(record, parts);
+        self.unseen.observe(&fields);
+        if self.may_miss_nulls
+            && !is_match
+            && self.filter.paths().iter().any(|it| fields.typed_cell(it) == Cell::Missing)
+        {
+            self.may_miss_nulls = false;
+            terminal::warn("`== null` does not match a missing field, as in Protobuf; `not FIELD exists` does");
+        }
+        self.read += 1;
+        self.matched += u64::from(is_match);
+
+        if is_match && self.matched == 1 && !terminal::output_is_file() {
+            self.end_progress();
+        }
+        if self.shows_progress && self.read.is_multiple_of(PROGRESS) {
+            terminal::progress(&format!("{} records read, {} match", self.read, self.matched));
+        }
+        Ok(is_match)
+    }
+
+    pub(super) fn end_progress(&mut self) {
+        if std::mem::take(&mut self.shows_progress) && self.read >= PROGRESS {
+            terminal::end_progress();
+        }
+    }
+
+    /// Starts to count again, for another pass over the same records.
+    pub(super) fn restart(&mut self) {
+        self.end_progress();
+        self.read = 0;
+        self.matched = 0;
+    }
+
+    /// An empty output could also mean an empty topic.
+    pub(super) fn note_if_none_matched(&self) {
+        self.unseen.warn("record that the filter has read");
+        if self.read > 0 && self.matched == 0 {
+            terminal::note(&format!("no match in {}", counted(self.read, "record")));
+        }
+    }
+}

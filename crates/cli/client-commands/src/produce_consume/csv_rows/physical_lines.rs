@@ -1,0 +1,61 @@
+//! Splits the bytes of a CSV file into numbered lines of text. A row may span several.
+
+use std::collections::VecDeque;
+use std::io::{self, BufRead};
+
+use crate::produce_consume::charset::Charset;
+use crate::produce_consume::lines::{Warn, invalid};
+
+/// The lines of an input with their ends, which a quoted cell keeps.
+pub(super) struct PhysicalLines<'a> {
+    input: Box<dyn BufRead + 'a>,
+    pub(super) limit: usize,
+    charset: Charset,
+    pub(super) warn: Warn<'a>,
+    /// The lines that the search for the header has put back.
+    pub(super) ahead: VecDeque<(u64, String)>,
+    pub(super) count: u64,
+    /// A terminal reports its end only once.
+    has_ended: bool,
+}
+
+impl<'a> PhysicalLines<'a> {
+    pub(super) fn new(input: Box<dyn BufRead + 'a>, limit: usize, charset: Charset, warn: Warn<'a>) -> Self {
+        PhysicalLines { input, limit, charset, warn, ahead: VecDeque::new(), count: 0, has_ended: false }
+    }
+
+    pub(super) fn next(&mut self) -> io::Result<Option<(u64, String)>> {
+        if let Some(line) = self.ahead.pop_front() {
+            return Ok(Some(line));
+        }
+        self.count += 1;
+        let mut bytes = Vec::new();
+        while !self.has_ended && !bytes.ends_with(b"\n") {
+            let buffer = self.input.fill_buf()?;
+            self.has_ended = buffer.is_empty();
+            if bytes.ends_with(b"\r") && !buffer.starts_with(b"\n") {
+                break;
+            }
+            let length =
+                buffer.iter().position(|byte| matches!(byte, b'\n' | b'\r')).map_or(buffer.len(), |end| end + 1);
+            bytes.extend_from_slice(&buffer[..length]);
+            self.input.consume(length);
+            if bytes.len() > self.limit {
+                let reason =
+                    format!("the line is longer than {} bytes, a limit that follows `max.request.size`", self.limit);
+                return Err(invalid(self.count, reason));
+            }
+        }
+
+        // DOS ends a file with SUB.
+        bytes.pop_if(|last| *last == 0x1a);
+        if bytes.is_empty() {
+            return Ok(None);
+        }
+        if self.count == 1 && (bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\x1f\x8b")) {
+            return Err(invalid(1, "this is a workbook or a compressed file; save it as CSV"));
+        }
+        let text = self.charset.text(bytes, &|message| (self.warn)(self.count, message));
+        Ok(Some((self.count, text.map_err(|reason| invalid(self.count, reason))?)))
+    }
+}

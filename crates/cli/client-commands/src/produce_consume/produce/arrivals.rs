@@ -1,0 +1,141 @@
+//! Finds which of the records after a checkpoint are in the topic. Partitions are written independently, so these are
+//! not simply the next ones of the file.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use vltava_client::ConsumerRecord;
+
+use crate::produce_consume::line_format::Outgoing;
+use crate::produce_consume::positions::Positions;
+
+/// More than the records between two checkpoints and those in flight together.
+const MAX_CANDIDATES: usize = 50_000;
+
+struct Candidate {
+    position: u64,
+    partition: Option<i32>,
+    timestamp_ms: Option<i64>,
+    /// A hash of the key and the partition. Records that share it are written in order.
+    lane: Option<u64>,
+}
+
+#[derive(Default)]
+pub(super) struct Arrivals {
+    /// The records that were not found yet, by a hash of their content.
+    missing: BTreeMap<u64, VecDeque<Candidate>>,
+    count: usize,
+    last_position: u64,
+    found: Positions,
+    /// The number of the topic's records that were seen.
+    pub(super) seen: u64,
+    last_of_lane: BTreeMap<u64, u64>,
+}
+
+impl Arrivals {
+    /// Adds the file's next record that the checkpoint lacks. Returns false when no later one can have been sent.
+    pub(super) fn expect(&mut self, position: u64, record: &Outgoing) -> bool {
+        let headers = record.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_deref()));
+        let content = content_hash(record.key.as_deref(), record.value.as_deref(), headers);
+        let lane = record.key.as_ref().map(|key| hash((key, record.partition)));
+        let candidate = Candidate { position, partition: record.partition, timestamp_ms: record.timestamp_ms, lane };
+        self.missing.entry(content).or_default().push_back(candidate);
+        self.count += 1;
+        self.last_position = position;
+        self.count < MAX_CANDIDATES
+    }
+
+    /// Takes a record of the topic, which another producer may have written.
+    pub(super) fn see(&mut self, record: &ConsumerRecord) {
+        self.seen += 1;
+        let headers = record.headers.iter().map(|header| (&*header.key, header.value.as_deref()));
+        let content = content_hash(record.key.as_deref(), record.value.as_deref(), headers);
+        let Some(equal) = self.missing.get_mut(&content) else { return };
+        let fits = |it: &Candidate| it.partition.is_none_or(|partition| partition == record.partition.partition);
+        // The time only chooses among equal records, because the broker or `--timestamp 1h` can give another one.
+        let has_time = |it: &Candidate| fits(it) && it.timestamp_ms.is_none_or(|time| time == record.timestamp_ms);
+        let index = equal.iter().position(has_time).or_else(|| equal.iter().position(fits));
+        let Some(candidate) = index.and_then(|index| equal.remove(index)) else { return };
+        self.found.add(candidate.position..=candidate.position);
+        if let Some(lane) = candidate.lane {
+            let last = self.last_of_lane.entry(lane).or_default();
+            *last = candidate.position.max(*last);
+        }
+    }
+
+    /// True if even the last candidate was found, as after a power failure that has lost the newer checkpoints.
+    pub(super) fn may_lack_later_ones(&self) -> bool {
+        self.count == MAX_CANDIDATES && self.found.contains(self.last_position)
+    }
+
+    /// The positions of the written records. In a compacted topic, these include each one that a later one has replaced.
+    pub(super) fn finish(mut self, is_compacted: bool) -> Positions {
+        for candidate in self.missing.into_values().flatten().filter(|_| is_compacted) {
+            if candidate.lane.and_then(|lane| self.last_of_lane.get(&lane)).is_some_and(|it| *it > candidate.position) {
+                self.found.add(candidate.position..=candidate.position);
+            }
+        }
+        self.found
+    }
+}
+
+fn content_hash<'a>(
+    key: Option<&[u8]>,
+    value: Option<&[u8]>,
+    headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+) -> u64 {
+    hash((key, value, headers.collect::<Vec<_>>()))
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_client::{TimestampType, TopicPartition};
+
+    use super::*;
+
+    #[test]
+    fn generated_prefixes_of_each_partition_are_found_with_and_without_compaction() {
+        for seed in 0..300 {
+            let random = runtime::Random::seeded(seed);
+            let is_compacted = seed % 2 == 0;
+            let keys: Vec<u64> = (0..40).map(|_| random.next_u64() % 6).collect();
+            let lengths = [0; 3].map(|_| random.next_u64() % 45);
+            let key_of = |position: u64| keys[position as usize - 1];
+            let is_written = |position: &u64| *position <= lengths[key_of(*position) as usize % 3];
+            let record = |position: u64| Outgoing {
+                key: Some(vec![key_of(position) as u8]),
+                value: Some(vec![position as u8 % 2]),
+                timestamp_ms: Some(position as i64),
+                ..Outgoing::default()
+            };
+
+            let mut arrivals = Arrivals::default();
+            assert!((1..=40).all(|position| arrivals.expect(position, &record(position))));
+            for position in (1..=40).filter(is_written) {
+                let is_replaced = (position + 1..=40).filter(is_written).any(|it| key_of(it) == key_of(position));
+                if is_compacted && is_replaced {
+                    continue;
+                }
+                let sent = record(position);
+                arrivals.see(&ConsumerRecord {
+                    partition: TopicPartition::new("t", key_of(position) as i32 % 3),
+                    offset: 0,
+                    timestamp_ms: position as i64,
+                    timestamp_type: TimestampType::CreateTime,
+                    leader_epoch: None,
+                    key: sent.key.map(Into::into),
+                    value: sent.value.map(Into::into),
+                    headers: Vec::new(),
+                });
+            }
+            let found = arrivals.finish(is_compacted);
+            assert!((1..=40).all(|it| found.contains(it) == is_written(&it)), "seed {seed}: {found}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Reads files without sending them, so that a mistake in one row leaves the topic as it was.
+//! It keeps only a few records at a time.
+
+use std::path::Path;
+
+use futures_util::FutureExt;
+use terminal::exit::Failure;
+use terminal::output::counted;
+use terminal::stop::Stop;
+
+use super::PROGRESS;
+use super::limits::Limits;
+use super::records::Records;
+use crate::produce_consume::lines::{Reader, Source, Unread};
+use crate::produce_consume::positions::Positions;
+
+const MAX_SHOWN_ERRORS: usize = 5;
+/// The check looks for a signal after this many records.
+const SIGNAL_INTERVAL: u64 = 256;
+
+#[derive(Debug, Default)]
+pub(super) struct Checked {
+    pub(super) records: u64,
+    pub(super) invalid: u64,
+    /// The first errors of records, and those that ended the reading of a file.
+    errors: Vec<String>,
+    has_unread_rest: bool,
+}
+
+/// Checks the files that can be read twice. Without `stop` it is a dry run, which checks all input. That may block, so
+/// a signal keeps its default action.
+pub(super) fn run(
+    source: &Source,
+    reader: &Reader,
+    records: &mut Records<'_>,
+    limits: &Limits,
+    mut stop: Option<&mut Stop>,
+) -> Checked {
+    let is_dry_run = stop.is_none();
+    let mut checked = Checked::default();
+    let mut is_whole = true;
+    let mut is_interrupted = false;
+    for index in 0..source.len() {
+        if !is_dry_run && source.path(index).is_none_or(is_stream) {
+            // The positions of the records behind a pipe are not known, so none counts as skipped.
+            records.skip(Positions::default());
+            is_whole = false;
+            continue;
+        }
+        let read = reader.read_ahead(source, index, &mut |line| {
+            line.iter().for_each(|line| records.warn_of_broken_json(line));
+            let error = match line.map(|line| records.next(line)) {
+                Ok(Ok(None)) => return true,
+                Ok(Ok(Some((record, place)))) => limits.check(&record).err().map(|why| records.error(place, &why)),
+                Ok(Err(error)) | Err(Unread::TooLong(error) | Unread::Failed(error)) => Some(error),
+            };
+            checked.count(error);
+            is_interrupted = checked.records.is_multiple_of(SIGNAL_INTERVAL)
+                && stop.as_mut().is_some_and(|stop| stop.asked().now_or_never().is_some());
+            !is_interrupted
+        });
+        let read = if is_interrupted { Err("interrupted".to_owned()) } else { read };
+        if let Err(errors) = read {
+            checked.errors.extend(errors.lines().map(str::to_owned));
+            checked.has_unread_rest = true;
+        }
+        if is_interrupted {
+            break;
+        }
+    }
+    if is_whole && checked.errors.is_empty() {
+        checked.errors.extend(records.unseen_columns());
+    }
+    terminal::end_progress();
+    checked
+}
+
+/// A missing file is no stream, so that the check reports it.
+pub(super) fn is_stream(path: &Path) -> bool {
+    path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir())
+        || path.starts_with("/dev/fd")
+        || path.starts_with("/dev/stdin")
+}
+
+impl Checked {
+    fn count(&mut self, error: Option<String>) {
+        self.records += 1;
+        self.invalid += u64::from(error.is_some());
+        self.errors.extend(error.filter(|_| self.invalid <= MAX_SHOWN_ERRORS as u64));
+        if self.records.is_multiple_of(PROGRESS) {
+            terminal::progress(&format!("{} records checked", self.records));
+        }
+    }
+
+    pub(super) fn failure(&self) -> Option<Failure> {
+        if self.errors.is_empty() {
+            return None;
+        }
+        let mut summary = vec!["nothing was sent".to_owned()];
+        if self.invalid > 0 {
+            let verb = if self.invalid == 1 { "has" } else { "have" };
+            summary.push(format!("{} of {} {verb} errors", self.invalid, counted(self.records, "record")));
+        }
+        if self.invalid > MAX_SHOWN_ERRORS as u64 {
+            summary.push(format!("the first {MAX_SHOWN_ERRORS} are shown"));
+        }
+        if self.has_unread_rest && self.records > 0 {
+            summary.push("the rest of the file was not checked".to_owned());
+        }
+        Some(Failure::all(self.errors.iter().chain([&summary.join("; ")])))
+    }
+}

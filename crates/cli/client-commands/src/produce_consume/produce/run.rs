@@ -1,0 +1,151 @@
+//! The pass of `vltava produce` that sends the records and saves its progress.
+
+use std::time::Duration;
+
+use runtime::Clock;
+use terminal::exit::Failure;
+use terminal::stop::Stop;
+use vltava_client::{Acks, OffsetSpec, ProducerConfig};
+
+use super::limits::Limits;
+use super::placement::Placement;
+use super::progress::{self, Progress};
+use super::records::Records;
+use super::{PROGRESS, Produce};
+use crate::produce_consume::line_format::Outgoing;
+use crate::produce_consume::lines::Reader;
+use crate::produce_consume::sending::Sending;
+
+/// A younger record is not expected to be near the topic's retention.
+const RECENT_MS: i64 = 3_600_000;
+/// A pipe can run for days, so a record fails only by limits that are at most this old.
+const MAX_LIMITS_AGE_MS: i64 = 1_000;
+/// The broker that is queried may not know a new topic yet.
+const MAX_LOOKUPS: u32 = 10;
+const LOOKUP_BACKOFF: Duration = Duration::from_millis(100);
+
+pub(super) struct Run<'a> {
+    pub(super) flags: &'a Produce,
+    pub(super) config: &'a ProducerConfig,
+    pub(super) sending: &'a mut Sending,
+    pub(super) limits: Option<Limits>,
+    pub(super) progress: Option<Progress>,
+    /// True once this run has saved a checkpoint.
+    pub(super) has_begun: bool,
+}
+
+impl Run<'_> {
+    /// Returns false if it was interrupted.
+    pub(super) async fn send(
+        &mut self,
+        reader: Reader,
+        mut records: Records<'_>,
+        stop: &mut Stop,
+    ) -> Result<bool, Failure> {
+        let mut lines = reader.spawn(self.flags.source())?;
+        let is_unchecked = self.flags.has_stream();
+        let old_times = 0..Clock::system().now_ms() - RECENT_MS;
+        let mut count = 0_u64;
+        let mut placement = None;
+        loop {
+            let line = tokio::select! {
+                biased;
+                () = stop.asked() => return Ok(false),
+                line = lines.recv() => line,
+                failure = self.sending.failure() => return Err(failure),
+            };
+            let Some(line) = line else { break };
+            let Some((mut record, place)) = records.next(line.map_err(Failure::new)?).map_err(Failure::new)? else {
+                continue;
+            };
+            // A single recent record needs no lookup, and with `acks=0` the user has waived the broker's errors.
+            let is_old = record.timestamp_ms.is_some_and(|time| old_times.contains(&time));
+            if is_unchecked && (is_old || (count > 0 && self.config.acks != Acks::None)) {
+                self.check(&record, stop).await.map_err(|why| Failure::new(records.error(place, &why)))?;
+            }
+            if count == 0 && stop.finish(self.begin()).await.transpose()?.is_none() {
+                return Err(super::interrupted());
+            }
+            if let Some(key) = record.key.as_ref().filter(|_| record.partition.is_none()) {
+                if placement.is_none() {
+                    placement = Some(stop.finish(self.placement()).await.ok_or_else(super::interrupted)?);
+                }
+                record.partition = placement.and_then(|it| it.partition(key, self.sending.partitions));
+            }
+            count += 1;
+            self.sending.position = records.position;
+            self.sending.send(&record, stop).await?;
+            if count.is_multiple_of(PROGRESS) {
+                self.save_progress();
+                terminal::progress(&format!("{count} records sent"));
+            }
+        }
+        records.unseen_columns().iter().for_each(|message| terminal::warn(message));
+        Ok(true)
+    }
+
+    /// Stops a pipe at a record that the broker would reject, because later batches would overtake that one.
+    async fn check(&mut self, record: &Outgoing, stop: &mut Stop) -> Result<(), String> {
+        if let Some(limits) = &self.limits {
+            let checked = limits.check(record);
+            if checked.is_ok() || Clock::system().now_ms() - limits.read_ms <= MAX_LIMITS_AGE_MS {
+                return checked;
+            }
+        }
+        self.limits = stop.finish(Limits::of(&self.sending.admin(), &self.flags.topic, self.config)).await;
+        self.limits.as_ref().map_or(Ok(()), |limits| limits.check(record))
+    }
+
+    async fn placement(&self) -> Placement {
+        let (admin, topic, partitions) = (self.sending.admin(), &self.flags.topic, self.sending.partitions);
+        let is_compacted = match &self.limits {
+            _ if partitions < 2 => return Placement::Murmur2,
+            Some(limits) => limits.is_compacted,
+            None => Limits::of(&admin, topic, self.config).await.is_compacted,
+        };
+        if is_compacted {
+            Placement::of(&admin, &self.config.client, topic, partitions).await
+        } else {
+            Placement::Murmur2
+        }
+    }
+
+    /// Finds or creates the topic, and saves its end offsets before the first record.
+    async fn begin(&mut self) -> Result<(), Failure> {
+        let creation = self.sending.creation_warning().await;
+        self.sending.find_topic().await?;
+        if let Some(warning) = &creation {
+            terminal::warn(warning);
+            // They were those of a missing topic.
+            self.limits = None;
+        }
+
+        let Some(progress) = &mut self.progress else { return Ok(()) };
+        for _ in 0..if creation.is_some() { MAX_LOOKUPS } else { 1 } {
+            let listed = progress::offsets(&self.sending.admin(), &self.flags.topic, OffsetSpec::Latest).await;
+            let needed = if creation.is_some() { self.sending.partitions } else { 1 };
+            if let Some((id, ends)) = listed.filter(|(_, ends)| ends.len() >= needed) {
+                let checkpoint = &mut progress.checkpoint;
+                if checkpoint.starts.is_empty() {
+                    checkpoint.starts.clone_from(&ends);
+                }
+                checkpoint.topic_id = id;
+                checkpoint.unlisted_from = ends;
+                self.has_begun = true;
+                progress.save();
+                return Ok(());
+            }
+            tokio::time::sleep(LOOKUP_BACKOFF).await;
+        }
+        // The checkpoint of an earlier run would lack the records of this one.
+        progress.delete();
+        Ok(())
+    }
+
+    fn save_progress(&mut self) {
+        let Some(progress) = self.progress.as_mut().filter(|_| self.has_begun) else { return };
+        progress.checkpoint.done.add_all(&self.sending.written.positions);
+        progress.checkpoint.unlisted_from.extend(&self.sending.written.next_offsets);
+        progress.save();
+    }
+}

@@ -1,0 +1,152 @@
+//! JSON that its schema accepts, but that probably does not mean what will be read: a missing field that gets a
+//! value, or a date or a time that is absurd. And JSON that it rejects only for a spelling that a cell may have.
+
+use config::text::excerpt;
+use serde_json::value::RawValue;
+use types::SharedSort;
+
+use crate::csv::Cell;
+use crate::produce_consume::cells::times::AS_DATE;
+use crate::produce_consume::cells::{Absence, Field, Notation, Notes, Type, is_uuid};
+
+/// The start of a `bytea` in the JSON of PostgreSQL.
+pub(super) const POSTGRES_BYTES: &str = r#""\\x"#;
+
+/// Whether a value of this field can be doubtful at all.
+pub(super) fn are_possible(field: &Field) -> bool {
+    matches!(field.absence, Absence::Zero | Absence::Default)
+        || field.types.iter().any(|kind| match kind {
+            Type::Time(_) | Type::TimeText(_) | Type::Uuid => true,
+            Type::Record(fields) => fields.iter().any(are_possible),
+            Type::Array(item) | Type::Map(item) => are_possible(item),
+            _ => false,
+        })
+}
+
+/// Reports each doubt with a text that is the same for all values of its field, and with the details. It fails
+/// for a value that the encoder takes and a cell could not have.
+pub(super) fn report(
+    whole: &Field,
+    json: &[u8],
+    warn: &mut dyn FnMut(&str, &dyn Fn() -> String),
+) -> Result<(), String> {
+    let mut result = Ok(());
+    visit(whole, Some(json), &mut |field, value| match (value, &field.types[..]) {
+        (None, _) if field.absence == Absence::Zero => {
+            warn(&field.name, &|| format!("{} is missing, and will be read as 0, false or empty", field.name));
+        }
+        (None, _) if field.absence == Absence::Default => {
+            warn(&field.name, &|| format!("{} is missing, and gets its default", field.name));
+        }
+        (Some(value), [Type::TimeText(kind)]) => {
+            if let Some(text) = serde_json::from_slice::<String>(value).ok().filter(|text| !kind.is_rfc_3339(text)) {
+                warn(&field.name, &|| {
+                    format!("{} is '{}', which does not have its `format`", field.name, excerpt(&text))
+                });
+            }
+        }
+        (Some(value), [Type::Time(kind)]) => {
+            let number = str::from_utf8(value).ok().and_then(|text| text.parse::<i64>().ok());
+            if let Some((number, doubt)) = number.and_then(|it| Some((it, kind.doubt(it.into())?))) {
+                warn(&field.name, &|| format!("{} is {number}, which {doubt}", field.name));
+            }
+        }
+        (Some(value), [Type::Uuid]) => {
+            if let Some(text) = serde_json::from_slice::<String>(value).ok().filter(|text| !is_uuid(text)) {
+                result = Err(format!("at {}: '{}' is not a UUID", field.name, excerpt(&text)));
+            }
+        }
+        _ => {}
+    });
+    result
+}
+
+/// Rewrites the integers, booleans, bytes and times of JSON by the rules for cells, as `517.0` and a time without a zone.
+/// The second result is the error of the first time that has no meaning.
+pub(super) fn respell(whole: &Field, json: &str, notation: &Notation, notes: &mut Notes) -> (String, Option<String>) {
+    let notation =
+        Notation { decimal_point: true, null: None, date_format: notation.date_format.clone(), ..Notation::default() };
+    let mut changes = Vec::new();
+    let mut cause = None;
+    visit(whole, Some(json.as_bytes()), &mut |field, value| {
+        let Some(value) = value.and_then(|value| str::from_utf8(value).ok()) else { return };
+        let text = match &field.types[..] {
+            [Type::Time(_) | Type::TimeParts(_)] if value.starts_with('"') => {
+                serde_json::from_str(value).unwrap_or_default()
+            }
+            [Type::TimeText(_)] if value.starts_with('"') && !notation.date_format.is_empty() => {
+                serde_json::from_str(value).unwrap_or_default()
+            }
+            [Type::Integer(_) | Type::Time(_)] if value.parse::<f64>().is_ok() && value.contains(['.', 'e', 'E']) => {
+                value.to_owned()
+            }
+            [Type::Time(_)] if !notation.date_format.is_empty() && value != "null" => value.to_owned(),
+            [Type::Time(_) | Type::TimeParts(_)] if value.parse::<i64>().is_ok() && is_rejected_count(field, value) => {
+                cause =
+                    cause.take().or(Some(format!("at {}: {value} is not a time of this field; {AS_DATE}", field.name)));
+                return;
+            }
+            [Type::Boolean] if ["0", "1"].contains(&value) => value.to_owned(),
+            [Type::Bytes { .. }] if value.starts_with(POSTGRES_BYTES) => {
+                notes.add("text that is \\x and hexadecimal digits is read as the bytes of PostgreSQL; \\u005c keeps a backslash");
+                serde_json::from_str(value).unwrap_or_default()
+            }
+            _ => return,
+        };
+        let cell = Cell { text: text.into(), is_quoted: false };
+        match field.json(&cell, &notation, notes) {
+            // Each value is a part of `json`.
+            Ok(Some(new)) if new != "null" => {
+                changes.push((value.as_ptr().addr() - json.as_ptr().addr(), value.len(), new.into_owned()))
+            }
+            Err(why) => cause = cause.take().or(Some(format!("at {}: {why}", field.name))),
+            Ok(_) => {}
+        }
+    });
+
+    changes.shared_sort_by_key(|change| change.0);
+    let mut respelt = String::new();
+    let mut copied = 0;
+    // Two fields can have one name, the first as its alias.
+    changes.dedup_by_key(|change| change.0);
+    for (start, length, new) in changes {
+        respelt.extend([&json[copied..start], &new]);
+        copied = start + length;
+    }
+    (respelt + &json[copied..], cause)
+}
+
+/// Whether an integer cannot be the count that a field of times takes.
+fn is_rejected_count(field: &Field, value: &str) -> bool {
+    !matches!((&field.types[..], value.parse()), ([Type::Time(kind)], Ok(number)) if kind.doubt(number).is_none())
+}
+
+/// Passes each field to `see`, with its JSON or `None` if it is missing. It does not enter a union of several types.
+fn visit(field: &Field, json: Option<&[u8]>, see: &mut dyn FnMut(&Field, Option<&[u8]>)) {
+    see(field, json);
+    let Some(json) = json else { return };
+    match &field.types[..] {
+        [Type::Record(fields)] | [Type::Record(fields), Type::Structure] => {
+            // `@type` selects another Protobuf message.
+            let members = record_filter::members(json).filter(|all| !all.iter().any(|(name, _)| **name == *b"@type"));
+            let Some(members) = members else { return };
+            for inner in fields {
+                let given = members.iter().find(|(name, _)| str::from_utf8(name).is_ok_and(|it| inner.is_called(it)));
+                visit(inner, given.map(|(_, value)| *value), see);
+            }
+        }
+        [Type::Array(item) | Type::Map(item)]
+            if are_possible(item)
+                || matches!(
+                    item.types[..],
+                    [Type::Integer(_) | Type::Record(_) | Type::Boolean | Type::Bytes { .. }]
+                ) =>
+        {
+            let items: Vec<&RawValue> = serde_json::from_slice(json).unwrap_or_default();
+            items.iter().for_each(|it| visit(item, Some(it.get().as_bytes()), see));
+            let entries = record_filter::members(json).unwrap_or_default();
+            entries.iter().for_each(|(_, value)| visit(item, Some(value), see));
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,149 @@
+//! Compares the keys and values that `vltava produce` does not encode with the subjects of their topic.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use formats::Decoder;
+use formats::client::Client;
+use formats::wire::{SchemaId, seems_framed};
+use terminal::connect::settings::Settings;
+use tokio::runtime::Handle;
+
+use super::decoding::{ID_HEADERS, PARTS};
+use crate::produce_consume::line_format::Outgoing;
+use crate::schemas::connection;
+
+/// A registry that no flag needs may delay the records this long.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Bytes that only look like the wire format can have any number of ids.
+const MAX_LOOKUPS: usize = 100;
+const FLAGS: [&str; 2] = ["--key-subject", "--subject"];
+
+/// The index of a part, and its schema id if it has one.
+type Kind = (usize, Option<i32>);
+
+pub(super) struct Subjects {
+    client: Client,
+    topic: String,
+    /// The topic that `--subject` is named after, if it is another one.
+    source: Option<String>,
+    /// The error, if any, of each kind that was looked up.
+    verdicts: RefCell<BTreeMap<Kind, Option<String>>>,
+    has_timed_out: Cell<bool>,
+}
+
+impl Subjects {
+    /// `None` if no registry is known.
+    pub(super) fn new(settings: &Settings, topic: &str, subject: Option<&str>) -> Option<Subjects> {
+        let client = connection::named(settings).ok().flatten().or_else(|| connection::unnamed(settings))?;
+        let source = subject.and_then(|it| it.strip_suffix("-value")).filter(|it| *it != topic).map(str::to_owned);
+        Some(Subjects {
+            client,
+            topic: topic.to_owned(),
+            source,
+            verdicts: RefCell::default(),
+            has_timed_out: Cell::new(false),
+        })
+    }
+
+    /// Checks a part without a schema id. A plain key in a record that is otherwise valid would replace no earlier
+    /// record, so it is an error. Any other record may be a deliberate test of a consumer, and gets one warning.
+    pub(super) fn check_plain(&self, record: &Outgoing, index: usize, has_valid_value: bool) -> Result<(), String> {
+        let Some(bytes) = [&record.key, &record.value][index] else { return Ok(()) };
+        if seems_framed(bytes, None) || record.headers.iter().any(|(name, _)| name == ID_HEADERS[index]) {
+            return Ok(());
+        }
+        let (part, flag) = (PARTS[index], FLAGS[index]);
+        self.verdict(index, None, async || {
+            let subject = self.subject_of(&self.topic, index).await;
+            if let Some(subject) = subject.as_ref().filter(|_| index == 0 && has_valid_value) {
+                return Some(format!(
+                    "the keys of {} have a schema, so this key equals none of them; add {flag} {subject}, or --raw to \
+                     send it as it is",
+                    self.topic
+                ));
+            }
+            let subject = match (subject, &self.source) {
+                (None, Some(source)) => self.subject_of(source, index).await,
+                (subject, _) => subject,
+            }?;
+            terminal::warn(&format!(
+                "the {part}s are sent without a schema, although {subject} has one; {flag} {subject} encodes them"
+            ));
+            None
+        })
+    }
+
+    /// Checks the schema id of a part that was copied from the topic `source`. Another registry may have assigned it.
+    pub(super) fn check_copied(&self, bytes: &[u8], index: usize, source: Option<&str>) -> Result<(), String> {
+        // A big-endian `long` starts like the wire format too.
+        let may_be_long = bytes.len() == size_of::<i64>();
+        let Ok((schema @ SchemaId::Id(id @ 1..), _)) = SchemaId::read(bytes) else { return Ok(()) };
+        let (part, flag) = (PARTS[index], FLAGS[index]);
+        self.verdict(index, Some(id), async || {
+            let decoder = Decoder::new(self.client.clone());
+            let mut subject = None;
+            for topic in [self.topic.as_str()].into_iter().chain(source.filter(|it| *it != self.topic)) {
+                if decoder.is_of_topic(schema, topic, index == 0).await {
+                    return None;
+                }
+                subject = subject.or(self.subject_of(topic, index).await);
+            }
+            let remedy = format!("if it is from another cluster, export it with --registry instead of --raw, and add {flag}");
+            if let Some(subject) = subject {
+                return Some(format!(
+                    "the {part} has the schema id {id}, which is not in {subject}; {remedy} {subject}. Otherwise add --raw"
+                ));
+            }
+            if !may_be_long && self.verdicts.borrow().keys().all(|(other, id)| *other != index || id.is_none()) {
+                let topic = &self.topic;
+                terminal::warn(&format!("a {part} has the schema id {id}, and no subject of {topic} was found with it; {remedy}"));
+            }
+            None
+        })
+    }
+
+    /// Records are made synchronously, so the first one of its kind blocks for the lookup.
+    fn verdict(
+        &self,
+        index: usize,
+        id: Option<i32>,
+        look_up: impl AsyncFnOnce() -> Option<String>,
+    ) -> Result<(), String> {
+        if let Some(known) = self.verdicts.borrow().get(&(index, id)) {
+            return known.clone().map_or(Ok(()), Err);
+        }
+        if self.verdicts.borrow().len() >= MAX_LOOKUPS || self.has_timed_out.get() {
+            return Ok(());
+        }
+        let lookup = async { tokio::time::timeout(LOOKUP_TIMEOUT, look_up()).await };
+        let Ok(error) = tokio::task::block_in_place(|| Handle::current().block_on(lookup)) else {
+            self.has_timed_out.set(true);
+            terminal::warn("the registry does not respond, so the records are not compared with the topic's subjects");
+            return Ok(());
+        };
+        self.verdicts.borrow_mut().insert((index, id), error.clone());
+        error.map_or(Ok(()), Err)
+    }
+
+    async fn subject_of(&self, topic: &str, index: usize) -> Option<String> {
+        let subject = format!("{topic}-{}", PARTS[index]);
+        self.client.versions(&subject, false).await.ok().map(|_| subject)
+    }
+}
+
+/// Gives a topic without a subject the schema that its records get from the subject of another topic, as `topics copy`
+/// does. Without it, consumers could not tell short records from other bytes.
+pub(super) async fn share(client: &Client, from: &str, id: SchemaId, to: &str) {
+    if !matches!(client.versions(to, false).await, Err(formats::Error::Registry { status: 404, .. })) {
+        return;
+    }
+    let registered = async { client.register(to, &client.schema(id, Some(from)).await?, false).await };
+    match registered.await {
+        Ok(_) => terminal::note(&format!("the schema of {from} is now also in the subject {to}")),
+        Err(error) => {
+            terminal::warn(&terminal::visible(&format!("the schema of {from} was not added to {to}: {error}")))
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! The types of a schema's fields, as `cells` needs them. Each field is judged alone, whatever the others are.
+
+use formats::Codec;
+use formats::avro::{self, AvroSchema, Logical, NodeId, TimeUnit};
+use formats::json::{JsonSchema, Types};
+use formats::protobuf::has_presence;
+use formats::protobuf::prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
+use formats::schema::Schema;
+use serde_json::Value;
+
+use crate::produce_consume::cells::times::{MILLISECOND, TimeKind, TimeType};
+use crate::produce_consume::cells::{Absence, Field, Null, Table, Type};
+
+/// A type can contain itself. What lies beyond these limits is a [`Type::Structure`].
+const MAX_DEPTH: usize = 6;
+const MAX_NESTED_FIELDS: usize = 10_000;
+
+pub(super) fn table(codec: &Codec) -> Table {
+    let mut builder = Builder { fields_left: MAX_NESTED_FIELDS };
+    match (codec.schema(), codec.message()) {
+        (Schema::Avro(schema), _) => Table { whole: builder.avro(&schema, "", schema.root(), 0), other: None },
+        (Schema::Json(schema), _) => json_table(&schema, &codec.schema().stored_text(false)),
+        (_, message) => {
+            let mut types: Vec<Type> = message.map(|it| builder.message(it, 0)).into_iter().collect();
+            if let Some(Type::Record(fields)) = types.first_mut() {
+                // `consume` prints these members for another message of the file, and for unknown fields.
+                let extra = |name| Field::new(name, vec![Type::Text], Null::Omitted, Absence::Nothing);
+                fields.extend(["@type", "@unknown", "@trailing"].map(extra));
+            }
+            Table { whole: Field::new("", types, Null::Allowed, Absence::Nothing), other: None }
+        }
+    }
+}
+
+struct Builder {
+    fields_left: usize,
+}
+
+impl Builder {
+    fn enters(&mut self, depth: usize, fields: usize) -> bool {
+        self.fields_left = self.fields_left.saturating_sub(fields);
+        depth == 0 || (depth < MAX_DEPTH && self.fields_left > 0)
+    }
+
+    fn avro(&mut self, schema: &AvroSchema, name: &str, id: NodeId, depth: usize) -> Field {
+        let all = if let avro::Kind::Union(branches) = &schema.node(id).kind { &branches[..] } else { &[id] };
+        let branches: Vec<NodeId> =
+            all.iter().copied().filter(|id| !matches!(schema.node(*id).kind, avro::Kind::Null)).collect();
+        let mut types: Vec<Type> = branches.iter().map(|id| self.avro_type(schema, *id, depth)).collect();
+        if branches.len() > 1 {
+            types.push(Type::Branch(branches.iter().map(|id| schema.node(*id).label().to_owned()).collect()));
+        }
+        match branches.len() < all.len() {
+            true => Field::new(name, types, Null::Allowed, Absence::Nothing),
+            false => Field::new(name, types, Null::Invalid("make its type a union with null"), Absence::Invalid),
+        }
+    }
+
+    fn avro_type(&mut self, schema: &AvroSchema, id: NodeId, depth: usize) -> Type {
+        let node = schema.node(id);
+        let time = |kind, unit| {
+            let nanos = match unit {
+                TimeUnit::Millis => MILLISECOND,
+                TimeUnit::Micros => 1_000,
+                TimeUnit::Nanos => 1,
+            };
+            Type::Time(TimeType::new(kind, nanos))
+        };
+        match (node.logical, &node.kind) {
+            (Some(Logical::Decimal { .. }), _) => Type::Number,
+            (Some(Logical::Date), _) => Type::Time(TimeType::DATE),
+            (Some(Logical::Time(unit)), _) => time(TimeKind::Clock, unit),
+            (Some(Logical::Timestamp(unit)), _) => time(TimeKind::Instant, unit),
+            (Some(Logical::LocalTimestamp(unit)), _) => time(TimeKind::Local, unit),
+            (Some(Logical::Uuid), _) => Type::Uuid,
+            (_, avro::Kind::String) => Type::Text,
+            (_, avro::Kind::Bytes | avro::Kind::Fixed(_)) => Type::Bytes { is_base64: false },
+            (_, avro::Kind::Boolean) => Type::Boolean,
+            (_, avro::Kind::Int) => integer(i32::MIN, i32::MAX),
+            (_, avro::Kind::Long) => integer(i64::MIN, i64::MAX),
+            (_, avro::Kind::Float | avro::Kind::Double) => Type::Float,
+            (_, avro::Kind::Enum(symbols)) => Type::Symbol(symbols.symbols.clone()),
+            (_, avro::Kind::Array(item) | avro::Kind::Map(item)) if self.enters(depth, 1) => {
+                let item = Box::new(self.avro(schema, "an item", *item, depth + 1));
+                if matches!(node.kind, avro::Kind::Map(_)) { Type::Map(item) } else { Type::Array(item) }
+            }
+            (_, avro::Kind::Record(record)) if self.enters(depth, record.fields.len()) => {
+                let field = |declared: &avro::Field| {
+                    let field = self.avro(schema, &declared.name, declared.node, depth + 1);
+                    let default = declared.default_json().filter(|default| default != "null");
+                    Field {
+                        absence: if default.is_some() { Absence::Default } else { field.absence },
+                        default,
+                        ..field
+                    }
+                };
+                Type::Record(record.fields.iter().map(field).collect())
+            }
+            _ => Type::Structure,
+        }
+    }
+
+    fn message(&mut self, message: &MessageDescriptor, depth: usize) -> Type {
+        match message.full_name().strip_prefix("google.protobuf.") {
+            Some("Timestamp") => Type::Time(TimeType::new(TimeKind::Instant, 1)),
+            Some("Duration" | "FieldMask" | "Value") => Type::Text,
+            Some(name) if name.ends_with("Value") && name != "ListValue" => {
+                let inner = message.get_field(1).and_then(|field| self.protobuf_types(&field.kind(), depth).pop());
+                inner.unwrap_or(Type::Structure)
+            }
+            None if message.full_name() == "google.type.Date" => Type::TimeParts(TimeType::DATE),
+            None if message.full_name() == "google.type.TimeOfDay" => {
+                Type::TimeParts(TimeType::new(TimeKind::Clock, 1))
+            }
+            None if self.enters(depth, message.fields().len()) => {
+                Type::Record(message.fields().map(|field| self.protobuf(&field, depth + 1)).collect())
+            }
+            _ => Type::Structure,
+        }
+    }
+
+    fn protobuf(&mut self, declared: &FieldDescriptor, depth: usize) -> Field {
+        let mut field = Field::new(declared.name(), vec![Type::Structure], Null::Allowed, Absence::Nothing);
+        field.alias = Some(declared.json_name().to_owned());
+        if declared.is_map() {
+            return field;
+        }
+        field.types = self.protobuf_types(&declared.kind(), depth);
+        if declared.is_list() {
+            field.types = vec![Type::Array(Box::new(field.clone()))];
+        } else if declared.is_required() || !has_presence(declared) {
+            field.null = Null::Invalid("declare it optional");
+            field.absence = if declared.is_required() { Absence::Invalid } else { Absence::Zero };
+        }
+        field
+    }
+
+    fn protobuf_types(&mut self, kind: &Kind, depth: usize) -> Vec<Type> {
+        vec![match kind {
+            Kind::Double | Kind::Float => Type::Float,
+            Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => integer(i32::MIN, i32::MAX),
+            Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => integer(i64::MIN, i64::MAX),
+            Kind::Uint32 | Kind::Fixed32 => integer(0, u32::MAX),
+            Kind::Uint64 | Kind::Fixed64 => integer(0, u64::MAX),
+            Kind::Bool => Type::Boolean,
+            Kind::String => Type::Text,
+            Kind::Bytes => Type::Bytes { is_base64: true },
+            Kind::Message(message) if message.full_name() == "google.protobuf.Value" => {
+                return vec![Type::Text, Type::Number, Type::Boolean, Type::Structure];
+            }
+            Kind::Message(message) => self.message(message, depth),
+            Kind::Enum(choice) => {
+                let symbols = choice.values().map(|value| value.name().to_owned()).collect();
+                return vec![Type::Symbol(symbols), integer(i32::MIN, i32::MAX)];
+            }
+        }]
+    }
+}
+
+fn integer<T: Into<i128>>(min: T, max: T) -> Type {
+    Type::Integer(min.into()..=max.into())
+}
+
+fn json_table(schema: &JsonSchema, text: &str) -> Table {
+    let root: Value = serde_json::from_str(text).unwrap_or_default();
+    let mut whole = json_field("", schema.types(), true);
+    let names = schema.property_names();
+    if !names.is_empty() {
+        let property = |name: &str| {
+            let mut field = json_field(name, schema.property_types(Some(name)), schema.requires(name));
+            if let ([only @ Type::Text], Some(kind)) =
+                (&mut field.types[..], time_type(&root, &root["properties"][name], 0))
+            {
+                *only = Type::TimeText(kind);
+            }
+            field
+        };
+        whole.types.insert(0, Type::Record(names.into_iter().map(property).collect()));
+    }
+    let other = schema.property_types(None);
+    Table { whole, other: (other != Types::NONE).then(|| json_field("", other, false)) }
+}
+
+/// The `format` of a subschema, through local references and alternatives with null.
+fn time_type(root: &Value, schema: &Value, depth: usize) -> Option<TimeType> {
+    match schema["format"].as_str() {
+        Some("date") => return Some(TimeType::DATE),
+        Some("date-time") => return Some(TimeType::new(TimeKind::Instant, 1)),
+        _ => {}
+    }
+    let target = schema["$ref"].as_str().and_then(|it| root.pointer(it.strip_prefix('#')?));
+    let alternatives = ["anyOf", "oneOf"].into_iter().filter_map(|name| schema[name].as_array()).flatten();
+    let mut inner = target.into_iter().chain(alternatives.filter(|it| it["type"] != "null"));
+    let only = inner.next().filter(|_| inner.next().is_none() && depth < MAX_DEPTH)?;
+    time_type(root, only, depth + 1)
+}
+
+fn json_field(name: &str, allowed: Types, is_required: bool) -> Field {
+    let absence = if is_required { Absence::Invalid } else { Absence::Nothing };
+    if allowed == Types::ALL {
+        return Field { name: name.to_owned(), absence, ..Field::untyped() };
+    }
+    let number = if allowed.contains(Types::NUMBER) { Type::Number } else { integer(i128::MIN, i128::MAX) };
+    let all = [
+        (Types::INTEGER, number),
+        (Types::BOOLEAN, Type::Boolean),
+        (Types::STRING, Type::Text),
+        (Types::ARRAY, Type::Structure),
+        (Types::OBJECT, Type::Structure),
+    ];
+    let types = all.into_iter().filter(|(kinds, _)| allowed.contains(*kinds)).map(|(_, kind)| kind).collect();
+    let null = match (allowed.contains(Types::NULL), is_required) {
+        (true, _) => Null::Allowed,
+        (false, false) => Null::Omitted,
+        (false, true) => Null::Invalid("add null to its types"),
+    };
+    Field::new(name, types, null, absence)
+}

@@ -1,0 +1,145 @@
+//! Finds, reads, marks and deletes copies: in directories of this machine, or through the brokers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use runtime::Disk;
+use storage::inspect::FileKind;
+use storage::{CopyPosition, SavedCopy};
+use terminal::exit::Failure;
+use terminal::output::explain;
+use types::{NodeId, Offset, TopicPartition};
+use vltava_client::Admin;
+use wire::{CopyReport, CopyRequest, DescribeActivityRequest};
+
+use super::saved::{Listed, Source, corrupt};
+use crate::log::files;
+
+/// The copies that were found, and the brokers that may have further ones.
+#[derive(Default)]
+pub(super) struct Listing {
+    pub(super) copies: Vec<Listed>,
+    pub(super) missing: Vec<(NodeId, String)>,
+}
+
+/// The copies below these paths, and those beside them that end at their start or start at their end.
+pub(super) fn in_directories(paths: &[PathBuf]) -> Result<Listing, Failure> {
+    let mut named = BTreeSet::new();
+    for (file, _) in files::find(paths)?.into_iter().filter(|it| it.1 == FileKind::Log) {
+        named.extend(file.canonicalize()?.parent().map(Path::to_owned));
+    }
+
+    let mut copies: BTreeMap<PathBuf, Listed> = BTreeMap::new();
+    for path in &named {
+        let Some(copy) = listed(path, false)? else { continue };
+        for path in siblings(path)?.into_iter().filter(|it| !named.contains(it)) {
+            let neighbour = listed(&path, true)?.filter(|it| it.precedes(&copy) || copy.precedes(it));
+            copies.extend(neighbour.map(|it| (path, it)));
+        }
+        copies.insert(path.clone(), copy);
+    }
+    Ok(Listing { copies: copies.into_values().collect(), missing: Vec::new() })
+}
+
+/// The copies of the same partition in the same log directory.
+fn siblings(path: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let partition = path.file_name().and_then(|it| it.to_str()?.rsplit_once('.')).map(|it| it.0);
+    let Some(parent) = path.parent() else { return Ok(Vec::new()) };
+    let mut entries = Disk::os().list(parent)?;
+    entries.retain(|it| it.is_dir && it.name.rsplit_once('.').map(|it| it.0) == partition);
+    Ok(entries.into_iter().map(|it| parent.join(it.name)).collect())
+}
+
+fn listed(path: &Path, is_neighbour: bool) -> Result<Option<Listed>, Failure> {
+    let copy = SavedCopy::open(&Disk::os(), path).map_err(|error| Failure::new(error).about(path.display()))?;
+    Ok(copy.map(|it| Listed {
+        broker: None,
+        path: it.path,
+        partition: it.partition,
+        is_unconfirmed: it.is_unconfirmed,
+        is_split: it.is_split,
+        note: it.note,
+        progress: it.progress,
+        is_neighbour,
+    }))
+}
+
+fn open(copy: &Listed) -> Result<SavedCopy, Failure> {
+    SavedCopy::open(&Disk::os(), &copy.path)?.ok_or_else(|| Failure::new("the copy has been deleted"))
+}
+
+/// Reaches each copy where it is.
+pub(super) struct Locations<'a>(pub(super) &'a Admin);
+
+impl Locations<'_> {
+    /// The copies of all registered brokers. A former replica keeps its copy, so the assignment does not limit them.
+    pub(super) async fn on_brokers(&self) -> Result<Listing, Failure> {
+        let cluster = self.0.describe_cluster(true).await.map_err(|error| Failure::new(explain(&error)))?;
+        let mut listing = Listing::default();
+        for node in cluster.nodes {
+            let id = node.node.id;
+            let request = CopyRequest { action: "list".into(), ..CopyRequest::default() };
+            let report = if node.is_fenced { Err(Failure::new("it is down")) } else { self.request(id, request).await };
+            match report {
+                Ok(report) => add(&mut listing, id, &report),
+                Err(error) => listing.missing.push((id, error.to_string())),
+            }
+        }
+        Ok(listing)
+    }
+
+    /// Stores in the copy that its records before `next` were sent to the topic.
+    pub(super) async fn mark(&self, copy: &Listed, topic: &str, next: Offset) -> Result<(), Failure> {
+        let Some(broker) = copy.broker else { return Ok(open(copy)?.mark_sent(topic, next)?) };
+        let request = CopyRequest { topic: topic.into(), offset: next, ..about(copy, "mark") };
+        self.request(broker, request).await.map(drop)
+    }
+
+    pub(super) async fn delete(&self, copy: &Listed) -> Result<(), Failure> {
+        let broker = copy.broker.ok_or_else(|| Failure::new("only a broker deletes a copy"))?;
+        self.request(broker, about(copy, "delete")).await.map(drop)
+    }
+
+    async fn request(&self, broker: NodeId, copy: CopyRequest) -> Result<CopyReport, Failure> {
+        let mut request = DescribeActivityRequest::default();
+        request.set_copy_request(&copy);
+        let response = self.0.describe_activity(&[broker], &request).await.remove(&broker);
+        let response = response.transpose().map_err(|error| Failure::new(explain(&error)))?;
+        let Some(response) = response.filter(|it| it.has_copy_report()) else {
+            return Err(Failure::new(
+                "it runs an earlier version; upgrade it, or run this command on its machine with its log directory",
+            ));
+        };
+        response.copy_report().map_err(Failure::new)
+    }
+}
+
+impl Source for Locations<'_> {
+    async fn read(&self, copy: &Listed, from: CopyPosition) -> Result<(Bytes, CopyPosition), Failure> {
+        let Some(broker) = copy.broker else { return open(copy)?.read(from).map_err(corrupt) };
+        let request = CopyRequest { segment: from.segment as i32, position: from.byte as i64, ..about(copy, "read") };
+        let report = self.request(broker, request).await?;
+        Ok((report.records, CopyPosition { segment: report.segment as usize, byte: report.position as u64 }))
+    }
+}
+
+fn about(copy: &Listed, action: &str) -> CopyRequest {
+    let path = copy.path.display().to_string();
+    CopyRequest { action: action.into(), path: path.into(), note: copy.note.as_str().into(), ..CopyRequest::default() }
+}
+
+fn add(listing: &mut Listing, broker: NodeId, report: &CopyReport) {
+    let offline = report.offline_directories.iter().map(|it| format!("its log directory {} is offline", it.as_str()));
+    listing.missing.extend(offline.map(|reason| (broker, reason)));
+    listing.copies.extend(report.items.iter().map(|it| Listed {
+        broker: Some(broker),
+        path: PathBuf::from(it.path.as_str()),
+        partition: TopicPartition::new(it.topic.as_str(), it.partition),
+        is_unconfirmed: it.is_unconfirmed,
+        is_split: it.is_split,
+        note: it.note.as_str().to_owned(),
+        progress: it.progress.as_str().to_owned(),
+        is_neighbour: false,
+    }));
+}
