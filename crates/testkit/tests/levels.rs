@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 /// The level of every crate; a crate that is missing here fails the test.
 const LEVELS: &[(u8, &[&str])] = &[
     (0, &["types", "schema", "data", "runtime", "thread-handover"]),
-    (1, &["wire-codec", "batch", "config", "observe", "state-machine", "tasks", "allocator", "balancing"]),
-    (2, &["wire", "security", "tls", "http-client", "streams-plan", "conditions", "activity-reports"]),
+    (1, &["wire-codec", "batch", "config", "observe", "state-machine", "tasks", "allocator"]),
+    (2, &["wire", "balancing", "security", "tls", "http-client", "streams-plan", "conditions", "activity-reports"]),
     (3, &["internal-records", "replication", "storage", "bucket-client", "net", "oauth", "aws", "kerberos"]),
     (4, &["quorum", "metadata", "groups", "transactions", "shares", "tiering", "client"]),
     (5, &["formats", "http-server", "activity", "health", "redrive", "record-filter"]),

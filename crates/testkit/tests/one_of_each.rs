@@ -61,6 +61,18 @@ fn private_tags_are_read_and_written_only_by_generated_accessors() {
     assert_eq!(found, [""; 0], "declare the tag in the schema: see the head of protocol/schema/protocol.txt");
 }
 
+#[test]
+fn words_are_quoted_for_a_shell_in_one_place() {
+    let found = find("", |line| line.contains(r#"r"'\''""#) || line.contains(r#""'\\''""#));
+    assert!(matches!(&found[..], [only] if only.starts_with("base/config/")), "use config::shell_word: {found:?}");
+}
+
+#[test]
+fn strings_get_their_java_hash_in_one_place() {
+    let found = find("", |line| line.contains("encode_utf16") && line.contains("wrapping_mul(31)"));
+    assert!(matches!(&found[..], [only] if only.starts_with("protocol/types/")), "use types::java_hash: {found:?}");
+}
+
 /// `ApiKey` and `Request::API` classify a newer request as an older one.
 #[test]
 fn server_uses_the_complete_enum_of_apis() {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use config::units::format_duration;
 use types::ErrorCode;
 use vltava_client::{Admin, ConfigEntry, ConfigResource, DescribeConfigs};
 
-use crate::topics::{self, Doubt, IN_USE_MS, TopicUsage, Use, span};
+use crate::topics::{self, Doubt, IN_USE_MS, TopicUsage, Use};
 
 /// The topic key with which the controller rejects a deletion.
 pub const PROTECTION_KEY: &str = "vltava.deletion.protection.enable";
@@ -76,8 +77,8 @@ pub async fn preview(admin: &Admin, names: &[String]) -> Preview {
 
 fn client_lines(topic: &TopicUsage, now_ms: i64) -> Vec<String> {
     let deeds = |last: topics::LastUse| {
-        let wrote = last.written_ms.map(|at_ms| format!("wrote {} ago", span(now_ms - at_ms)));
-        let read = last.read_ms.map(|at_ms| format!("read {} ago", span(now_ms - at_ms)));
+        let wrote = last.written_ms.map(|at_ms| format!("wrote {} ago", format_duration(now_ms - at_ms)));
+        let read = last.read_ms.map(|at_ms| format!("read {} ago", format_duration(now_ms - at_ms)));
         Vec::from_iter(wrote.into_iter().chain(read)).join(" and ")
     };
     // The caller may not see other users, or the last use is older than the list of users.

@@ -40,7 +40,7 @@ impl Repeats {
 
     /// Such as "4 times in the last 20 min; likely cause: …".
     pub fn text(&self) -> String {
-        let span = crate::topics::span(self.within_ms);
+        let span = config::units::format_duration(self.within_ms);
         format!("{} times in the last {span}; likely cause: {}", self.times, self.explanation)
     }
 

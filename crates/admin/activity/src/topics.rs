@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use activity_reports::usage::{Cause, Dependent, LastUse, User};
 use activity_reports::usage::{Crashes, TopicUse, UsageQuery, UsageReport, known_since};
 use activity_reports::{Query, Values};
+use config::units::format_duration;
 use types::{NodeId, SharedSort, TimestampMs};
 use vltava_client::{Admin, AdminError};
 
@@ -118,7 +119,7 @@ impl TopicUsage {
 
     /// Why the brokers know no more than they do, as a clause.
     pub fn history_limit(&self, now_ms: TimestampMs) -> String {
-        let known = span(now_ms - self.known_since_ms);
+        let known = format_duration(now_ms - self.known_since_ms);
         match self.cause {
             Cause::Start => format!("the brokers have recorded uses only for {known}"),
             Cause::Absent(id) => format!("broker {id} served clients until {known} ago, and does not report them"),
@@ -165,12 +166,12 @@ impl TopicUsage {
         let Some(at_ms) = time(self.last) else {
             return match now_ms - self.known_since_ms {
                 ..=0 => format!("no {noun} is known"),
-                known_ms => format!("no {noun} in the last {}", span(known_ms)),
+                known_ms => format!("no {noun} in the last {}", format_duration(known_ms)),
             };
         };
 
         let users: Vec<&User> = self.users.iter().filter(|user| time(user.last).is_some()).collect();
-        let mut text = format!("{verb} {} ago", span(now_ms - at_ms));
+        let mut text = format!("{verb} {} ago", format_duration(now_ms - at_ms));
         for (index, user) in users.iter().take(SUMMARY_USERS).enumerate() {
             let separator = if index == 0 { " by" } else { "," };
             text += &format!("{separator} {} ({})", user.principal, user.client_id);
@@ -228,16 +229,6 @@ fn dependent_line(dependent: &Dependent) -> String {
         (Dependent::MIRROR, _) => format!("{subject} writes it"),
         (Dependent::STATE, _) => "it seems to hold the state of a service or an application".to_owned(),
         _ => format!("{subject} uses it"),
-    }
-}
-
-/// A length of time in its largest unit, rounded down: "40 s", "12 min", "5 h" or "3 days".
-pub fn span(ms: TimestampMs) -> String {
-    match ms.max(0) / 1_000 {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7_200 => format!("{} min", seconds / 60),
-        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
-        seconds => format!("{} days", seconds / 86_400),
     }
 }
 

@@ -33,7 +33,7 @@ pub fn node_file(snapshot: &Snapshot, id: NodeId) -> String {
     let files = &snapshot.files;
     let numbered = files.iter().map(|(other, file)| with_number(file, *other, id));
     let inferred = || the_only(numbered).flatten().or_else(|| the_only(files.values().cloned()));
-    files.get(&id).cloned().or_else(inferred).map_or_else(|| NODE_FILE.to_owned(), |file| conditions::quoted(&file))
+    files.get(&id).cloned().or_else(inferred).map_or_else(|| NODE_FILE.to_owned(), |file| config::shell_word(&file))
 }
 
 /// The value, if all are equal.

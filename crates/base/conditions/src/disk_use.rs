@@ -1,6 +1,7 @@
 //! `DiskUse`: the space in a log directory that a broker can free by itself, and the remedy that follows from it.
 //! A broker's conditions and the checks of `cluster health` both take their texts from here.
 
+use config::units::format_size;
 use serde::{Deserialize, Serialize};
 
 use crate::table::cluster::FREE_SPACE;
@@ -59,14 +60,14 @@ impl DiskUse {
 
     /// Adds the figures to the cause of a condition.
     pub fn explain(&self, cause: &str) -> String {
-        let deleted = format!("{} are deleted but still open for unread responses", mebibytes(self.deleted_bytes));
+        let deleted = format!("{} are deleted but still open for unread responses", format_size(self.deleted_bytes));
         let state = match self.eviction {
             Eviction::NoStore | Eviction::Disabled if self.deleted_bytes == 0 => return cause.to_owned(),
             Eviction::NoStore | Eviction::Disabled => return format!("{cause}; {deleted}"),
             Eviction::Working => "are evictable",
             Eviction::Failing => "are evictable when the object store works again",
         };
-        let [stored, uploading, active] = [self.stored_bytes, self.uploading_bytes, self.active_bytes].map(mebibytes);
+        let [stored, uploading, active] = [self.stored_bytes, self.uploading_bytes, self.active_bytes].map(format_size);
         format!(
             "{cause}; of the tiered topics, {stored} {state}, {uploading} await their upload, and {active} are in \
              active segments; {deleted}"
@@ -86,10 +87,6 @@ impl DiskUse {
             Eviction::Working => TIER_TOPICS,
         }
     }
-}
-
-fn mebibytes(bytes: u64) -> String {
-    format!("{} MiB", bytes.div_ceil(1 << 20))
 }
 
 #[cfg(test)]

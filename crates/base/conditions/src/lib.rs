@@ -35,4 +35,4 @@ pub use raiser::Raiser;
 pub use reports::{MAX_REPORT_BYTES, Owner, REPORT_INTERVAL, Rejected, Report};
 pub use retry::Retry;
 pub use runbooks::page as runbook;
-pub use template::{is_last_resort, quoted};
+pub use template::is_last_resort;

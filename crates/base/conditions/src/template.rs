@@ -2,6 +2,8 @@
 //!
 //! An empty value leaves no argument. The value of `{name...}` is several arguments, separated by spaces.
 
+use config::shell_word;
+
 type Values<'v> = &'v dyn Fn(&str) -> Option<String>;
 
 const WORDS: &str = "...";
@@ -66,25 +68,15 @@ fn fill(mut template: &str, is_command: bool, values: Values<'_>) -> String {
         match values(name.trim_end_matches(WORDS)) {
             Some(value) if value.is_empty() => {}
             Some(value) if is_command && name.ends_with(WORDS) => {
-                text += &value.split(' ').map(quoted).collect::<Vec<_>>().join(" ");
+                text += &value.split(' ').map(shell_word).collect::<Vec<_>>().join(" ");
             }
-            Some(value) if is_command => text += &quoted(&value),
+            Some(value) if is_command => text += &shell_word(&value),
             Some(value) => text += &value,
             None => text += &name.to_uppercase(),
         }
         template = after;
     }
     text + template
-}
-
-/// A value as one word for a POSIX shell.
-pub fn quoted(value: &str) -> String {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "_-./:=@%+,".contains(it);
-    if !value.is_empty() && value.chars().all(is_plain) {
-        value.to_owned()
-    } else {
-        format!("'{}'", value.replace('\'', r"'\''"))
-    }
 }
 
 #[cfg(test)]

@@ -94,6 +94,14 @@ pub fn bytes(text: &str) -> Option<u64> {
     u64::try_from(u128::from(digits) * factor / 10_u128.pow(decimals.len() as u32)).ok()
 }
 
+/// A size in the largest binary unit that it reaches, with at most one decimal: "512 B" or "1.5 GiB".
+pub fn format_size(bytes: u64) -> String {
+    const BINARY_UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    let power = (bytes.max(1).ilog2() / 10) as usize;
+    let number = format!("{:.1}", bytes as f64 / 1024_f64.powi(power as i32));
+    format!("{} {}", number.trim_end_matches(".0"), BINARY_UNITS[power])
+}
+
 /// True if the values of this broker, topic, client or quota key are bytes, or bytes per second.
 pub fn is_size_key(key: &str) -> bool {
     let others = ["batch.size", "buffer.memory", "max.request.size", "log.cleaner.dedupe.buffer.size"];
@@ -124,6 +132,16 @@ pub fn in_units(text: &str, unit_ms: i64) -> Option<i64> {
 /// The milliseconds of a duration in weeks or smaller units: `7d`, `1h30m`, `2 days ago`, `P1DT2H3M4.5S`, `-P7D`.
 pub fn duration_ms(text: &str) -> Option<i64> {
     i64::try_from(duration_nanos(text)? / 1_000_000).ok()
+}
+
+/// A length of time in its largest unit, rounded down: "40 s", "12 min", "5 h" or "3 days".
+pub fn format_duration(ms: i64) -> String {
+    match ms.max(0) / 1_000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
 }
 
 fn duration_nanos(text: &str) -> Option<i128> {
@@ -207,6 +225,18 @@ mod tests {
         assert_eq!(plain("log.retention.hours", "90m"), "90m");
         assert_eq!(plain("broker.rack", "1d"), "1d");
         assert_eq!(plain("auto.offset.reset", "by_duration:PT1H"), "by_duration:PT1H");
+    }
+
+    #[test]
+    fn sizes_are_printed_in_binary_units() {
+        let printed = [0, 1023, 1024, 1536 << 20, u64::MAX].map(format_size);
+        assert_eq!(printed, ["0 B", "1023 B", "1 KiB", "1.5 GiB", "16 EiB"]);
+    }
+
+    #[test]
+    fn durations_are_printed_in_a_unit_that_they_reach_twice() {
+        let printed = [-1, 119_999, 120_000, 7_199_000, 7_200_000, 172_800_000].map(format_duration);
+        assert_eq!(printed, ["0 s", "119 s", "2 min", "119 min", "2 h", "2 days"]);
     }
 
     #[test]

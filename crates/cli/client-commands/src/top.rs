@@ -7,10 +7,11 @@ use std::time::Duration;
 use activity::Reports;
 use activity::clients::{Client, is_own_node};
 use activity::load::Loads;
-use activity::topics::{TopicUsage, span};
+use activity::topics::TopicUsage;
 use activity_reports::usage::UsageQuery;
 use activity_reports::{ClientQuery, GroupLag, Query, Selection, Values};
 use clap::{Args, ValueEnum};
+use config::units::format_duration;
 use serde_json::{Value, json};
 use terminal::connect::{Connect, block_on};
 use terminal::exit::Failure;
@@ -287,7 +288,7 @@ fn print_groups(report: &mut Report, reports: Reports, order: Order, rows: usize
     let mut documents: Vec<Value> = Vec::new();
     for (id, GroupLag { members, rate, offsets, age_ms, .. }) in groups.into_iter().take(rows) {
         documents.push(json!({ "group": id, "members": members, "records_per_sec": rate, "lag": offsets }));
-        let behind = age_ms.filter(|ms| *ms >= GroupLag::BEHIND_MS).map_or_else(|| "-".to_owned(), span);
+        let behind = age_ms.filter(|ms| *ms >= GroupLag::BEHIND_MS).map_or_else(|| "-".to_owned(), format_duration);
         table.row([id, members.to_string(), format!("{rate:.1}"), offsets.to_string(), behind]);
     }
     report.line("");

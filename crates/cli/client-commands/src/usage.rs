@@ -1,6 +1,7 @@
 //! How commands print the use of topics and clients.
 
-use activity::topics::{TopicUsage, Usage, User, span};
+use activity::topics::{TopicUsage, Usage, User};
+use config::units::format_duration;
 use serde_json::{Value, json};
 use terminal::output::{Report, Table, size};
 use types::TimestampMs;
@@ -16,7 +17,7 @@ pub(crate) fn bytes_cell(bytes: i64) -> String {
 
 /// "3 min ago", or a dash.
 pub(crate) fn ago(at_ms: Option<TimestampMs>, now_ms: TimestampMs) -> String {
-    at_ms.map_or_else(|| "-".to_owned(), |at_ms| format!("{} ago", span(now_ms - at_ms)))
+    at_ms.map_or_else(|| "-".to_owned(), |at_ms| format!("{} ago", format_duration(now_ms - at_ms)))
 }
 
 /// Says on standard error and in the document what the command cannot know.

@@ -4,15 +4,11 @@
 //! three quarters full. Entries within a bucket keep their insertion order.
 
 pub(crate) use server_commands::log::described::double;
+pub(crate) use types::java_hash as string_hash;
 use types::{SharedSort, TopicPartition};
 
 /// The number of buckets in a map with the default capacity.
 pub(crate) const ANY_SIZE: usize = 16;
-
-/// `String.hashCode()`.
-pub(crate) fn string_hash(text: &str) -> i32 {
-    text.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
-}
 
 /// `TopicPartition.hashCode()` of Kafka's client.
 pub(crate) fn partition_hash(key: &TopicPartition) -> i32 {

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use config::units::format_size;
 use rusqlite::ErrorCode;
 
 use crate::columns::quoted;
 use crate::error::Result;
-use crate::session::{Session, mib};
+use crate::session::Session;
 use crate::table::Table;
 use crate::{Error, ErrorKind, Limits, heap, sandbox, tokens};
 
@@ -86,20 +87,23 @@ pub(crate) fn needs_quotes(name: &str) -> Error {
 }
 
 pub(crate) fn too_long(limits: &Limits) -> Error {
-    Error::new(ErrorKind::Memory, format!("a value or a row is longer than {}", mib(sandbox::max_value_bytes(limits))))
+    Error::new(
+        ErrorKind::Memory,
+        format!("a value or a row is longer than {}", format_size(sandbox::max_value_bytes(limits))),
+    )
 }
 
 pub(crate) fn explain(error: &rusqlite::Error, limits: &Limits, tables: &[Arc<Table>]) -> Error {
     let message = message(error);
     let (kind, message) = match error.sqlite_error_code() {
         Some(ErrorCode::OutOfMemory) if heap::is_per_query() => {
-            let limit = mib(sandbox::heap_bytes(limits));
+            let limit = format_size(sandbox::heap_bytes(limits));
             (ErrorKind::Memory, format!("the query needs more than its limit of {limit} of memory for computed values"))
         }
         // Another query may have taken it.
         Some(ErrorCode::OutOfMemory) => (
             ErrorKind::Unavailable,
-            format!("SQLite has used up its {} for this process", mib(sandbox::SHARED_HEAP_BYTES)),
+            format!("SQLite has used up its {} for this process", format_size(sandbox::SHARED_HEAP_BYTES)),
         ),
         Some(ErrorCode::TooBig) => return too_long(limits),
         Some(ErrorCode::DiskFull | ErrorCode::CannotOpen | ErrorCode::SystemIoFailure) => {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use config::units::format_size;
 use parking_lot::Mutex;
 use runtime::Clock;
 use tokio::runtime::Handle;
@@ -203,7 +204,8 @@ impl Session {
 
         run.next_tick = now + TICK;
         if written_bytes().saturating_sub(run.written_bytes_at_start) > limits.disk_bytes {
-            let message = format!("the query has written its limit of {} to temporary files", mib(limits.disk_bytes));
+            let message =
+                format!("the query has written its limit of {} to temporary files", format_size(limits.disk_bytes));
             return Err(Error::new(ErrorKind::Disk, message));
         }
         let progress = Event::Progress { records: self.records.load(Relaxed), offsets: self.offsets.load(Relaxed) };
@@ -218,7 +220,8 @@ impl Session {
         if self.memory_bytes.fetch_add(bytes as u64, Relaxed) + bytes as u64 <= limit {
             return Ok(());
         }
-        let message = format!("the query needs more than its limit of {} of memory for {}", mib(limit), purpose());
+        let message =
+            format!("the query needs more than its limit of {} of memory for {}", format_size(limit), purpose());
         Err(Error::new(ErrorKind::Memory, message))
     }
 
@@ -237,10 +240,6 @@ impl Session {
     pub(crate) fn take_failure(&self) -> Option<Error> {
         self.run.lock().failure.take()
     }
-}
-
-pub(crate) fn mib(bytes: u64) -> String {
-    format!("{} MiB", bytes.div_ceil(1 << 20))
 }
 
 /// What this thread has written so far, which is nearly all SQLite's temporary files. SQLite has no limit for those.

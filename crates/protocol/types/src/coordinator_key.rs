@@ -1,7 +1,7 @@
 //! Maps a group to its partition of the offsets topic: Java's hash of the group id, modulo the number of partitions.
 
-/// `String.hashCode` of Java, over UTF-16 units.
-pub(crate) fn java_hash(text: &str) -> i32 {
+/// `String.hashCode` of Java, over UTF-16 units. It also decides the order in which Java's hash maps list their keys.
+pub fn java_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 

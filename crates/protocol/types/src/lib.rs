@@ -13,6 +13,7 @@ mod topic;
 mod uuid;
 
 pub use backoff::Backoff;
+pub use coordinator_key::java_hash;
 pub use error_code::ErrorCode;
 #[doc(hidden)]
 pub use shared_map::SharedMap;

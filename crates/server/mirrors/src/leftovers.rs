@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use config::shell_word;
 use security::{Granted, PatternType, Permission, ResourceType};
 use types::{ErrorCode, Str};
 
@@ -81,7 +82,7 @@ pub(super) async fn extra_users(source: &mut Source, view: &View) -> Result<Vec<
 
 fn deletion_of(user: &str) -> String {
     let separator = if user.starts_with('-') { "-- " } else { "" };
-    format!("`vltava users delete {separator}{}`", quoted(user))
+    format!("`vltava users delete {separator}{}`", shell_word(user))
 }
 
 fn keeping_user(view: &View, user: &str) -> String {
@@ -176,9 +177,9 @@ fn describe_acl(view: &View, (codes, [name, principal, host]): &Fields, resource
     let prefixed = if codes[1] == PatternType::Prefixed.code() { " --prefixed" } else { "" };
     let flags = format!(
         "--principal {} --host {} --operation {operation} --{flag}={}{prefixed}",
-        quoted(principal),
-        quoted(host),
-        quoted(name)
+        shell_word(principal),
+        shell_word(host),
+        shell_word(name)
     );
     let keep = add_pattern(view, view.version != 0, LOCAL_PRINCIPALS, &patterns::literal(principal));
     if codes[3] == Permission::Deny.code() {
@@ -196,13 +197,8 @@ fn describe_acl(view: &View, (codes, [name, principal, host]): &Fields, resource
 
 /// How an operator adds a pattern to a setting of the mirror, which may not exist yet.
 fn add_pattern(view: &View, mirror_exists: bool, key: &str, pattern: &str) -> String {
-    let flag = format!("--config {}", quoted(&format!("{key}+={pattern}")));
+    let flag = format!("--config {}", shell_word(&format!("{key}+={pattern}")));
     if mirror_exists { format!("run `vltava mirrors alter {} {flag}`", view.name) } else { format!("add `{flag}`") }
-}
-
-/// One word of a shell command.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// `command` is the family of subcommands that lists the items.

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use activity_reports::Query;
 use activity_reports::changes::ChangePage;
 pub use activity_reports::changes::{Caller, Change, ChangeQuery, action, kind, outcome};
+use config::units::format_duration;
 use types::{CHANGE_HISTORY, NodeId, Offset, SharedSort, TimestampMs};
 use vltava_client::{Admin, AdminError};
 
 pub use self::operations::operations;
 use self::operations::{MOVE_PAUSE_MS, missing_steps};
 use crate::Reports;
-use crate::topics::span;
 
 /// The entries that are read to find a number of operations.
 const MAX_STEPS: usize = 100_000;
@@ -157,7 +157,7 @@ async fn read_until(
 
 /// The cluster may have run without the history before.
 fn late_start(age_ms: TimestampMs) -> String {
-    format!("the history began {} ago, so any earlier change is missing", span(age_ms))
+    format!("the history began {} ago, so any earlier change is missing", format_duration(age_ms))
 }
 
 /// A broker marks the gap of its crash only when it starts again.

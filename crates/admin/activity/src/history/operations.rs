@@ -6,9 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use activity_reports::changes::{Change, REASON_KEY, kind, outcome};
+use config::units::format_duration;
 use types::{SharedSort, TimestampMs};
-
-use crate::topics::span;
 
 /// The longest pause between the steps of a move of replicas, and between those of other operations.
 pub(super) const MOVE_PAUSE_MS: TimestampMs = 3_600_000;
@@ -122,7 +121,7 @@ fn combine(steps: &[&Change]) -> Change {
     let mut all = if is_move(first) { combine_moves(steps) } else { combine_values(steps) };
     let duration_ms = last.at_ms.saturating_sub(first.at_ms);
     if duration_ms >= MIN_SHOWN_DURATION_MS {
-        all.after.insert("(duration)".to_owned(), span(duration_ms));
+        all.after.insert("(duration)".to_owned(), format_duration(duration_ms));
     }
     all
 }

@@ -6,6 +6,7 @@
 use std::num::NonZeroUsize;
 
 use activity::owners::moving_record;
+use config::units::format_size;
 use health::Style;
 use health::finding::Finding;
 use health::snapshot::{Parts, Snapshot};
@@ -43,10 +44,6 @@ fn problem_of(finding: &Finding) -> Problem {
     Problem::new(format!("{}: {}; {}", finding.problem, finding.cause, finding.remedy))
 }
 
-fn bytes(count: u64) -> String {
-    format!("{} MiB", count.div_ceil(1024 * 1024))
-}
-
 impl Cluster {
     pub(super) async fn validate_replicas(&self, plan: &mut Plan) {
         let targets = targets(plan, &|_| true);
@@ -82,7 +79,9 @@ impl Cluster {
             let own: Vec<_> = partitions.extract_if(.., |it| *it.key.topic == **name).collect();
             let factor = NonZeroUsize::new(*factor as usize).expect("a document's factor is positive");
             let planned = change_factor(&brokers, &own, factor)
-                .map_err(|obstacles| explain(obstacles, &brokers, bytes).first().map(problem_of).unwrap_or_default())
+                .map_err(|obstacles| {
+                    explain(obstacles, &brokers, format_size).first().map(problem_of).unwrap_or_default()
+                })
                 .and_then(|moves| check_isr(&layout, name, &moves).map(|()| moves));
             match planned {
                 Ok(moves) => all.extend(moves.into_iter().inspect(|it| reserve(&mut brokers, it))),
@@ -95,7 +94,7 @@ impl Cluster {
     /// Reads the brokers and the partitions, and checks that no other run is moving replicas.
     async fn read_layout(&self) -> Result<Snapshot, Problem> {
         let parts = Parts { disks: true, broker_configs: true, reassignments: true };
-        let style = Style { error: self.explain, size: bytes, progress: |_, _, _| {} };
+        let style = Style { error: self.explain, size: format_size, progress: |_, _, _| {} };
         let layout = Snapshot::read(&self.admin, parts, style).await.map_err(|it| self.problem(&it.error))?;
 
         // The planner would wait for these moves, and then remove their throttle.

@@ -76,8 +76,7 @@ pub(super) fn how_to_force(id: &ObjectId, request: &Request) -> String {
 /// The command that gives an object to an owner.
 pub(super) fn transfer_command(id: &ObjectId, owner: &str) -> String {
     let name = id.user_name().unwrap_or(&id.name);
-    let is_plain = name.chars().all(|it| it.is_ascii_alphanumeric() || "._-=,:@".contains(it));
-    let quoted = if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) };
+    let quoted = config::shell_word(name);
     let flag = if id.kind == Kind::User && id.user_name().is_none() { "principal" } else { id.kind.name() };
     format!("vltava owners transfer --{flag}={quoted} --to={owner}")
 }

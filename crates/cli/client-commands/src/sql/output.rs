@@ -207,7 +207,7 @@ impl Output {
         // A delay that has doubled is reported again.
         if step.behind_ms >= self.reported_behind_ms.map_or(limit_ms, |reported_ms| 2 * reported_ms) {
             self.reported_behind_ms = Some(step.behind_ms);
-            self.warn(&format!("the query is {} behind", activity::topics::span(step.behind_ms)));
+            self.warn(&format!("the query is {} behind", config::units::format_duration(step.behind_ms)));
         } else if step.behind_ms == 0 && self.reported_behind_ms.take().is_some() {
             terminal::note("the query has caught up");
         }

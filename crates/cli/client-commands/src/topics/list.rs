@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use activity::topics::{Cause, Doubt, TopicUsage, Usage, Use, span};
+use activity::topics::{Cause, Doubt, TopicUsage, Usage, Use};
 use clap::{Args, ValueEnum};
+use config::units::format_duration;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::{Detail, Report, Table, counted, dash};
@@ -168,7 +169,7 @@ fn keep_unused(topics: &mut Vec<Listed>, usage: &Usage, duration_ms: i64, keeps_
         let used = known.map_or(Use::Unknown(Doubt::MissingDependents), |it| it.use_since(usage.now_ms - duration_ms));
         let reason = match used {
             Use::Used | Use::Unused => None,
-            Use::New => Some(format!("created within the last {}", span(duration_ms))),
+            Use::New => Some(format!("created within the last {}", format_duration(duration_ms))),
             Use::Unknown(Doubt::ShortHistory) => {
                 let remedy = if keeps_unknown { "; until then, judge by LAST USE and delete by name" } else { "" };
                 known.map(|it| short_history(it, duration_ms, usage.now_ms) + remedy)
@@ -195,7 +196,7 @@ fn short_history(topic: &TopicUsage, duration_ms: i64, now_ms: i64) -> String {
         Cause::Absent(_) => "when that broker reports again, or ",
         Cause::Start | Cause::NewLedger(_) | Cause::Crash(_) => "",
     };
-    let wait = span(duration_ms - (now_ms - topic.known_since_ms));
+    let wait = format_duration(duration_ms - (now_ms - topic.known_since_ms));
     format!("{}; this ends {end}in {wait}", topic.history_limit(now_ms))
 }
 
@@ -205,15 +206,17 @@ fn last_use(topic: Option<&TopicUsage>, used: Option<Use>, now_ms: i64) -> Strin
     if let Some(since_ms) = topic.observed_since_ms.filter(|_| used == Some(Use::Unknown(Doubt::ShortHistory))) {
         // An older use may not be the last one.
         return match topic.last.latest_ms().filter(|at_ms| *at_ms >= since_ms) {
-            Some(at_ms) => format!("unknown (crash; seen {} ago)", span(now_ms - at_ms)),
-            None => format!("unknown (crash; not seen in {})", span(now_ms - since_ms)),
+            Some(at_ms) => format!("unknown (crash; seen {} ago)", format_duration(now_ms - at_ms)),
+            None => format!("unknown (crash; not seen in {})", format_duration(now_ms - since_ms)),
         };
     }
     match (used, topic.last.latest_ms()) {
-        (Some(Use::New | Use::Unknown(Doubt::ShortHistory)), _) => format!("unknown (known for {})", span(quiet_ms)),
+        (Some(Use::New | Use::Unknown(Doubt::ShortHistory)), _) => {
+            format!("unknown (known for {})", format_duration(quiet_ms))
+        }
         (Some(Use::Unknown(doubt)), _) => format!("unknown ({})", doubt.text()),
         (_, Some(at_ms)) => ago(Some(at_ms), now_ms),
-        (Some(Use::Unused), None) => format!("none in {}", span(quiet_ms)),
+        (Some(Use::Unused), None) => format!("none in {}", format_duration(quiet_ms)),
         (_, None) => "unknown".to_owned(),
     }
 }

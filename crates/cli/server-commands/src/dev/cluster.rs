@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use config::shell_word;
 use serde_json::{Value, json};
 use terminal::connect::block_on;
 use terminal::exit::Failure;
@@ -124,12 +125,6 @@ fn report(layout: &Layout, nodes: &Nodes<'_>) -> Report {
     report
 }
 
-/// Quotes the text if a shell would split or expand it.
-fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
-}
-
 /// The signals that stop the cluster.
 struct Signals([Signal; 3]);
 
@@ -145,16 +140,5 @@ impl Signals {
             _ = terminate.recv() => {}
             _ = hangup.recv() => {}
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_path_with_shell_syntax_is_quoted() {
-        assert_eq!(shell_word("vltava-cluster/node-1/server.properties"), "vltava-cluster/node-1/server.properties");
-        assert_eq!(shell_word("Eva's data/x"), r"'Eva'\''s data/x'");
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use broker::{Server, ServerOptions};
 use bucket_client::Store;
+use config::shell_word;
 use config::{Properties, Settings, StoreProvider};
 use observe::Loggers;
 use runtime::{Clock, Disk};
@@ -290,14 +291,6 @@ fn create_private(directory: &Path) -> Result<(), Failure> {
             _ => format!("cannot create {directory}: {error}; choose another --dir"),
         })
     })
-}
-
-/// The text as one word of a shell command.
-fn shell_word(text: &str) -> String {
-    match text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it)) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', "'\\''")),
-    }
 }
 
 #[cfg(test)]

@@ -65,7 +65,7 @@ pub(crate) fn uuid_text(bytes: &[u8; 16]) -> String {
 pub(crate) fn sort_as_java_hash_map<T>(entries: &mut [(String, T)]) {
     let buckets = (entries.len() * 4).div_ceil(3).next_power_of_two().max(16);
     entries.sort_by_cached_key(|(key, _)| {
-        let hash = key.encode_utf16().fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
+        let hash = types::java_hash(key).cast_unsigned();
         (hash ^ hash >> 16) as usize % buckets
     });
 }

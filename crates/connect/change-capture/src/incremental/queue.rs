@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Not;
 
+use config::shell_word;
 use connect_api::read::{End, Part};
 use connect_api::{Config, Error, ErrorKind, Record, Result, SourceOffset};
 use runtime::Clock;
@@ -15,7 +16,6 @@ use super::signal::{Action, Request, Signal};
 use super::topic::Position;
 use super::{AUTO_REPAIR, RowKey};
 use crate::debezium::envelopes::{now_us, read_end};
-use crate::debezium::keys::is_topic_character;
 use crate::debezium::packed::checksum;
 
 /// The key of the source offset whose value is the queue as JSON text.
@@ -479,10 +479,6 @@ impl Queue {
 
 fn may_drop_records(config: &Config) -> bool {
     config.text("errors.tolerance").trim().eq_ignore_ascii_case("all")
-}
-
-fn shell_word(text: &str) -> String {
-    if text.chars().all(is_topic_character) { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 pub(super) fn shorten(text: &str) -> String {

@@ -111,7 +111,7 @@ fn in_java_order(map: &SourcePartition) -> String {
     let buckets = (map.len() * 4).div_ceil(3).next_power_of_two().max(16) as u32;
     let mut fields: Vec<_> = map.iter().collect();
     fields.sort_by_key(|(name, _)| {
-        let hash = name.encode_utf16().fold(0u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
+        let hash = types::java_hash(name).cast_unsigned();
         (hash ^ (hash >> 16)) % buckets
     });
     object(fields)

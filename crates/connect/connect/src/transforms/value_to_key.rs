@@ -31,7 +31,7 @@ fn hash_map_order(names: &[Text]) -> Vec<Text> {
     let buckets = if names.len() > initial * 3 / 4 { initial * 2 } else { initial };
     let mut sorted = names.to_vec();
     sorted.sort_by_key(|name| {
-        let hash = name.encode_utf16().fold(0u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
+        let hash = types::java_hash(name).cast_unsigned();
         (hash ^ (hash >> 16)) as usize % buckets
     });
     sorted.dedup();

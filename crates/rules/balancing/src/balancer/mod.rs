@@ -274,10 +274,10 @@ pub fn foreign_node_text(id: NodeId) -> String {
     format!("node {id} runs Apache Kafka or an earlier version of Vltava; {remedy}")
 }
 
-/// A time that has yet to pass, rounded up.
+/// A time that has yet to pass. It is rounded up to whole seconds, so that it never reads "0 s".
 fn remaining(time: Duration) -> String {
     let seconds = time.as_millis().div_ceil(1_000);
-    if seconds < 120 { format!("{seconds} s") } else { format!("{} min", seconds.div_ceil(60)) }
+    config::units::format_duration(i64::try_from(seconds * 1_000).unwrap_or(i64::MAX))
 }
 
 /// The brokers that have no rack although others have one. Nothing says which replicas would fail together with theirs.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use broker_state::node::Node;
 use conditions::table::cluster::DISK_LOW;
 use conditions::{Condition, DiskUse, Eviction};
+use config::units::format_duration;
 use controller_client::live_config::is_enabled;
 use remote_storage::tier::evict::Cached;
 use types::TopicPartition;
@@ -55,7 +56,7 @@ impl Disks {
         let mut found = Vec::new();
         for (measured, time) in measured.iter().zip(full_in) {
             let (Some((disk, _)), Some(time)) = (measured, time.filter(|it| *it < WARNING)) else { continue };
-            let cause = format!("at the present rate, it is full in {} min", time.as_secs().div_ceil(60));
+            let cause = format!("at the present rate, it is full in {}", format_duration(time.as_millis() as i64));
             // The forecast has counted these as free, so waiting for their eviction would not help.
             let remedy = DiskUse { stored_bytes: 0, active_bytes: 0, ..disk.clone() }.remedy();
             let condition = DISK_LOW.because(disk.explain(&cause)).remedy(remedy);

@@ -81,7 +81,7 @@ impl Recent<'_> {
 /// What a box says in place of a rate.
 pub(super) fn last_seen(peer: &Peer) -> Option<String> {
     let is_idle = |ms: &i64| *ms >= IDLE_MS || peer.bytes_per_second.is_none();
-    peer.seen_ms_ago.filter(is_idle).map(|ms| format!("last seen {} ago", activity::topics::span(ms)))
+    peer.seen_ms_ago.filter(is_idle).map(|ms| format!("last seen {} ago", config::units::format_duration(ms)))
 }
 
 fn link(topic: &str) -> String {

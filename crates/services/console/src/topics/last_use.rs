@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use activity::topics::{IN_USE_MS, TopicUsage, Use, span};
+use activity::topics::{IN_USE_MS, TopicUsage, Use};
 use activity_reports::Query;
 use activity_reports::usage::UsageQuery;
+use config::units::format_duration;
 use serde::Serialize;
 
 use crate::findings::capitalized;
@@ -83,7 +84,7 @@ impl LastUse {
     /// What a list shows for a topic without a known use.
     pub(crate) fn absence(&self) -> String {
         match self.known_for_ms.filter(|_| self.is_unused) {
-            Some(ms) => format!("unused for {}", span(ms)),
+            Some(ms) => format!("unused for {}", format_duration(ms)),
             None if self.is_in_use => "in use".to_owned(),
             None => "unknown".to_owned(),
         }
@@ -95,7 +96,7 @@ impl LastUse {
             return "Not every broker reports the use of this topic, so any use may be missing.".to_owned();
         };
         let reason = self.limit.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
-        format!("The brokers know every use of the last {}. Earlier ones may be missing{reason}.", span(ms))
+        format!("The brokers know every use of the last {}. Earlier ones may be missing{reason}.", format_duration(ms))
     }
 }
 

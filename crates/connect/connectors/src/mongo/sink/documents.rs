@@ -122,7 +122,7 @@ fn convert(value: &Value) -> Result<Bson> {
 /// The position in Java's `HashMap`, in whose order the original writes a map. An `_id` with another order of fields
 /// would not match the documents that it has written.
 fn java_bucket(name: &str, entries: usize) -> usize {
-    let hash = name.encode_utf16().fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
+    let hash = types::java_hash(name).cast_unsigned();
     (hash ^ (hash >> 16)) as usize % (entries * 4).div_ceil(3).next_power_of_two().max(16)
 }
 
