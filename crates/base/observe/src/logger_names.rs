@@ -30,8 +30,6 @@ const LOGGERS: &[(&str, &str)] = &[
     ("schema_registry", "registry"),
     ("server_commands", "node"),
     ("tasks", "broker::tasks"),
-    ("vltava_change_capture", "vltava_connectors"),
-    ("vltava_connector_support", "vltava_connectors"),
 ];
 
 /// Further names that set the level of a module. No line shows them, but a `--log` option may use them.
@@ -40,6 +38,10 @@ const ALIASES: &[(&str, &str)] = &[
     ("metadata_files", "metadata_link"),
     ("remote_storage", "object_storage"),
     ("replica_manager", "replicas"),
+    ("vltava_connectors::debezium", "vltava_change_capture::debezium"),
+    ("vltava_connectors::incremental", "vltava_change_capture::incremental"),
+    ("vltava_connectors::mysql", "vltava_change_capture::mysql"),
+    ("vltava_connectors::postgres", "vltava_change_capture::postgres"),
 ];
 
 /// The logger of an event's target, if it has another name.
