@@ -6,7 +6,7 @@
 
 use batch::BatchBuilder;
 use bytes::Bytes;
-use tiering::{Author, Event, PartitionId, Segment};
+use tiering::{Author, Event, PartitionId, RemoteSegment};
 use types::Uuid;
 use wire::MetadataRequest;
 
@@ -58,8 +58,15 @@ fn add_segments(connection: &mut Connection, count: i64) -> Result<(), Failure> 
         for start in first..first + BATCH_SEGMENTS {
             let id = Uuid::from_bytes((i128::from(start) + 2).to_be_bytes());
             let (end, epochs) = (start + 1, [(0, start)].into());
-            let segment =
-                Segment { id, start, end, epochs, size: 1 << 30, max_timestamp: now_ms, ..Segment::default() };
+            let segment = RemoteSegment {
+                id,
+                start,
+                end,
+                epochs,
+                size: 1 << 30,
+                max_timestamp: now_ms,
+                ..RemoteSegment::default()
+            };
             for event in [Event::CopyStarted, Event::CopyFinished] {
                 let value = internal_records::remote_log::encode(&author.record(&partition, &segment, event))?;
                 batch.append(now_ms, None, Some(&value), &[]);

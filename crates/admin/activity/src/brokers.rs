@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use activity_reports::{Query, Report};
+use activity_reports::{ActivityQuery, ActivityReport};
 use types::{ErrorCode, NodeId, TimestampMs};
 use vltava_client::{Admin, AdminError};
 use wire::DescribeActivityRequest;
@@ -30,7 +30,7 @@ pub struct Reports {
     /// The latest time of the brokers that responded, or 0.
     pub now_ms: TimestampMs,
     /// The report of each broker that has the section.
-    pub of_brokers: BTreeMap<NodeId, Report>,
+    pub of_brokers: BTreeMap<NodeId, ActivityReport>,
     /// The other active brokers, each with the reason as a predicate: "runs Apache Kafka".
     pub silent: BTreeMap<NodeId, String>,
 }
@@ -53,13 +53,22 @@ impl Reports {
 }
 
 /// Asks all active brokers. `has_section` recognizes the report of a broker whose version knows the query.
-pub async fn ask_all(admin: &Admin, query: &Query, has_section: fn(&Report) -> bool) -> Result<Reports, AdminError> {
+pub async fn ask_all(
+    admin: &Admin,
+    query: &ActivityQuery,
+    has_section: fn(&ActivityReport) -> bool,
+) -> Result<Reports, AdminError> {
     let cluster = admin.describe_cluster(false).await?;
     let brokers: Vec<NodeId> = cluster.nodes.iter().map(|it| it.node.id).collect();
     Ok(ask(admin, &brokers, query, has_section).await)
 }
 
-pub(crate) async fn ask(admin: &Admin, brokers: &[NodeId], query: &Query, has_section: fn(&Report) -> bool) -> Reports {
+pub(crate) async fn ask(
+    admin: &Admin,
+    brokers: &[NodeId],
+    query: &ActivityQuery,
+    has_section: fn(&ActivityReport) -> bool,
+) -> Reports {
     let mut request = DescribeActivityRequest::default();
     request.set_traffic_query(serde_json::to_vec(query).unwrap_or_default());
     let admin = admin.within(TIMEOUT.min(admin.timeout()));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 pub use activity_reports::Client;
-use activity_reports::{ClientQuery, Query};
+use activity_reports::{ActivityQuery, ClientQuery};
 use types::{SharedSort, TimestampMs};
 use vltava_client::{Admin, AdminError};
 use wire::Api;
@@ -23,7 +23,7 @@ pub struct Clients {
 
 /// Lists every client, with its connections to all brokers added up.
 pub async fn read(admin: &Admin) -> Result<Clients, AdminError> {
-    let query = Query { client_list: Some(ClientQuery { limit: usize::MAX }), ..Query::default() };
+    let query = ActivityQuery { client_list: Some(ClientQuery { limit: usize::MAX }), ..ActivityQuery::default() };
     let mut reports = crate::ask_all(admin, &query, |report| report.client_list.is_some()).await?;
 
     let mut clients = combine(&mut reports);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use activity_reports::Query;
+use activity_reports::ActivityQuery;
 use activity_reports::usage::UsageQuery;
 use types::ErrorCode;
 use vltava_client::{
@@ -58,7 +58,7 @@ impl Leftovers {
 
     /// DescribeDelegationToken omits the tokens that the caller may not describe, so the brokers count them too.
     async fn add_tokens(&mut self, admin: &Admin, principal: &str) {
-        let query = Query { tokens_of: Some(principal.to_owned()), ..Query::default() };
+        let query = ActivityQuery { tokens_of: Some(principal.to_owned()), ..ActivityQuery::default() };
         let reports = crate::ask_all(admin, &query, |report| report.tokens.is_some()).await.unwrap_or_default();
         let count = reports.of_brokers.values().filter_map(|report| report.tokens).max();
         if count == Some(0) {
@@ -148,7 +148,10 @@ async fn topics(admin: &Admin, principal: &str, acls: &[Acl]) -> Result<BTreeSet
     let acls = Vec::from_iter(acls.iter().filter(|acl| !for_reading.contains(&acl.operation)).cloned());
     names.retain(|name| is_named(&acls, AclResourceType::Topic, name));
 
-    let query = Query { usage: Some(UsageQuery { with_users: true, ..UsageQuery::default() }), ..Query::default() };
+    let query = ActivityQuery {
+        usage: Some(UsageQuery { with_users: true, ..UsageQuery::default() }),
+        ..ActivityQuery::default()
+    };
     let mut reports = crate::ask_all(admin, &query, |report| report.usage.is_some()).await?;
     let mut used = crate::topics::combine(&mut reports).topics;
     used.retain(|_, topic| {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use activity_reports::Query;
+use activity_reports::ActivityQuery;
 use activity_reports::load::{Load, LoadQuery};
 use types::{NodeId, SharedSort};
 use vltava_client::Admin;
@@ -55,7 +55,7 @@ pub fn combine(reports: &mut Reports) -> Loads {
 
 /// Reads the loads of these brokers, with the `limit` busiest partitions.
 pub async fn read(admin: &Admin, brokers: &[NodeId], limit: usize) -> Loads {
-    let query = Query { load: query(limit), ..Query::default() };
+    let query = ActivityQuery { load: query(limit), ..ActivityQuery::default() };
     let mut loads = combine(&mut crate::brokers::ask(admin, brokers, &query, |it| it.load.is_some()).await);
     loads.partitions.truncate(limit);
     loads

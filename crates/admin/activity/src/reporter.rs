@@ -8,7 +8,7 @@ mod queue;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use activity_reports::Query;
+use activity_reports::ActivityQuery;
 use activity_reports::changes::{Change, Heartbeat, outcome};
 use parking_lot::Mutex;
 use runtime::Clock;
@@ -175,7 +175,7 @@ impl Shared {
 
     /// A broker that misses it at worst marks a gap where nothing is missing.
     async fn send_heartbeat(&self, heartbeat: Heartbeat) {
-        let query = Query { heartbeat: Some(heartbeat), ..Query::default() };
+        let query = ActivityQuery { heartbeat: Some(heartbeat), ..ActivityQuery::default() };
         if let Ok(admin) = self.admin() {
             let _ = crate::ask_all(admin, &query, |_| true).await;
         }

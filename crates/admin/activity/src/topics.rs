@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use activity_reports::usage::{Cause, Dependent, LastUse, User};
 use activity_reports::usage::{Crashes, TopicUse, UsageQuery, UsageReport, known_since};
-use activity_reports::{Query, Values};
+use activity_reports::{ActivityQuery, Values};
 use config::units::format_duration;
 use types::{NodeId, SharedSort, TimestampMs};
 use vltava_client::{Admin, AdminError};
@@ -293,7 +293,8 @@ pub async fn of_all(admin: &Admin) -> Result<Usage, AdminError> {
 }
 
 async fn read(admin: &Admin, query: UsageQuery) -> Result<Usage, AdminError> {
-    let query = Query { usage: Some(UsageQuery { with_dependents: true, ..query }), ..Query::default() };
+    let query =
+        ActivityQuery { usage: Some(UsageQuery { with_dependents: true, ..query }), ..ActivityQuery::default() };
     let mut reports = crate::ask_all(admin, &query, |report| report.usage.is_some()).await?;
     Ok(combine(&mut reports))
 }
@@ -356,7 +357,7 @@ fn has_untracked_connectors(parts: &BTreeMap<NodeId, UsageReport>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use activity_reports::{DAY_MS, Report};
+    use activity_reports::{ActivityReport, DAY_MS};
 
     use super::*;
 
@@ -370,7 +371,7 @@ mod tests {
             let users = written_ms.map(|_| user).into_iter().collect();
             let topics = vec![TopicUse { topic: "t".into(), first_seen_ms, last, users, ..TopicUse::default() }];
             let usage = Some(UsageReport { topics, has_dependents: true, ..UsageReport::default() });
-            reports.of_brokers.insert(id, Report { usage, ..Report::default() });
+            reports.of_brokers.insert(id, ActivityReport { usage, ..ActivityReport::default() });
         }
         reports
     }

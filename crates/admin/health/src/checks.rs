@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use conditions::Clients;
+use conditions::ClientImpact;
 use conditions::table::cluster::TOO_FEW_BROKERS;
 use types::{NodeId, SharedSort, TopicPartition};
 use vltava_client::{Admin, AdminError, LogDir};
@@ -56,9 +56,9 @@ fn note_leaderships(snapshot: &Snapshot, finding: &mut Finding) {
     let leads = snapshot.partitions.iter().any(|it| it.leader == Some(id));
     // With several log directories, the partitions that it leads may be on the others.
     if !leads || !problems.iter().any(is_confirmed) {
-        finding.clients = Clients::Unaffected;
+        finding.clients = ClientImpact::Unaffected;
     } else if snapshot.brokers.get(&id).is_some_and(|it| it.directories.len() <= 1) {
-        finding.clients = Clients::Affected;
+        finding.clients = ClientImpact::Affected;
     }
 }
 

@@ -11,7 +11,7 @@ pub fn runbook(check: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use conditions::{Clients, Listing};
+    use conditions::{ClientImpact, Listing};
     use runtime::Random;
     use types::NodeId;
     use vltava_client::{AdminError, ErrorCode};
@@ -140,9 +140,9 @@ mod tests {
     fn clients_are_affected_by_a_dead_broker_only_through_its_effects() {
         let mut snapshot = Snapshot::example(3, &[(ALL, &[1, 2], 2)]);
         snapshot.brokers.get_mut(&3).unwrap().liveness = Liveness::Fenced;
-        assert_eq!(group(&examine(&snapshot))[0].clients, Clients::Unaffected);
+        assert_eq!(group(&examine(&snapshot))[0].clients, ClientImpact::Unaffected);
         snapshot.partitions.extend(Snapshot::example(3, &[(&[3], &[], 1)]).partitions);
-        assert_eq!(group(&examine(&snapshot))[0].clients, Clients::Affected);
+        assert_eq!(group(&examine(&snapshot))[0].clients, ClientImpact::Affected);
     }
 
     #[test]
@@ -151,8 +151,8 @@ mod tests {
         for id in [2, 3] {
             snapshot.brokers.get_mut(&id).unwrap().liveness = Liveness::Fenced;
         }
-        let clients: Vec<Clients> = group(&examine(&snapshot)).iter().map(|it| it.clients).collect();
-        assert_eq!(clients, [Clients::Affected; 2]);
+        let clients: Vec<ClientImpact> = group(&examine(&snapshot)).iter().map(|it| it.clients).collect();
+        assert_eq!(clients, [ClientImpact::Affected; 2]);
     }
 
     #[test]

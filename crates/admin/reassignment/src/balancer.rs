@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use activity_reports::Query;
+use activity_reports::ActivityQuery;
 pub use activity_reports::balancer::Status;
 use activity_reports::balancer::Wait;
 use health::finding::{Finding, Severity, named_are};
@@ -62,7 +62,7 @@ fn unresponsive(silent: &BTreeMap<NodeId, String>) -> Option<String> {
 
 /// Also returns why the other brokers have no status.
 async fn read_status(admin: &Admin) -> Result<(Option<Status>, BTreeMap<NodeId, String>), AdminError> {
-    let query = Query { balancer: true, ..Query::default() };
+    let query = ActivityQuery { balancer: true, ..ActivityQuery::default() };
     let reports = activity::ask_all(admin, &query, |it| it.balancer.is_some()).await?;
     // A broker that is cut off from the controller knows less than the others.
     let all: Vec<Status> = reports.of_brokers.into_values().filter_map(|it| it.balancer).collect();

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use activity_reports::Query;
+use activity_reports::ActivityQuery;
 use activity_reports::load::{LoadQuery, Mean};
 use health::snapshot::{Partition, Snapshot};
 use types::{NodeId, Offset, TimestampMs, TopicPartition};
@@ -16,8 +16,11 @@ const ESTIMATED_SECONDS: u64 = 3_600;
 /// Adds the rates to a snapshot that has the log directories. Those that cannot be read stay zero. The same
 /// request returns the brokers that the balancer drains, which a plan must not fill.
 pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
-    let query =
-        Query { load: Some(LoadQuery { limit: usize::MAX, for_plan: true }), balancer: true, ..Query::default() };
+    let query = ActivityQuery {
+        load: Some(LoadQuery { limit: usize::MAX, for_plan: true }),
+        balancer: true,
+        ..ActivityQuery::default()
+    };
     let reports = activity::ask_all(admin, &query, |it| it.load.is_some()).await.unwrap_or_default();
     let reporting: BTreeSet<NodeId> = reports.of_brokers.keys().copied().collect();
     let statuses = reports.of_brokers.values().filter_map(|it| it.balancer.as_ref());

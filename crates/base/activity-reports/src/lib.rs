@@ -1,8 +1,8 @@
 //! Rates and lag over time, the users of each topic, and administrative changes.
 //!
-//! Each broker keeps a [`History`] of its own part: the partitions that it leads, the groups that it coordinates and the
-//! clients that use it. The console and the command line send a [`Query`] to all brokers, as JSON in a tagged field of
-//! DescribeActivity, and combine their [`Report`]s. The brokers apply the caller's ACLs.
+//! Each broker keeps a [`TimeSeries`] of its own part: the partitions that it leads, the groups that it coordinates and the
+//! clients that use it. The console and the command line send an [`ActivityQuery`] to all brokers, as JSON in a tagged field of
+//! DescribeActivity, and combine their [`ActivityReport`]s. The brokers apply the caller's ACLs.
 
 pub mod backlog;
 pub mod balancer;
@@ -12,8 +12,10 @@ mod query;
 mod series;
 pub mod usage;
 
-pub use query::{Client, ClientQuery, ClientRate, GraphQuery, GroupLag, Query, Report, Selection, Subject};
-pub use series::{Axis, DAY_MS, History, Key, Values};
+pub use query::{
+    ActivityQuery, ActivityReport, Client, ClientQuery, ClientRate, GraphQuery, GroupLag, Selection, Subject,
+};
+pub use series::{Axis, DAY_MS, Key, TimeSeries, Values};
 
 /// The console's client id. What it fetches is left out of a topic's rates, but counts as a use of the topic.
 pub const CONSOLE_CLIENT_ID: &str = "vltava-console";

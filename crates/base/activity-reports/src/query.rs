@@ -15,7 +15,7 @@ use crate::{Axis, Values};
 /// The sections that the caller wants.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Query {
+pub struct ActivityQuery {
     /// Extends the broker's samples in DescribeActivity from one hour to 24.
     pub samples_of_day: bool,
     /// The report has one line for each.
@@ -90,29 +90,29 @@ pub struct Selection {
 /// One broker's part.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Report {
+pub struct ActivityReport {
     /// For each graph, the values at the points of its axis. A line is empty if the broker knows nothing.
     pub lines: Vec<Vec<Option<Values>>>,
-    /// See [`Query::lags`].
+    /// See [`ActivityQuery::lags`].
     pub lags: Vec<GroupLag>,
-    /// See [`Query::clients`].
+    /// See [`ActivityQuery::clients`].
     pub clients: Vec<ClientRate>,
-    /// See [`Query::client_list`]. This and the next two are absent if the broker's version does not know them.
+    /// See [`ActivityQuery::client_list`]. This and the next two are absent if the broker's version does not know them.
     pub client_list: Option<Vec<Client>>,
-    /// See [`Query::usage`].
+    /// See [`ActivityQuery::usage`].
     pub usage: Option<UsageReport>,
-    /// See [`Query::changes`].
+    /// See [`ActivityQuery::changes`].
     pub changes: Option<ChangePage>,
-    /// See [`Query::backlogs`]. It has only the queries about which the broker knows something.
+    /// See [`ActivityQuery::backlogs`]. It has only the queries about which the broker knows something.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backlogs: Vec<BacklogReport>,
-    /// See [`Query::load`].
+    /// See [`ActivityQuery::load`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load: Option<Load>,
-    /// See [`Query::balancer`].
+    /// See [`ActivityQuery::balancer`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub balancer: Option<Status>,
-    /// See [`Query::tokens_of`].
+    /// See [`ActivityQuery::tokens_of`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens: Option<usize>,
     /// Whether a limit has left something out of this report or out of the history.

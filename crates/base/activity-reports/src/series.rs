@@ -69,7 +69,7 @@ impl Point {
 #[derive(Debug, Default)]
 struct Series {
     points: Vec<Point>,
-    /// The last call of [`History::record`] that had values for it.
+    /// The last call of [`TimeSeries::record`] that had values for it.
     round: u32,
 }
 
@@ -147,7 +147,7 @@ fn merge(last: &mut Point, next: &Point, end: u32) {
 
 /// Series of one kind.
 #[derive(Debug)]
-pub struct History {
+pub struct TimeSeries {
     series: BTreeMap<Key, Series>,
     /// The values of a series that a sample lacks.
     absent: Values,
@@ -160,16 +160,16 @@ pub struct History {
     is_full: bool,
 }
 
-impl History {
+impl TimeSeries {
     /// A history in which a series without a sample is zero.
-    pub fn of_rates(max_bytes: usize) -> History {
+    pub fn of_rates(max_bytes: usize) -> TimeSeries {
         let (series, absent) = (BTreeMap::new(), [0.0; 3]);
-        History { series, absent, max_bytes, bytes: 0, doublings: 0, doubled_at: 0, round: 0, is_full: false }
+        TimeSeries { series, absent, max_bytes, bytes: 0, doublings: 0, doubled_at: 0, round: 0, is_full: false }
     }
 
     /// A history in which a series without a sample is unknown.
-    pub fn of_gauges(max_bytes: usize) -> History {
-        History { absent: [f32::NAN; 3], ..History::of_rates(max_bytes) }
+    pub fn of_gauges(max_bytes: usize) -> TimeSeries {
+        TimeSeries { absent: [f32::NAN; 3], ..TimeSeries::of_rates(max_bytes) }
     }
 
     /// Records the values of all series that have any. They hold from `at_ms` until the next call.
@@ -249,7 +249,7 @@ mod tests {
         (number.to_string().into(), Uuid::from_random([7; 16]))
     }
 
-    fn line(history: &History, axis: Axis, now_ms: i64) -> Vec<Option<f32>> {
+    fn line(history: &TimeSeries, axis: Axis, now_ms: i64) -> Vec<Option<f32>> {
         let mut line = vec![None; axis.points];
         history.add_to(&mut line, &key(0), axis, now_ms);
         line.into_iter().map(|values| Some(values?[0].round())).collect()
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn a_burst_keeps_its_time_and_its_volume_for_a_day_and_then_expires() {
-        let mut history = History::of_rates(1 << 20);
+        let mut history = TimeSeries::of_rates(1 << 20);
         for at_ms in (0..DAY_MS).step_by(10_000) {
             let rate = if at_ms / 10_000 % 2 == 0 { 50.0 } else { 150.0 };
             let is_busy = at_ms / HOUR_MS == 1 || at_ms / HOUR_MS >= 20;
@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn an_idle_series_outlasts_a_clock_that_goes_back() {
-        let mut history = History::of_rates(1 << 20);
+        let mut history = TimeSeries::of_rates(1 << 20);
         history.record(START_MS, [(key(0), [1.0; 3])]);
         history.record(START_MS + 20_000, []);
         history.record(START_MS + 10_000, []);
@@ -284,7 +284,7 @@ mod tests {
     #[test]
     fn the_limit_lowers_the_resolution_and_then_rejects_further_series() {
         const LIMIT: usize = 40_000;
-        let mut history = History::of_rates(LIMIT);
+        let mut history = TimeSeries::of_rates(LIMIT);
         for at_ms in (0..DAY_MS).step_by(60_000) {
             let rate = (at_ms / 60_000 % 2 * 200) as f32;
             history.record(START_MS + at_ms, (0..40).map(|number| (key(number), [rate; 3])));
@@ -301,7 +301,7 @@ mod tests {
 
     #[test]
     fn a_gauge_has_gaps_and_survives_a_clock_that_goes_back() {
-        let mut history = History::of_gauges(1 << 20);
+        let mut history = TimeSeries::of_gauges(1 << 20);
         for (second, value) in [(0, Some(5.0)), (10, None), (30, Some(9.0)), (20, Some(7.0))] {
             history.record(START_MS + second * 1_000, value.map(|it| (key(0), [it; 3])));
         }

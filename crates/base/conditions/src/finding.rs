@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::{NodeId, SharedSort, TimestampMs, TopicPartition};
 
 pub use crate::Severity;
-use crate::{Active, Clients, Listing, table};
+use crate::{Active, ClientImpact, Listing, table};
 
 /// A text names this many items of a list.
 const MAX_NAMED: usize = 5;
@@ -24,7 +24,7 @@ pub struct Finding {
     /// The remedy.
     pub remedy: String,
     /// The impact on clients. A check that knows more replaces the value of its row.
-    pub clients: Clients,
+    pub clients: ClientImpact,
     /// The nodes that cause it.
     pub nodes: Vec<NodeId>,
     /// The affected partitions.
@@ -38,7 +38,8 @@ impl Finding {
     pub fn new(severity: Severity, check: &'static str, problem: impl Into<String>) -> Finding {
         let (cause, remedy) = (String::new(), String::new());
         let (nodes, partitions, conditions) = (Vec::new(), Vec::new(), Vec::new());
-        let clients = table::kind(check).map_or(Clients::AffectedIf("its cause stops partitions"), |kind| kind.clients);
+        let clients =
+            table::kind(check).map_or(ClientImpact::AffectedIf("its cause stops partitions"), |kind| kind.clients);
         Finding { severity, check, problem: problem.into(), cause, remedy, clients, nodes, partitions, conditions }
     }
 

@@ -14,7 +14,7 @@ use types::{NodeId, SharedSort, TopicPartition};
 
 use crate::finding::Finding;
 use crate::table::cluster::{NO_QUORUM, UNDER_REPLICATED};
-use crate::{Active, Clients, Severity, table};
+use crate::{Active, ClientImpact, Severity, table};
 
 /// One cause with its effects. The numbers are indexes into the findings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub struct Problem {
     /// The worst severity of the cause and the effects.
     pub severity: Severity,
     /// The worst client impact of the cause and the effects.
-    pub clients: Clients,
+    pub clients: ClientImpact,
 }
 
 /// Selects the parts of the cluster, relative to a finding, that a rule refers to.
@@ -178,7 +178,7 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
     // For each broken part, the cause behind it.
     let mut broken: BTreeMap<Part<'_>, usize> = BTreeMap::new();
     // Several causes can share an effect. It is listed under the first, but its clients notice each.
-    let mut shared: Vec<(usize, Clients)> = Vec::new();
+    let mut shared: Vec<(usize, ClientImpact)> = Vec::new();
     for (checks, follows, breaks) in RULES {
         for (index, finding) in findings.iter().enumerate().filter(|(_, it)| checks.contains(&it.check)) {
             let causes = follows.iter().find_map(|scope| {
@@ -245,7 +245,7 @@ impl Problem {
 
 /// Prints the problems among the findings of one node, and the checks of which it has only effects.
 pub fn print(findings: &[Finding], page: &mut Page) {
-    let mut causes: BTreeMap<&str, (usize, Severity, Clients)> = BTreeMap::new();
+    let mut causes: BTreeMap<&str, (usize, Severity, ClientImpact)> = BTreeMap::new();
     let mut effects: BTreeSet<(&str, &str)> = BTreeSet::new();
     for problem in group(findings) {
         let name = findings[problem.cause].check;

@@ -33,7 +33,7 @@ impl Severity {
 
 /// A condition's impact on the cluster's clients. The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Clients {
+pub enum ClientImpact {
     /// Requests fail or wait, or records are gone.
     Affected,
     /// The text continues "affected only if".
@@ -42,20 +42,20 @@ pub enum Clients {
     Unaffected,
 }
 
-impl Clients {
+impl ClientImpact {
     /// The name in metrics and JSON. The names sort as the variants do, which the alert rules use.
     pub fn name(self) -> &'static str {
         match self {
-            Clients::Affected => "affected",
-            Clients::AffectedIf(_) => "maybe affected",
-            Clients::Unaffected => "not affected",
+            ClientImpact::Affected => "affected",
+            ClientImpact::AffectedIf(_) => "maybe affected",
+            ClientImpact::Unaffected => "not affected",
         }
     }
 
     /// The text that continues "clients are".
     pub fn describe(self) -> String {
         match self {
-            Clients::AffectedIf(case) => format!("affected only if {case}"),
+            ClientImpact::AffectedIf(case) => format!("affected only if {case}"),
             _ => self.name().to_owned(),
         }
     }
@@ -97,7 +97,7 @@ pub struct Kind {
     /// The remedy has a way to continue before the cause is repaired, so it also applies where this is an effect.
     pub has_stopgap: bool,
     /// Its own impact on clients, without that of its effects.
-    pub clients: Clients,
+    pub clients: ClientImpact,
     /// A description of the node's automatic repair, for the manual.
     /// [`Conditions::repaired`](crate::Conditions::repaired) counts the repairs.
     pub repair: &'static str,
@@ -122,7 +122,7 @@ impl Kind {
             usual_cause: "",
             remedy: "",
             has_stopgap: false,
-            clients: Clients::Unaffected,
+            clients: ClientImpact::Unaffected,
             repair: "",
             patience: Duration::ZERO,
             has_private_cause: false,
@@ -156,11 +156,11 @@ impl Kind {
     }
 
     pub(crate) const fn affects_clients(self) -> Kind {
-        Kind { clients: Clients::Affected, ..self }
+        Kind { clients: ClientImpact::Affected, ..self }
     }
 
     pub(crate) const fn affects_clients_if(self, case: &'static str) -> Kind {
-        Kind { clients: Clients::AffectedIf(case), ..self }
+        Kind { clients: ClientImpact::AffectedIf(case), ..self }
     }
 
     pub(crate) const fn repair(self, repair: &'static str) -> Kind {

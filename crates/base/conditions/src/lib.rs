@@ -30,7 +30,7 @@ pub use board::{Conditions, Listing, MAX_PER_NAME, Unlisted};
 pub use condition::{Active, Condition, Subject};
 pub use disk_use::{DiskUse, Eviction};
 pub use generate::manual;
-pub use kind::{Clients, Kind, Severity, Source};
+pub use kind::{ClientImpact, Kind, Severity, Source};
 pub use raiser::Raiser;
 pub use reports::{MAX_REPORT_BYTES, Owner, REPORT_INTERVAL, Rejected, Report};
 pub use retry::Retry;

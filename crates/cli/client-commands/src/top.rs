@@ -9,7 +9,7 @@ use activity::clients::{Client, is_own_node};
 use activity::load::Loads;
 use activity::topics::TopicUsage;
 use activity_reports::usage::UsageQuery;
-use activity_reports::{ClientQuery, GroupLag, Query, Selection, Values};
+use activity_reports::{ActivityQuery, ClientQuery, GroupLag, Selection, Values};
 use clap::{Args, ValueEnum};
 use config::units::format_duration;
 use serde_json::{Value, json};
@@ -167,12 +167,12 @@ async fn screen(admin: &Admin, order: Order, rows: Option<u16>) -> Result<Report
         (None, None) => (usize::MAX, DEFAULT_ROWS),
     };
     let (_, rows) = rows_for(1);
-    let query = Query {
+    let query = ActivityQuery {
         load: activity::load::query(MIN_PARTITIONS_PER_BROKER.max(rows)),
         usage: Some(UsageQuery { only_busy: true, ..UsageQuery::default() }),
         client_list: Some(ClientQuery { limit: MIN_CLIENTS_PER_BROKER.max(2 * rows) }),
         lags: Some(Selection { limit: usize::MAX, ..Selection::default() }),
-        ..Query::default()
+        ..ActivityQuery::default()
     };
     let mut reports = activity::ask_all(admin, &query, |report| report.usage.is_some()).await?;
     let topics = Vec::from_iter(activity::topics::combine(&mut reports).topics);

@@ -3,7 +3,7 @@
 use internal_records::MetadataRecord;
 use metadata::MetadataVersion;
 use metadata::controller::*;
-use metadata::image::{ConfigResource, ResourceType};
+use metadata::image::{ConfigResource, ConfigResourceType};
 use types::{ErrorCode, Str};
 
 use crate::support::*;
@@ -58,7 +58,7 @@ fn configurations_are_set_removed_appended_to_and_subtracted_from() {
 #[test]
 fn invalid_changes_are_rejected_per_resource() {
     let (mut cluster, t) = with_topic();
-    let resource = |kind: i8, name: &str| ConfigResource { kind: ResourceType(kind), name: Str::from(name) };
+    let resource = |kind: i8, name: &str| ConfigResource { kind: ConfigResourceType(kind), name: Str::from(name) };
     use ConfigOperation::*;
     let cases = [
         (t.clone(), Set, "retention.ms", Some("soon"), ErrorCode::InvalidConfig),

@@ -218,10 +218,11 @@ fn assign(cluster: &mut Cluster, broker: NodeId, place: u8, topic: &str, number:
 
 /// The same comparison as `Changes`, by a full scan.
 fn differing_topics(older: &ClusterImage, newer: &ClusterImage) -> BTreeMap<Uuid, Vec<i32>> {
-    let all = |image: &ClusterImage| -> BTreeMap<(Uuid, i32), Partition> {
+    let all = |image: &ClusterImage| -> BTreeMap<(Uuid, i32), PartitionRegistration> {
         let topics = image.topics();
-        let each =
-            topics.flat_map(|topic| topic.partitions.iter().map(|(n, it)| ((topic.id, *n), Partition::clone(it))));
+        let each = topics.flat_map(|topic| {
+            topic.partitions.iter().map(|(n, it)| ((topic.id, *n), PartitionRegistration::clone(it)))
+        });
         each.collect()
     };
     let (old, new) = (all(older), all(newer));

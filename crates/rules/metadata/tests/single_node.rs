@@ -1,7 +1,7 @@
 //! A single node. No other replica has what it may have lost, so it must lead all partitions again after any restart.
 
 use metadata::controller::*;
-use metadata::image::{ConfigResource, LeaderRecoveryState, Partition};
+use metadata::image::{ConfigResource, LeaderRecoveryState, PartitionRegistration};
 
 use crate::support::*;
 
@@ -22,9 +22,11 @@ fn node(level: i16) -> Cluster {
     cluster
 }
 
-fn partitions(cluster: &Cluster) -> Vec<Partition> {
+fn partitions(cluster: &Cluster) -> Vec<PartitionRegistration> {
     let topics = cluster.image().topics();
-    topics.flat_map(|topic| topic.partitions.values().map(|partition| Partition::clone(partition))).collect()
+    topics
+        .flat_map(|topic| topic.partitions.values().map(|partition| PartitionRegistration::clone(partition)))
+        .collect()
 }
 
 /// Restarts the process: its controller has only the log, and its broker has no record of a clean shutdown.

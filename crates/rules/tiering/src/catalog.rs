@@ -10,7 +10,7 @@ use internal_records::{RemoteLogRecord, RemoteLogSegmentMetadataRecord, RemoteLo
 use types::{LeaderEpoch, NO_EPOCH, Offset, TimestampMs, Uuid};
 
 use crate::events::{self, COPY_FINISHED, DELETE_FINISHED, DELETE_STARTED};
-use crate::{Chain, Event, PartitionId, PartitionKey, Segment};
+use crate::{Chain, Event, PartitionId, PartitionKey, RemoteSegment};
 
 /// The state of a segment. The catalog forgets a deleted one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub struct PartitionCatalog {
     pub copied_ms: TimestampMs,
     /// The version that was applied with its last record.
     pub version: u64,
-    segments: BTreeMap<Uuid, (Arc<Segment>, State)>,
+    segments: BTreeMap<Uuid, (Arc<RemoteSegment>, State)>,
 }
 
 impl Catalog {
@@ -125,12 +125,12 @@ impl PartitionCatalog {
     }
 
     /// The segments in all states.
-    pub fn all(&self) -> impl ExactSizeIterator<Item = &Arc<Segment>> {
+    pub fn all(&self) -> impl ExactSizeIterator<Item = &Arc<RemoteSegment>> {
         self.segments.values().map(|entry| &entry.0)
     }
 
     /// The segments that can be read.
-    pub fn finished(&self) -> impl Iterator<Item = Arc<Segment>> {
+    pub fn finished(&self) -> impl Iterator<Item = Arc<RemoteSegment>> {
         self.segments.values().filter(|entry| entry.1 == State::Finished).map(|entry| entry.0.clone())
     }
 
@@ -138,8 +138,8 @@ impl PartitionCatalog {
     ///
     /// Segments of a history that an unclean election has discarded stay until the log start passes them. Another
     /// unclean election can bring that history back.
-    pub fn garbage(&self, chain: &Chain) -> Vec<(Arc<Segment>, Event)> {
-        let reason = |segment: &Segment, state: State| match state {
+    pub fn garbage(&self, chain: &Chain) -> Vec<(Arc<RemoteSegment>, Event)> {
+        let reason = |segment: &RemoteSegment, state: State| match state {
             _ if segment.end <= chain.log().start => Some(Event::DeleteStarted),
             State::Deleting => Some(Event::DeleteStarted),
             // If it finishes first, the segments that it shadows may be deleted.
@@ -159,7 +159,7 @@ impl PartitionCatalog {
     /// the records there, which a restore would fall back on if the newer one were lost.
     pub fn keeps_tombstones_from(&self, chain: &Chain) -> Offset {
         let is_used =
-            |segment: &Segment, offset| chain.from(offset).first().is_some_and(|it| it.segment.id == segment.id);
+            |segment: &RemoteSegment, offset| chain.from(offset).first().is_some_and(|it| it.segment.id == segment.id);
         let outdated = self.all().filter_map(|segment| {
             let offsets = chain.valid_part(segment);
             (!offsets.is_empty() && !is_used(segment, offsets.start)).then_some(offsets.start)

@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use types::{LeaderEpoch, Offset, TimestampMs};
 
-use crate::Segment;
+use crate::RemoteSegment;
 
 /// The offsets that are read from one segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
     /// The segment.
-    pub segment: Arc<Segment>,
+    pub segment: Arc<RemoteSegment>,
     /// The first offset.
     pub start: Offset,
     /// The offset after the last.
@@ -55,7 +55,7 @@ pub struct Chain {
 impl Chain {
     /// Selects the segments for a log with these leader epochs and offsets.
     pub fn new(
-        segments: impl IntoIterator<Item = Arc<Segment>>,
+        segments: impl IntoIterator<Item = Arc<RemoteSegment>>,
         history: &[(LeaderEpoch, Offset)],
         log: Range<Offset>,
     ) -> Chain {
@@ -106,7 +106,7 @@ impl Chain {
 
     /// The offsets at which a segment has the log's records. Two logs with the same epoch at one offset are equal up
     /// to that offset.
-    pub(crate) fn valid_part(&self, segment: &Segment) -> Range<Offset> {
+    pub(crate) fn valid_part(&self, segment: &RemoteSegment) -> Range<Offset> {
         let common_end = |(index, &(epoch, start)): (usize, &(LeaderEpoch, Offset))| {
             let own = self.history.binary_search_by_key(&epoch, |entry| entry.0).ok()?;
             let own_end = self.history.get(own + 1).map_or(Offset::MAX, |next| next.1);
@@ -191,7 +191,7 @@ impl Chain {
     }
 
     /// Do higher generations have all of the segment's records in this log?
-    pub(crate) fn shadows(&self, segment: &Segment) -> bool {
+    pub(crate) fn shadows(&self, segment: &RemoteSegment) -> bool {
         let offsets = self.valid_part(segment);
         !offsets.is_empty() && self.covers(offsets, segment.generation + 1)
     }
@@ -212,7 +212,7 @@ impl Chain {
 }
 
 /// The newest history of leader epochs in these segments. An epoch cuts off all lower ones at its first offset.
-pub fn history_of(segments: &[Arc<Segment>]) -> Vec<(LeaderEpoch, Offset)> {
+pub fn history_of(segments: &[Arc<RemoteSegment>]) -> Vec<(LeaderEpoch, Offset)> {
     let mut starts = BTreeMap::<LeaderEpoch, Offset>::new();
     for &(epoch, start) in segments.iter().flat_map(|segment| segment.epochs.iter()) {
         starts.entry(epoch).and_modify(|known| *known = start.min(*known)).or_insert(start);

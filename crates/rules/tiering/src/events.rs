@@ -6,7 +6,7 @@ use internal_records::{RemoteLogRecord, RemoteLogSegmentMetadataRecord, RemoteLo
 use types::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use wire::{Reader, Writer};
 
-use crate::{PartitionId, Segment};
+use crate::{PartitionId, RemoteSegment};
 
 pub(crate) const COPY_STARTED: i8 = 0;
 pub(crate) const COPY_FINISHED: i8 = 1;
@@ -44,7 +44,7 @@ pub struct Author {
 
 impl Author {
     /// The record of an event.
-    pub fn record(&self, partition: &PartitionId, segment: &Segment, event: Event) -> RemoteLogRecord {
+    pub fn record(&self, partition: &PartitionId, segment: &RemoteSegment, event: Event) -> RemoteLogRecord {
         let state = match event {
             Event::CopyStarted => return self.started(partition, segment),
             Event::CopyFinished => COPY_FINISHED,
@@ -65,7 +65,7 @@ impl Author {
         RemoteLogRecord::RemoteLogSegmentMetadataUpdate(record)
     }
 
-    fn started(&self, partition: &PartitionId, segment: &Segment) -> RemoteLogRecord {
+    fn started(&self, partition: &PartitionId, segment: &RemoteSegment) -> RemoteLogRecord {
         let epoch = |(leader_epoch, offset)| SegmentLeaderEpoch { leader_epoch, offset, ..Default::default() };
         let mut record = RemoteLogSegmentMetadataRecord {
             start_offset: segment.start,
@@ -96,10 +96,10 @@ impl Author {
 }
 
 /// `None` if the record describes no possible segment.
-pub(crate) fn segment_of(record: &RemoteLogSegmentMetadataRecord) -> Option<Segment> {
+pub(crate) fn segment_of(record: &RemoteLogSegmentMetadataRecord) -> Option<RemoteSegment> {
     let mut epochs: Box<[_]> = record.segment_leader_epochs.iter().map(|it| (it.leader_epoch, it.offset)).collect();
     epochs.sort_unstable();
-    let segment = Segment {
+    let segment = RemoteSegment {
         id: record.remote_log_segment_id.id,
         start: record.start_offset,
         end: record.end_offset.checked_add(1)?,

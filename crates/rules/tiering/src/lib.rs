@@ -29,7 +29,7 @@ pub use cut::Cut;
 pub use events::{Author, Event};
 pub use manifest::{MANIFEST_SUFFIX, MAX_INDEXES_BYTES, MAX_MANIFEST_BYTES, Manifest, Sections};
 pub use owner::{Lineage, Owner};
-pub use segment::{INDEXES_SUFFIX, LOG_SUFFIX, PartitionId, PartitionKey, Segment, epochs_within};
+pub use segment::{INDEXES_SUFFIX, LOG_SUFFIX, PartitionId, PartitionKey, RemoteSegment, epochs_within};
 
 /// Why the content of an object is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

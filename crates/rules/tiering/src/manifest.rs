@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde_json::Value;
 use types::Uuid;
 
-use crate::{Author, CHUNK_BYTES, ChunkChecksums, Chunks, FormatError, PartitionId, Segment};
+use crate::{Author, CHUNK_BYTES, ChunkChecksums, Chunks, FormatError, PartitionId, RemoteSegment};
 
 /// The ending of a manifest's name. It is written last and deleted first.
 pub const MANIFEST_SUFFIX: &str = ".rsm-manifest";
@@ -34,7 +34,7 @@ pub struct Manifest {
     /// The segment's partition.
     pub partition: PartitionId,
     /// The segment.
-    pub segment: Segment,
+    pub segment: RemoteSegment,
     /// The layout of its `.log` object.
     pub chunks: Chunks,
     sections: [Range<usize>; 5],
@@ -45,7 +45,7 @@ impl Manifest {
     /// Returns the `.indexes` object and the manifest of an uploaded segment.
     pub fn encode(
         partition: &PartitionId,
-        segment: &Segment,
+        segment: &RemoteSegment,
         author: &Author,
         checksums: ChunkChecksums,
         sections: &Sections,
@@ -58,7 +58,7 @@ impl Manifest {
                 (_, size) => format!(r#""{name}":{{"position":{},"size":{size}}}"#, position - size),
             }
         }));
-        let Segment { id, start, size, max_timestamp, generation, cleaned_to, .. } = segment;
+        let RemoteSegment { id, start, size, max_timestamp, generation, cleaned_to, .. } = segment;
         let (last_offset, last_chunk) = (segment.end - 1, size.checked_sub(1).map_or(0, |last| last % CHUNK_BYTES + 1));
         let (topic, topic_id, number) = (Value::from(&*partition.topic), partition.topic_id, partition.partition);
         let epochs = list(segment.epochs.iter().map(|(epoch, start)| format!(r#""{epoch}":{start}"#)));
@@ -141,7 +141,7 @@ fn parse(json: &Value) -> Option<Manifest> {
     let mut epochs: Box<[(i32, i64)]> =
         epochs.map(|(epoch, start)| epoch.parse().ok().zip(start.as_i64())).collect::<Option<_>>()?;
     epochs.sort_unstable();
-    let segment = Segment {
+    let segment = RemoteSegment {
         id: uuid(&metadata["remoteLogSegmentId"]["id"])?,
         start: metadata["startOffset"].as_i64()?,
         end: metadata["endOffset"].as_i64()?.checked_add(1)?,

@@ -52,7 +52,7 @@ impl PartitionId {
 
 /// A segment in the object store. Its objects never change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Segment {
+pub struct RemoteSegment {
     /// Random, so that two leaders cannot write the same object.
     pub id: Uuid,
     /// Its base offset.
@@ -75,7 +75,7 @@ pub struct Segment {
     pub location: Option<Box<[Option<String>; 2]>>,
 }
 
-impl Segment {
+impl RemoteSegment {
     /// The name of its objects, without a prefix and an ending.
     pub fn path(&self, partition: &PartitionId) -> String {
         let recorded = self.location.as_ref().and_then(|location| location[1].clone());

@@ -14,14 +14,24 @@ fn partition() -> PartitionId {
     PartitionId::new("events", Uuid::from_bytes([7; 16]), 3)
 }
 
-fn segment(id: u8, offsets: Range<i64>, history: &[(i32, i64)], generation: u64) -> Arc<Segment> {
+fn segment(id: u8, offsets: Range<i64>, history: &[(i32, i64)], generation: u64) -> Arc<RemoteSegment> {
     let (start, end, epochs) = (offsets.start, offsets.end, epochs_within(history, offsets));
     let (id, size, cleaned_to) =
         (Uuid::from_bytes([id; 16]), 10 * (end - start) as u32, end * i64::from(generation > 0));
-    Arc::new(Segment { id, start, end, size, max_timestamp: end, epochs, generation, cleaned_to, ..Segment::default() })
+    Arc::new(RemoteSegment {
+        id,
+        start,
+        end,
+        size,
+        max_timestamp: end,
+        epochs,
+        generation,
+        cleaned_to,
+        ..RemoteSegment::default()
+    })
 }
 
-fn apply(catalog: &mut Catalog, segment: &Segment, events: &[Event]) {
+fn apply(catalog: &mut Catalog, segment: &RemoteSegment, events: &[Event]) {
     for &event in events {
         let bytes =
             internal_records::remote_log::encode(&Author::default().record(&partition(), segment, event)).unwrap();
@@ -121,7 +131,8 @@ fn flips(content: &[u8]) -> impl Iterator<Item = Bytes> {
 
 #[test]
 fn every_flipped_bit_is_detected() {
-    let segment = Segment { has_aborted: true, ..Segment::clone(&segment(1, 8..12, &[(2, 0), (10, 9)], 4)) };
+    let segment =
+        RemoteSegment { has_aborted: true, ..RemoteSegment::clone(&segment(1, 8..12, &[(2, 0), (10, 9)], 4)) };
     let (log, mut checksums) = (Bytes::from(vec![5; 40]), ChunkChecksums::default());
     log.chunks(7).for_each(|part| checksums.update(part));
     let sections = ["", "time", "producers", "epochs", "aborted"].map(Bytes::from);
@@ -157,16 +168,16 @@ fn compressed_chunks_are_located_and_decoded() {
 #[test]
 fn recorded_location_overrides_the_default() {
     let location = events::location_of(&Bytes::from_static(b"\x03\x00\x01\x08\x01\x03\x03p/\x02\x04\x04a/b"));
-    let segment = Segment { location, ..Segment::default() };
+    let segment = RemoteSegment { location, ..RemoteSegment::default() };
     assert_eq!((segment.prefix(), segment.path(&partition()).as_str()), (Some("p/"), "a/b"));
 }
 
 #[test]
 fn snapshot_restores_the_catalog_or_is_rejected() {
     let (mut catalog, topic_id) = (Catalog::default(), Uuid::from_bytes([1; 16]));
-    let located = Segment {
+    let located = RemoteSegment {
         location: Some(Box::new([None, Some("x".repeat(130))])),
-        ..Segment::clone(&segment(1, 0..5, ONE_EPOCH, 2))
+        ..RemoteSegment::clone(&segment(1, 0..5, ONE_EPOCH, 2))
     };
     apply(&mut catalog, &located, COPY);
     apply(&mut catalog, &segment(2, 5..9, ONE_EPOCH, 0), &[Event::CopyStarted]);

@@ -26,7 +26,7 @@ use observe::Loggers;
 use parking_lot::Mutex;
 use remote_storage::remote::Remote;
 use remote_storage::wal::Wal;
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::directories::Directories;
 use replica_manager::fetch_sessions::FetchSessions;
 use replica_manager::fetchers::Fetchers;
@@ -82,7 +82,7 @@ pub struct Node {
     pub conditions: Conditions,
     pub surveyed: Surveyed,
     pub activity: RecentActivity,
-    pub cluster: Cluster,
+    pub cluster: MetadataCache,
     pub kraft: Kraft,
     pub controller: Arc<ControllerLink>,
     pub liveness: Arc<Liveness>,

@@ -7,7 +7,7 @@ use broker_state::telemetry::Subscription;
 use config::{BrokerLayers, ConfigError, Scope, Settings};
 use controller_client::live_config::{LiveConfig, in_file};
 use metadata::controller::{ConfigRules, EffectiveConfig};
-use metadata::image::{Configs, ResourceType};
+use metadata::image::{ConfigResourceType, Configs};
 use metadata::state::all_topics;
 use metadata::{ClusterImage, ConfigResource, Refusal};
 use remote_storage::catalog_topic::{self, CATALOG_TOPIC};
@@ -68,11 +68,11 @@ impl KeyTable {
     }
 }
 
-fn scope_of(kind: ResourceType) -> Option<Scope> {
+fn scope_of(kind: ConfigResourceType) -> Option<Scope> {
     match kind {
-        ResourceType::TOPIC => Some(Scope::Topic),
-        ResourceType::BROKER => Some(Scope::Broker),
-        ResourceType::GROUP => Some(Scope::Group),
+        ConfigResourceType::TOPIC => Some(Scope::Topic),
+        ConfigResourceType::BROKER => Some(Scope::Broker),
+        ConfigResourceType::GROUP => Some(Scope::Group),
         _ => None,
     }
 }
@@ -158,7 +158,7 @@ fn check_alone(resource: &ConfigResource, name: &Str, value: &Str) -> Result<(),
 
 /// The history's records have no keys, so compaction would remove them all. A removed policy could inherit it.
 fn check_history_policy(resource: &ConfigResource, present: &Configs, configs: &Configs) -> Result<(), Refusal> {
-    let is_history = resource.kind == ResourceType::TOPIC && resource.name.as_str() == CHANGE_HISTORY;
+    let is_history = resource.kind == ConfigResourceType::TOPIC && resource.name.as_str() == CHANGE_HISTORY;
     let (before, after) = (present.get("cleanup.policy"), configs.get("cleanup.policy"));
     if is_history && before != after && after.is_none_or(|policy| policy.contains("compact")) {
         let message = format!(
@@ -184,7 +184,7 @@ impl ConfigRules for KeyTable {
 
     fn check_change(&self, resource: &ConfigResource, present: &Configs, configs: &Configs) -> Result<(), Refusal> {
         let scope = scope_of(resource.kind);
-        if scope.is_none() && resource.kind != ResourceType::CLIENT_METRICS {
+        if scope.is_none() && resource.kind != ConfigResourceType::CLIENT_METRICS {
             let message = "configs of this resource type cannot be altered";
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
@@ -220,7 +220,7 @@ impl ConfigRules for KeyTable {
         Ok(())
     }
 
-    fn check_new(&self, kind: ResourceType, name: &str, value: &str) -> Result<(), Refusal> {
+    fn check_new(&self, kind: ConfigResourceType, name: &str, value: &str) -> Result<(), Refusal> {
         let checked = scope_of(kind).map_or(Ok(()), |scope| config::check_supported(scope, name, value));
         checked.map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))
     }
@@ -231,13 +231,13 @@ impl ConfigRules for KeyTable {
         present: &Configs,
         configs: &Configs,
     ) -> Result<Vec<(Str, Str)>, Refusal> {
-        if resource.kind == ResourceType::GROUP {
+        if resource.kind == ConfigResourceType::GROUP {
             return Ok(Vec::from_iter(later_dismissal("vltava.share.deleted.records.dismissed.ms", present, configs)));
         }
-        if resource.kind == ResourceType::BROKER {
+        if resource.kind == ConfigResourceType::BROKER {
             return Ok(Vec::from_iter(later_dismissal(DISMISSED_LOSSES_KEY, present, configs)));
         }
-        if resource.kind != ResourceType::TOPIC {
+        if resource.kind != ConfigResourceType::TOPIC {
             return Ok(Vec::new());
         }
         config::validate_topic_change(&resource.name, &plain(present), &plain(configs), &self.settings)
@@ -255,15 +255,15 @@ impl ConfigRules for KeyTable {
         self.settings.has_store() && has_url && self.settings.get_bool("vltava.backup.enable")
     }
 
-    fn is_list(&self, kind: ResourceType, name: &str) -> bool {
-        if kind == ResourceType::CLIENT_METRICS {
+    fn is_list(&self, kind: ConfigResourceType, name: &str) -> bool {
+        if kind == ConfigResourceType::CLIENT_METRICS {
             return Subscription::is_list(name);
         }
         let key = scope_of(kind).and_then(|scope| config::find(scope, name));
         key.is_some_and(|key| key.kind == config::Kind::List)
     }
 
-    fn default_value(&self, kind: ResourceType, name: &str) -> Option<Str> {
+    fn default_value(&self, kind: ConfigResourceType, name: &str) -> Option<Str> {
         match scope_of(kind)? {
             Scope::Topic => {
                 let nothing = BTreeMap::new();
@@ -349,7 +349,7 @@ mod tests {
         let rules = KeyTable::new(Arc::new(Settings::zero_configuration()));
         let topic = (ConfigResource::topic("t"), "retention.ms=1", "remote.storage.enable=true local.retention.ms=-1");
         let broker = (ConfigResource::broker(1), "max.connections=7", "max.connections.per.ip=0");
-        let metrics = ConfigResource { kind: ResourceType::CLIENT_METRICS, name: "m".into() };
+        let metrics = ConfigResource { kind: ConfigResourceType::CLIENT_METRICS, name: "m".into() };
         let metrics = (metrics, "interval.ms=1000", "interval.ms=1");
         for ((resource, valid, invalid), stored) in [
             (&topic, "message.format.version=2.8"),

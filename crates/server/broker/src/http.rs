@@ -18,7 +18,7 @@ use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use runtime::Port;
-use tasks::Group;
+use tasks::TaskGroup;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -104,7 +104,7 @@ impl Endpoint {
     }
 
     /// Reports on this node from now on, until its background work stops.
-    pub(crate) fn attach(self, node: &Arc<Node>, background: &Group) {
+    pub(crate) fn attach(self, node: &Arc<Node>, background: &TaskGroup) {
         let Endpoint { probes, stop, thread } = self;
         probes.node.get_or_init(|| node.clone());
         let stopping = background.token().clone();

@@ -11,7 +11,7 @@ use metadata::controller::{AlterPartition, AlterPartitionTopic, IsrMember, NewPa
 use metadata::image::LeaderRecoveryState;
 use metadata::{Answer, Command};
 use observe::{PartitionList, RateLimitedLog, info_up_to};
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::metrics::Replication;
 use replica_manager::partition::{Partition, Partitions};
 use replication::{IsrChange, IsrReason};
@@ -81,7 +81,7 @@ pub struct IsrManager {
     pub node: NodeId,
     pub clock: Clock,
     pub conditions: Conditions,
-    pub cluster: Cluster,
+    pub cluster: MetadataCache,
     pub controller: Arc<ControllerLink>,
     pub partitions: Arc<Partitions>,
     pub metrics: Arc<Replication>,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use metadata::controller::AllocateProducerIds;
 use metadata::{Answer, Command};
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use tasks::BoxFuture;
 use tokio::sync::Mutex;
 use types::{ErrorCode, NodeId};
@@ -27,11 +27,11 @@ impl ProducerIds {
 
     /// The next id. The future is boxed, so that the request path does not compile the requests to the controller
     /// again.
-    pub fn next<'a>(&'a self, cluster: &'a Cluster) -> BoxFuture<'a, Result<i64, ErrorCode>> {
+    pub fn next<'a>(&'a self, cluster: &'a MetadataCache) -> BoxFuture<'a, Result<i64, ErrorCode>> {
         Box::pin(self.take_next(cluster))
     }
 
-    async fn take_next(&self, cluster: &Cluster) -> Result<i64, ErrorCode> {
+    async fn take_next(&self, cluster: &MetadataCache) -> Result<i64, ErrorCode> {
         let mut block = self.block.lock().await;
         if block.0 == block.1 {
             let broker_epoch = cluster.broker_epoch();

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use conditions::Conditions;
 use metadata::controller::{CreateTopics, NewTopic};
 use metadata::{Answer, Command};
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::memory::WorkScheduler;
 use replica_manager::partition::{Partitions, Precedence, ProduceFrom, Unacknowledged};
 use replica_manager::peers::BrokerClient;
@@ -28,7 +28,7 @@ pub struct TopicClient {
     pub clock: Clock,
     pub random: Random,
     pub conditions: Conditions,
-    pub cluster: Cluster,
+    pub cluster: MetadataCache,
     pub controller: Arc<ControllerLink>,
     pub partitions: Arc<Partitions>,
     pub brokers: BrokerClient,

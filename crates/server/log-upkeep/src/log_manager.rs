@@ -5,8 +5,8 @@ use std::sync::Arc;
 use conditions::Conditions;
 use config::{Settings, key};
 use controller_client::live_config::{self, LiveConfig};
-use metadata::image::Partition as Registration;
-use replica_manager::cluster::Cluster;
+use metadata::image::PartitionRegistration;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::directories::Directories;
 use replica_manager::partition::{Durability, Partition, Partitions};
 use runtime::{Clock, Random};
@@ -21,14 +21,14 @@ pub struct LogManager {
     pub random: Random,
     pub conditions: Conditions,
     pub durability: Durability,
-    pub cluster: Cluster,
+    pub cluster: MetadataCache,
     pub partitions: Arc<Partitions>,
     pub directories: Arc<Directories>,
 }
 
 impl LogManager {
     /// A replica's partition in the current metadata.
-    pub fn registration(&self, replica: &Partition) -> Option<Arc<Registration>> {
+    pub fn registration(&self, replica: &Partition) -> Option<Arc<PartitionRegistration>> {
         self.cluster.image().topic_by_id(replica.topic_id())?.partitions.get(&replica.number()).cloned()
     }
 

@@ -24,7 +24,7 @@ pub type Visitor<'a> = &'a mut dyn FnMut(MetadataRecord) -> Result<(), String>;
 
 /// The contents of a snapshot.
 #[derive(Clone, Debug, Default)]
-pub struct Checkpoint {
+pub struct MetadataSnapshot {
     /// kraft.version and voters.
     pub quorum: Vec<ControlRecord>,
     /// The image.
@@ -41,7 +41,7 @@ pub struct InvalidFile {
     reason: String,
 }
 
-impl Checkpoint {
+impl MetadataSnapshot {
     /// The file's content.
     pub fn encode(&self, epoch: LeaderEpoch, metadata_version: i16, now_ms: TimestampMs) -> Result<Bytes, String> {
         self.encode_with(&mut self.records.iter().cloned(), epoch, metadata_version, now_ms)
@@ -80,21 +80,21 @@ impl Checkpoint {
     }
 
     /// Reads a file's content.
-    pub fn decode(bytes: &Bytes) -> Result<Checkpoint, String> {
+    pub fn decode(bytes: &Bytes) -> Result<MetadataSnapshot, String> {
         let mut batches = Batches::new(bytes).map(|batch| match batch {
             Ok(batch) => Ok(bytes.slice_ref(batch.bytes())),
             Err(error) => Err(error.to_string()),
         });
         let mut records = Vec::new();
-        let checkpoint = Checkpoint::scan(&mut batches, &mut |record| {
+        let checkpoint = MetadataSnapshot::scan(&mut batches, &mut |record| {
             records.push(record);
             Ok(())
         })?;
-        Ok(Checkpoint { records, ..checkpoint })
+        Ok(MetadataSnapshot { records, ..checkpoint })
     }
 
     /// Reads a file one batch at a time. The records go to `visit`, and the result has none.
-    pub fn stream(disk: &Disk, path: &Path, visit: Visitor<'_>) -> Result<Checkpoint, InvalidFile> {
+    pub fn stream(disk: &Disk, path: &Path, visit: Visitor<'_>) -> Result<MetadataSnapshot, InvalidFile> {
         let invalid = |reason: String| InvalidFile { path: path.display().to_string(), reason };
         let mut file = BatchFile::open(disk, path).map_err(|error| invalid(error.to_string()))?;
         let mut batches = std::iter::from_fn(|| file.next_found().transpose()).map(|found| match found {
@@ -102,14 +102,14 @@ impl Checkpoint {
             Ok(Found::Corruption(damage)) => Err(format!("at byte {}: {}", damage.position, damage.reason)),
             Err(error) => Err(error.to_string()),
         });
-        Checkpoint::scan(&mut batches, visit).map_err(invalid)
+        MetadataSnapshot::scan(&mut batches, visit).map_err(invalid)
     }
 
     fn scan(
         batches: &mut dyn Iterator<Item = Result<Bytes, String>>,
         visit: Visitor<'_>,
-    ) -> Result<Checkpoint, String> {
-        let mut checkpoint = Checkpoint::default();
+    ) -> Result<MetadataSnapshot, String> {
+        let mut checkpoint = MetadataSnapshot::default();
         let mut framing = Framing::default();
         for bytes in batches {
             let bytes = bytes?;
@@ -150,10 +150,10 @@ impl Checkpoint {
     }
 
     /// Reads a file.
-    pub fn read(disk: &Disk, path: &Path) -> Result<Checkpoint, InvalidFile> {
+    pub fn read(disk: &Disk, path: &Path) -> Result<MetadataSnapshot, InvalidFile> {
         let invalid = |reason: String| InvalidFile { path: path.display().to_string(), reason };
         let bytes = disk.read(path).map_err(|error| invalid(error.to_string()))?;
-        Checkpoint::decode(&bytes.into()).map_err(invalid)
+        MetadataSnapshot::decode(&bytes.into()).map_err(invalid)
     }
 
     /// Writes a file durably, in one step.
@@ -208,12 +208,12 @@ mod tests {
     use super::*;
     use internal_records::{FeatureLevelRecord, TopicRecord};
 
-    fn sample() -> Checkpoint {
+    fn sample() -> MetadataSnapshot {
         let feature = FeatureLevelRecord { name: "metadata.version".into(), feature_level: 30, ..Default::default() };
         let topics = (0..30_000).map(|number| {
             MetadataRecord::Topic(TopicRecord { name: format!("topic-{number}").into(), ..Default::default() })
         });
-        Checkpoint {
+        MetadataSnapshot {
             quorum: vec![ControlRecord::KRaftVersion(1)],
             records: std::iter::once(MetadataRecord::FeatureLevel(feature)).chain(topics).collect(),
             last_contained_ms: 17,
@@ -225,7 +225,7 @@ mod tests {
         let checkpoint = sample();
         let bytes = checkpoint.encode(3, 30, 1).unwrap();
         assert!(Batches::new(&bytes).count() > 3, "large images take several batches");
-        let read = Checkpoint::decode(&bytes).unwrap();
+        let read = MetadataSnapshot::decode(&bytes).unwrap();
         assert_eq!((read.quorum, read.records, read.last_contained_ms), (checkpoint.quorum, checkpoint.records, 17));
     }
 
@@ -248,8 +248,11 @@ mod tests {
                 sealed.seal(body);
                 *header = *sealed.as_bytes();
             }
-            let Ok(checkpoint) = Checkpoint::decode(&file.into()) else { continue };
-            assert_eq!(Checkpoint::decode(&checkpoint.encode(3, 30, 1).unwrap()).unwrap().records, checkpoint.records);
+            let Ok(checkpoint) = MetadataSnapshot::decode(&file.into()) else { continue };
+            assert_eq!(
+                MetadataSnapshot::decode(&checkpoint.encode(3, 30, 1).unwrap()).unwrap().records,
+                checkpoint.records
+            );
             read += 1;
         }
         assert!((1_000..19_000).contains(&read), "{read}");
@@ -259,7 +262,7 @@ mod tests {
     fn truncated_file_is_rejected() {
         let bytes = sample().encode(3, 30, 1).unwrap();
         for cut in [0, 1, 60, 61, bytes.len() / 2, bytes.len() - 1] {
-            assert!(Checkpoint::decode(&bytes.slice(..cut)).is_err(), "{cut}");
+            assert!(MetadataSnapshot::decode(&bytes.slice(..cut)).is_err(), "{cut}");
         }
     }
 }

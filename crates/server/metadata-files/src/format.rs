@@ -19,7 +19,7 @@ use runtime::{Clock, Disk};
 use storage::{DirectoryError, LogDirectory};
 use types::{CLUSTER_METADATA, Str, TimestampMs, Uuid};
 
-use crate::checkpoint::{BOOTSTRAP, Checkpoint};
+use crate::checkpoint::{BOOTSTRAP, MetadataSnapshot};
 
 /// How directories are to be formatted.
 #[derive(Clone, Default)]
@@ -306,11 +306,11 @@ fn write_bootstrap(
     let mut records = vec![feature_record(&Str::from_static(METADATA_VERSION), level)];
     records.extend(bootstrap.features.iter().map(|(name, level)| feature_record(name, *level)));
     records.extend(bootstrap.records.iter().cloned());
-    let checkpoint = Checkpoint { quorum: Vec::new(), records, last_contained_ms: now_ms };
+    let checkpoint = MetadataSnapshot { quorum: Vec::new(), records, last_contained_ms: now_ms };
     let failed = |operation, path: &Path, error| {
         FormatError::from(DirectoryError::Io { operation, path: path.to_owned(), source: Arc::new(error) })
     };
-    let write = |path: &Path, checkpoint: &Checkpoint| {
+    let write = |path: &Path, checkpoint: &MetadataSnapshot| {
         let content = checkpoint.encode(SnapshotId::BOOTSTRAP.epoch, level, now_ms).map_err(FormatError::Write)?;
         disk.write_durably(path, &content).map_err(|error| failed("write", path, error))
     };
@@ -321,7 +321,7 @@ fn write_bootstrap(
         let log = directory.join(format!("{CLUSTER_METADATA}-0"));
         create(&log)?;
         let quorum = vec![ControlRecord::KRaftVersion(1), ControlRecord::Voters(voters.clone())];
-        let checkpoint = Checkpoint { quorum, records: Vec::new(), last_contained_ms: now_ms };
+        let checkpoint = MetadataSnapshot { quorum, records: Vec::new(), last_contained_ms: now_ms };
         write(&log.join(SnapshotId::BOOTSTRAP.file_name()), &checkpoint)?;
     }
     Ok(())

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use config::Scope;
 use metadata::image::mirror::{MirroredTopic, key};
-use metadata::image::{Configs, ResourceType};
+use metadata::image::{ConfigResourceType, Configs};
 use types::Str;
 use wire::mirror_update::{Config, Topic};
 use wire::{DescribeConfigsRequest, describe_configs_request, describe_configs_response};
@@ -52,7 +52,7 @@ pub(super) async fn read(source: &mut Source, names: &[Str]) -> Result<BTreeMap<
     let mut found = BTreeMap::new();
     for names in names.chunks(TOPICS_AT_ONCE) {
         let resources = names.iter().map(|name| describe_configs_request::Resource {
-            resource_type: ResourceType::TOPIC.0,
+            resource_type: ConfigResourceType::TOPIC.0,
             resource_name: name.clone(),
             configuration_keys: None,
             ..Default::default()

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use config::Scope;
 use metadata::ConfigResource;
 use metadata::image::mirror::{group_resource, key};
-use metadata::image::{Configs, ResourceType};
+use metadata::image::{ConfigResourceType, Configs};
 use metadata::state::StateTopic;
 use types::{ErrorCode, Str};
 use wire::mirror_update::{Change, Group};
@@ -252,7 +252,8 @@ async fn list_configured(source: &mut Source) -> Result<Vec<Str>> {
     if !is_supported {
         return Ok(Vec::new());
     }
-    let request = ListConfigResourcesRequest { resource_types: vec![ResourceType::GROUP.0], ..Default::default() };
+    let request =
+        ListConfigResourcesRequest { resource_types: vec![ConfigResourceType::GROUP.0], ..Default::default() };
     let listed = source.ask(&address, &request).await?.config_resources;
     Ok(listed.iter().map(|it| it.resource_name.detached()).collect())
 }
@@ -261,7 +262,7 @@ async fn read_configs(source: &mut Source, ids: &[Str]) -> Result<SourceConfigs>
     let mut found = SourceConfigs::new();
     for ids in ids.chunks(GROUPS_AT_ONCE) {
         let resources = ids.iter().map(|id| describe_configs_request::Resource {
-            resource_type: ResourceType::GROUP.0,
+            resource_type: ConfigResourceType::GROUP.0,
             resource_name: id.clone(),
             configuration_keys: None,
             ..Default::default()

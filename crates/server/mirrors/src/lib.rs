@@ -74,7 +74,7 @@ use metadata::{Answer, ClusterImage, Command, Refusal};
 use parking_lot::Mutex;
 use replica_manager::peers::{Peers, Pool, Role};
 use runtime::Random;
-use tasks::{BoxFuture, Group};
+use tasks::{BoxFuture, TaskGroup};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use types::{Backoff, ErrorCode, Str, Uuid};
 use wire::MirrorUpdate;
@@ -130,7 +130,7 @@ pub struct MirrorParts {
     pub offsets_topic: wire::create_topics_request::Topic,
     /// How `__share_group_state` is created.
     pub share_state_topic: wire::create_topics_request::Topic,
-    pub background: Group,
+    pub background: TaskGroup,
 }
 
 /// All mirrors on one broker.

@@ -1,6 +1,6 @@
 //! Inherits what the source's topics have been through (`metadata::state::lineage`). Other vendors report nothing.
 
-use metadata::image::ResourceType;
+use metadata::image::ConfigResourceType;
 use metadata::state::lineage::KEYS;
 use types::Str;
 use wire::{DescribeConfigsRequest, describe_configs_request};
@@ -21,7 +21,7 @@ impl Mirrors {
         let mut updates = Vec::new();
         for topics in topics.chunks(TOPICS_AT_ONCE) {
             let resources = topics.iter().map(|it| describe_configs_request::Resource {
-                resource_type: ResourceType::TOPIC.0,
+                resource_type: ConfigResourceType::TOPIC.0,
                 resource_name: it.image.name.clone(),
                 configuration_keys: Some(KEYS.map(Str::from_static).to_vec()),
                 ..Default::default()

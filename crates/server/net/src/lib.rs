@@ -26,4 +26,4 @@ mod wake_filter;
 
 pub use listener::{Limits, Listener, ListenerError, Stops, UnauthenticatedLimits};
 pub use open_connections::OpenConnections;
-pub use service::{AcceptDecision, Answer, ConnectionInfo, PeerBudgets, Reply, Segment, Segments, Service};
+pub use service::{AcceptDecision, Answer, ConnectionInfo, PeerBudgets, Reply, ResponsePart, Segments, Service};

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, ready};
 
 use runtime::{File, FileSlice, socket};
 
-use crate::Segment;
+use crate::ResponsePart;
 use crate::read_ahead::{Load, ReadAhead, load};
 use crate::transport::{Transport, poll_write_with};
 
@@ -40,7 +40,7 @@ thread_local! {
 
 #[derive(Default)]
 pub(crate) struct Outbox {
-    segments: VecDeque<Segment>,
+    segments: VecDeque<ResponsePart>,
     bytes: usize,
     /// The length of the segments that are in memory. Each is freed as a whole.
     memory: usize,
@@ -81,7 +81,7 @@ impl Cursor {
     /// Collects the pieces of the next write.
     fn gather<'s>(
         &mut self,
-        segments: &'s VecDeque<Segment>,
+        segments: &'s VecDeque<ResponsePart>,
         is_tls: bool,
         mut scratch: &'s mut [u8],
     ) -> io::Result<(Vec<IoSlice<'s>>, Next<'s>)> {
@@ -96,8 +96,10 @@ impl Cursor {
             end += unsent as u64;
 
             let piece: &[u8] = match segment {
-                Segment::Bytes(bytes) | Segment::File(FileSlice { bytes: Some(bytes), .. }) => &bytes[skip..][..length],
-                Segment::File(slice) => {
+                ResponsePart::Bytes(bytes) | ResponsePart::File(FileSlice { bytes: Some(bytes), .. }) => {
+                    &bytes[skip..][..length]
+                }
+                ResponsePart::File(slice) => {
                     if self.read_ahead_end < end {
                         self.read_ahead_end = end;
                         self.read_ahead.prefetch_after(slice);
@@ -138,12 +140,12 @@ impl Cursor {
 
 impl Outbox {
     #[inline]
-    pub(crate) fn push(&mut self, segment: Segment) {
+    pub(crate) fn push(&mut self, segment: ResponsePart) {
         let length = segment.length();
         if length > 0 {
             self.bytes += length;
             self.memory += segment.in_memory();
-            self.slices += usize::from(matches!(segment, Segment::File(_)));
+            self.slices += usize::from(matches!(segment, ResponsePart::File(_)));
             self.segments.push_back(segment);
         }
     }
@@ -155,7 +157,7 @@ impl Outbox {
 
     /// The memory that the unsent segments take.
     pub(crate) fn memory(&self) -> usize {
-        self.memory + self.segments.len() * size_of::<Segment>()
+        self.memory + self.segments.len() * size_of::<ResponsePart>()
     }
 
     /// Whether an unsent segment keeps a file open.
@@ -171,8 +173,8 @@ impl Outbox {
     /// The files that the unsent segments keep open.
     pub(crate) fn files(&self) -> impl Iterator<Item = &File> {
         self.segments.iter().filter_map(|segment| match segment {
-            Segment::File(slice) => Some(&slice.file),
-            Segment::Bytes(_) => None,
+            ResponsePart::File(slice) => Some(&slice.file),
+            ResponsePart::Bytes(_) => None,
         })
     }
 
@@ -204,7 +206,7 @@ impl Outbox {
             }
 
             let written = ready!(match front {
-                Segment::Bytes(bytes) if self.segments.len() == 1 => {
+                ResponsePart::Bytes(bytes) if self.segments.len() == 1 => {
                     stream.poll_write(context, &[IoSlice::new(&bytes[self.cursor.sent..])])
                 }
                 _ if self.slices == 0 => self.poll_write(stream, &mut [], context),
@@ -265,7 +267,7 @@ impl Outbox {
         while let Some(segment) = self.segments.pop_front_if(|front| front.length() <= self.cursor.sent) {
             self.cursor.sent -= segment.length();
             self.memory -= segment.in_memory();
-            self.slices -= usize::from(matches!(segment, Segment::File(_)));
+            self.slices -= usize::from(matches!(segment, ResponsePart::File(_)));
         }
     }
 }

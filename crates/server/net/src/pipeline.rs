@@ -167,10 +167,10 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::{Segment, Segments};
+    use crate::{ResponsePart, Segments};
 
     fn response(bytes: &'static [u8]) -> Answer {
-        Answer::Send(Segments::from_buf([Segment::Bytes(Bytes::from_static(bytes))]))
+        Answer::Send(Segments::from_buf([ResponsePart::Bytes(Bytes::from_static(bytes))]))
     }
 
     #[test]

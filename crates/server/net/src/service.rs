@@ -27,33 +27,33 @@ pub struct ConnectionInfo {
 
 /// A piece of a response.
 #[derive(Clone, Debug)]
-pub enum Segment {
+pub enum ResponsePart {
     /// Bytes in memory.
     Bytes(Bytes),
     /// Bytes in a file, sent without a copy through user space.
     File(FileSlice),
 }
 
-impl Segment {
+impl ResponsePart {
     /// Its length in bytes.
     pub fn length(&self) -> usize {
         match self {
-            Segment::Bytes(bytes) => bytes.len(),
-            Segment::File(slice) => slice.length as usize,
+            ResponsePart::Bytes(bytes) => bytes.len(),
+            ResponsePart::File(slice) => slice.length as usize,
         }
     }
 
     /// The bytes of the segment that are in memory. 0 for a file slice.
     pub(crate) fn in_memory(&self) -> usize {
         match self {
-            Segment::Bytes(bytes) => bytes.len(),
-            Segment::File(_) => 0,
+            ResponsePart::Bytes(bytes) => bytes.len(),
+            ResponsePart::File(_) => 0,
         }
     }
 }
 
 /// The pieces of a response. Most responses have one.
-pub type Segments = SmallVec<[Segment; 1]>;
+pub type Segments = SmallVec<[ResponsePart; 1]>;
 
 /// The result of a request.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ pub enum Answer {
 }
 
 impl Answer {
-    fn segments(&self) -> &[Segment] {
+    fn segments(&self) -> &[ResponsePart] {
         match self {
             Answer::Send(segments) | Answer::Last(segments) => segments,
             Answer::Nothing | Answer::Close => &[],
@@ -81,12 +81,12 @@ impl Answer {
 
     /// Its length in bytes.
     pub(crate) fn length(&self) -> usize {
-        self.segments().iter().map(Segment::length).sum()
+        self.segments().iter().map(ResponsePart::length).sum()
     }
 
     /// The bytes of the response that are in memory.
     pub(crate) fn in_memory(&self) -> usize {
-        self.segments().iter().map(Segment::in_memory).sum()
+        self.segments().iter().map(ResponsePart::in_memory).sum()
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use config::{RemoteOptions, Settings, TopicOptions};
 use controller_client::live_config::{LiveConfig, set_for};
-use metadata::image::{Partition, ResourceType};
+use metadata::image::{ConfigResourceType, PartitionRegistration};
 use metadata::{ClusterImage, ConfigResource};
 use replica_manager::partition::TierRules;
 use types::{ErrorCode, NodeId, Offset, Str, TimestampMs};
@@ -94,7 +94,7 @@ pub fn ends_tiering(
 }
 
 /// The ISR, which includes the leader, and the eligible leader replicas.
-fn electable(partition: &Partition) -> impl Iterator<Item = NodeId> {
+fn electable(partition: &PartitionRegistration) -> impl Iterator<Item = NodeId> {
     partition.isr.iter().chain(&partition.eligible_leader_replicas).copied()
 }
 
@@ -148,7 +148,7 @@ impl Remote {
     /// Queries that broker, because its metadata can be behind, and its defaults can differ.
     async fn has_unlimited_local_retention(&self, topic: &Str, broker: NodeId) -> Result<bool, ErrorCode> {
         let resource = describe_configs_request::Resource {
-            resource_type: ResourceType::TOPIC.0,
+            resource_type: ConfigResourceType::TOPIC.0,
             resource_name: topic.clone(),
             configuration_keys: Some(RETENTION_KEYS.into_iter().flatten().map(Str::from_static).collect()),
             ..Default::default()
@@ -169,7 +169,13 @@ impl Remote {
         }))
     }
 
-    async fn check_replicas(&self, topic: &Str, number: i32, partition: &Partition, what: &str) -> Result<(), String> {
+    async fn check_replicas(
+        &self,
+        topic: &Str,
+        number: i32,
+        partition: &PartitionRegistration,
+        what: &str,
+    ) -> Result<(), String> {
         if partition.leader < 0 {
             return Err(format!("may have {what} that are only in the object store (it has no leader)"));
         }

@@ -1,4 +1,4 @@
-//! `Cluster`: the read-only view of the published metadata (Kafka's metadata cache).
+//! `MetadataCache`: the read-only view of the published metadata (Kafka's metadata cache).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use types::{NO_OFFSET, NodeId, Offset, Str, Uuid};
 
 /// The metadata that this node has applied. Clones are the same view.
 #[derive(Clone, Debug)]
-pub struct Cluster(Arc<Published>);
+pub struct MetadataCache(Arc<Published>);
 
 #[derive(Debug)]
 struct Published {
@@ -33,10 +33,10 @@ struct Published {
     departures: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
-impl Cluster {
+impl MetadataCache {
     /// An empty view on a node that supports these features.
-    pub fn new(supported: Vec<FeatureRange>) -> Cluster {
-        Cluster(Arc::new(Published {
+    pub fn new(supported: Vec<FeatureRange>) -> MetadataCache {
+        MetadataCache(Arc::new(Published {
             image: ArcSwap::from_pointee(ClusterImage::new()),
             newest_image: ArcSwap::from_pointee(ClusterImage::new()),
             offset: Watched::new(NO_OFFSET),
@@ -149,7 +149,7 @@ impl Cluster {
         self.0.broker_epoch.store(epoch, Ordering::Release);
     }
 
-    /// Makes an image visible. Only the publisher calls this, and [`Cluster::announce`] after it.
+    /// Makes an image visible. Only the publisher calls this, and [`MetadataCache::announce`] after it.
     pub fn show(&self, image: Arc<ClusterImage>, kraft_version: i16) {
         self.record_departures(&image);
         self.0.image.store(image);

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use metadata::image::Partition as Registration;
+use metadata::image::PartitionRegistration;
 use parking_lot::Mutex;
 use runtime::Space;
 use storage::{Log, LogDirectories, LogDirectory, LogOptions, StorageError};
@@ -65,7 +65,7 @@ pub struct Directories {
 
 /// Where the log of a replica should be.
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
+pub struct LogPlacement {
     /// The directory that the cluster's metadata names for it (KIP-858).
     pub assigned: Uuid,
     /// The replica was assigned while this node was running, so it cannot have records yet.
@@ -81,10 +81,10 @@ pub struct Place {
     pub is_elected: bool,
 }
 
-impl Place {
+impl LogPlacement {
     /// What a partition's registration says about an existing replica on this broker.
-    pub fn of(registration: &Registration, node: NodeId) -> Place {
-        Place {
+    pub fn of(registration: &PartitionRegistration, node: NodeId) -> LogPlacement {
+        LogPlacement {
             assigned: registration.directory_of(node).unwrap_or(Uuid::DIRECTORY_UNASSIGNED),
             is_new: false,
             is_elected: false,
@@ -98,7 +98,7 @@ impl Place {
 }
 
 /// Does the controller trust this broker to have all committed records of a partition?
-pub fn is_electable(registration: &Registration, node: NodeId) -> bool {
+pub fn is_electable(registration: &PartitionRegistration, node: NodeId) -> bool {
     registration.isr.contains(&node) || registration.eligible_leader_replicas.contains(&node)
 }
 
@@ -244,7 +244,7 @@ impl Directories {
         &self,
         name: &TopicPartition,
         topic_id: Uuid,
-        place: Place,
+        place: LogPlacement,
         options: Arc<LogOptions>,
     ) -> Result<(Arc<Log>, usize), StorageError> {
         self.clear_name(name, topic_id)?;
@@ -276,7 +276,7 @@ impl Directories {
 
     /// Chooses the directory for a replica whose log was not found. Fails if the log should exist and its directory is
     /// unavailable, because an empty log would replace its records.
-    fn directory_for(&self, place: Place) -> Result<&Arc<LogDirectory>, Arc<str>> {
+    fn directory_for(&self, place: LogPlacement) -> Result<&Arc<LogDirectory>, Arc<str>> {
         let assigned = self.all.by_id(place.assigned);
         let choose = || self.choose(place.is_copy).ok_or_else(|| "all log directories have failed".into());
         match assigned.map(|directory| (directory, directory.failure())) {

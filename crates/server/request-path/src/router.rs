@@ -12,7 +12,7 @@ use net::{AcceptDecision, Answer, ConnectionInfo, Listener, PeerBudgets, Reply, 
 use observe::RateLimitedLog;
 use replica_manager::metrics::Traffic;
 use replica_manager::peers::SOFTWARE_NAME;
-use replica_manager::quotas::Place;
+use replica_manager::quotas::ConnectionSlot;
 use security::{Operation, Resource};
 use tokio_util::task::TaskTracker;
 use types::ErrorCode;
@@ -48,9 +48,9 @@ pub struct Router {
 
 impl Service for Router {
     type Session = Session;
-    type Slot = Place;
+    type Slot = ConnectionSlot;
 
-    fn accept(&self, listener: &Arc<str>, address: IpAddr) -> AcceptDecision<Place> {
+    fn accept(&self, listener: &Arc<str>, address: IpAddr) -> AcceptDecision<ConnectionSlot> {
         self.node.connections.enter(listener, self.for_controllers, address, self.node.clock.monotonic())
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use broker::parts::Listeners;
 use broker_state::node::Node;
 use bytes::BytesMut;
-use net::{Answer, ConnectionInfo, Reply, Segment, Service};
+use net::{Answer, ConnectionInfo, Reply, ResponsePart, Service};
 use replica_manager::peers::Role;
 use request_path::router::Router;
 use tasks::BoxFuture;
@@ -224,8 +224,8 @@ fn send(answer: Answer, outbound: &Outbound) -> bool {
     let mut frame = BytesMut::new();
     for segment in segments {
         match segment {
-            Segment::Bytes(bytes) => frame.extend_from_slice(&bytes),
-            Segment::File(slice) => match slice.read() {
+            ResponsePart::Bytes(bytes) => frame.extend_from_slice(&bytes),
+            ResponsePart::File(slice) => match slice.read() {
                 Ok(bytes) => frame.extend_from_slice(&bytes),
                 Err(_) => return false,
             },

@@ -1,4 +1,4 @@
-//! `Group`: background tasks that stop together.
+//! `TaskGroup`: background tasks that stop together.
 
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -7,18 +7,18 @@ use tokio_util::task::TaskTracker;
 
 /// Background tasks that stop together. Clones are the same group.
 #[derive(Clone, Debug, Default)]
-pub struct Group {
+pub struct TaskGroup {
     tracker: TaskTracker,
     stop: CancellationToken,
 }
 
-impl Group {
+impl TaskGroup {
     /// Runs a task until it ends or the group stops.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_boxed(Box::pin(task));
     }
 
-    /// Like [`Group::spawn`], for tasks that open busy connections. They are spread over the node's runtimes.
+    /// Like [`TaskGroup::spawn`], for tasks that open busy connections. They are spread over the node's runtimes.
     pub fn spawn_spread(&self, task: impl Future<Output = ()> + Send + 'static) {
         let target = runtime::next_runtime();
         let _entered = target.as_ref().map(Handle::enter);
@@ -36,7 +36,7 @@ impl Group {
         }));
     }
 
-    /// Runs a task that watches [`Group::token`] itself. A stop waits for it.
+    /// Runs a task that watches [`TaskGroup::token`] itself. A stop waits for it.
     pub fn spawn_to_end(&self, task: impl Future<Output = ()> + Send + 'static) {
         super::spawn(self.tracker.track_future(task));
     }
@@ -86,7 +86,7 @@ mod tests {
 
     #[tokio::test]
     async fn skipped_work_is_dropped_while_it_is_tracked() {
-        let (group, (sender, mut counts)) = (Group::default(), tokio::sync::mpsc::unbounded_channel());
+        let (group, (sender, mut counts)) = (TaskGroup::default(), tokio::sync::mpsc::unbounded_channel());
         let witness = Witness(group.tracker.clone(), sender);
         group.stop.cancel();
         drop(group.blocking(move || drop(witness)));

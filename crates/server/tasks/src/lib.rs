@@ -18,7 +18,7 @@ mod watched;
 
 pub use alarm::Alarm;
 pub use event_loop::{Wakeup, spawn_loop};
-pub use group::Group;
+pub use group::TaskGroup;
 pub use isolated::run_isolated;
 pub use ticker::Ticker;
 pub use watched::Watched;

@@ -31,7 +31,7 @@ pub use published::{Offsets, Published};
 pub use sync_requests::SyncRequests;
 pub use sync_turns::{Next, SyncTurns};
 pub use waiters::{Entered, Waiter, Waiters, WatchKey};
-pub use write_queue::{Outcome, Ticket, WriteQueue};
+pub use write_queue::{Outcome, WriteQueue, WriteTicket};
 
 /// `types::Offset`.
 type Offset = i64;

@@ -29,7 +29,7 @@ struct Writes<E> {
 
 /// A *ticket* lets a request read the outcome of the [`WriteQueue`] write that includes its batch.
 #[derive(Debug)]
-pub struct Ticket<E> {
+pub struct WriteTicket<E> {
     write: u64,
     writes: Arc<Writes<E>>,
 }
@@ -84,9 +84,9 @@ impl<B, E> WriteQueue<B, E> {
 
     /// A ticket for the next write.
     #[inline]
-    pub fn ticket(&self) -> Ticket<E> {
+    pub fn ticket(&self) -> WriteTicket<E> {
         debug_assert!(!self.is_empty(), "no write would end this ticket");
-        Ticket { write: self.next_write, writes: self.writes.clone() }
+        WriteTicket { write: self.next_write, writes: self.writes.clone() }
     }
 
     /// The queued batches are written.
@@ -116,7 +116,7 @@ impl<B, E> Drop for WriteQueue<B, E> {
     }
 }
 
-impl<E: Clone> Ticket<E> {
+impl<E: Clone> WriteTicket<E> {
     /// Is the outcome [`Outcome::Written`]? That is final.
     #[inline]
     pub fn is_written(&self) -> bool {
@@ -150,7 +150,7 @@ mod tests {
         file: Vec<u8>,
     }
 
-    fn queue(log: &Mutex<Log>, batch: u8) -> Ticket<()> {
+    fn queue(log: &Mutex<Log>, batch: u8) -> WriteTicket<()> {
         let mut log = log.lock();
         log.queue.push(batch);
         log.queue.ticket()
@@ -225,7 +225,7 @@ mod tests {
             assert_eq!(tickets[3].outcome(), Outcome::Pending);
 
             drop(log);
-            let outcomes: Vec<_> = tickets.iter().map(Ticket::outcome).collect();
+            let outcomes: Vec<_> = tickets.iter().map(WriteTicket::outcome).collect();
             assert_eq!(outcomes, [Outcome::Written, Outcome::Failed(()), Outcome::Written, Outcome::Abandoned]);
         });
     }

@@ -64,7 +64,7 @@ pub(crate) async fn list(context: Context) -> Outcome {
         history::read(&context.admin(), &query, &|_| {}).await?
     } else {
         let entries = history::read_operations(&context.admin(), &query, &|_| {}).await?;
-        history::History { changes: history::operations(&entries.changes), ..entries }
+        history::ChangeHistory { changes: history::operations(&entries.changes), ..entries }
     };
 
     let link = context.link().with("before", "");

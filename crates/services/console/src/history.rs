@@ -1,7 +1,7 @@
 //! Reads the brokers' history of rates and lag, and draws it. The brokers record it whether or not a page is open, and
 //! apply the user's ACLs to it.
 
-use activity_reports::{Axis, DAY_MS, GraphQuery, GroupLag, Query, Report, Selection, Subject, Values};
+use activity_reports::{ActivityQuery, ActivityReport, Axis, DAY_MS, GraphQuery, GroupLag, Selection, Subject, Values};
 use askama::Template;
 use health::finding::named;
 use serde::Serialize;
@@ -97,7 +97,7 @@ pub(crate) fn span_ms(context: &Context) -> i64 {
 }
 
 /// Adds a query to a request.
-pub(crate) fn request(mut request: DescribeActivityRequest, query: &Query) -> DescribeActivityRequest {
+pub(crate) fn request(mut request: DescribeActivityRequest, query: &ActivityQuery) -> DescribeActivityRequest {
     request.set_traffic_query(serde_json::to_vec(query).unwrap_or_default());
     request
 }
@@ -105,12 +105,12 @@ pub(crate) fn request(mut request: DescribeActivityRequest, query: &Query) -> De
 /// The reports of the active brokers.
 #[derive(Default)]
 pub(crate) struct Reports {
-    by_broker: Each<i32, Report>,
+    by_broker: Each<i32, ActivityReport>,
     gaps: Gaps,
 }
 
 impl Reports {
-    pub(crate) async fn read(context: &Context, query: &Query) -> Reports {
+    pub(crate) async fn read(context: &Context, query: &ActivityQuery) -> Reports {
         let request = request(Default::default(), query);
         let Ok(survey) = Survey::take(context, &request).await else { return Reports::default() };
         let gaps = Gaps::of(&survey);
@@ -137,7 +137,7 @@ impl Reports {
         }
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Report> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &ActivityReport> {
         self.by_broker.values().flatten()
     }
 
@@ -149,7 +149,7 @@ impl Reports {
     }
 
     /// The line of the query's graph with this index. Each broker has a part of a rate, but all of a group's lag.
-    pub(crate) fn line(&self, query: &Query, index: usize) -> Line {
+    pub(crate) fn line(&self, query: &ActivityQuery, index: usize) -> Line {
         let GraphQuery { subject, axis, .. } = &query.graphs[index];
         let combine = |a: f32, b: f32| if let Subject::Group(_) = subject { a.max(b) } else { a + b };
         let point = |at: usize| {
@@ -175,7 +175,7 @@ pub(crate) async fn graphs(context: &Context, subject: Subject) -> Panel {
         topic: None,
         axis: Axis::until(context.now_ms(), step_ms, (span / step_ms) as usize),
     });
-    let query = Query { graphs: graphs.collect(), ..Query::default() };
+    let query = ActivityQuery { graphs: graphs.collect(), ..ActivityQuery::default() };
     let reports = Reports::read(context, &query).await;
     reports.report_missing(context, "graphs");
     let lines = query.graphs.iter().enumerate().map(|(index, graph)| (graph.axis, reports.line(&query, index)));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use activity::history::ChangeQuery;
-use activity_reports::Query;
+use activity_reports::ActivityQuery;
 use activity_reports::changes::Heartbeat;
 use types::{CHANGE_HISTORY, ErrorCode};
 use vltava_client::{ConfigChange, ConfigResource, Execution};
@@ -66,7 +66,10 @@ async fn a_restart_of_all_brokers_leaves_a_gap_only_for_a_crashed_service() {
     lines_until(&admin, "create topic t").await;
 
     let send = async |instance, is_leaving| {
-        let query = Query { heartbeat: Some(Heartbeat { instance, sequence: 0, is_leaving }), ..Query::default() };
+        let query = ActivityQuery {
+            heartbeat: Some(Heartbeat { instance, sequence: 0, is_leaving }),
+            ..ActivityQuery::default()
+        };
         activity::ask_all(&admin, &query, |_| true).await.unwrap();
     };
     send(1, false).await;

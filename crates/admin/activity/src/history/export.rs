@@ -3,7 +3,7 @@
 use activity_reports::changes::{Change, Values};
 use types::{SharedSort, TimestampMs};
 
-use super::History;
+use super::ChangeHistory;
 
 /// The columns of [`row`].
 pub const COLUMNS: [&str; 16] = [
@@ -27,7 +27,7 @@ pub const COLUMNS: [&str; 16] = [
 
 /// Takes the entries out of a history, the oldest first. A file outlives the warnings beside it, so a gap at the end
 /// stands for each thing that it lacks. `limit_note` is the cause if the query's limit has ended the search.
-pub fn take_entries(history: &mut History, limit_note: &str, now_ms: TimestampMs) -> Vec<Change> {
+pub fn take_entries(history: &mut ChangeHistory, limit_note: &str, now_ms: TimestampMs) -> Vec<Change> {
     let mut entries = std::mem::take(&mut history.changes);
     // Each node writes its own changes, so the order of the topic is not quite that of time.
     entries.reverse();
@@ -71,7 +71,7 @@ mod tests {
         for (failure, expected) in [(Some("corrupt batch"), "corrupt batch"), (None, "too many")] {
             let changes = vec![Change::new("delete", "topic", "t")];
             let failure = failure.map(str::to_owned);
-            let mut history = History { changes, next_offset: Some(7), failure, ..History::default() };
+            let mut history = ChangeHistory { changes, next_offset: Some(7), failure, ..ChangeHistory::default() };
             assert_eq!(take_entries(&mut history, "too many", 5)[1..], [Change::gap(expected, 5)]);
         }
     }

@@ -5,7 +5,7 @@ mod operations;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use activity_reports::Query;
+use activity_reports::ActivityQuery;
 use activity_reports::changes::ChangePage;
 pub use activity_reports::changes::{Caller, Change, ChangeQuery, action, kind, outcome};
 use config::units::format_duration;
@@ -23,7 +23,7 @@ const SEARCHED_STEPS: usize = 1_000;
 
 /// A part of the history.
 #[derive(Debug, Default)]
-pub struct History {
+pub struct ChangeHistory {
     /// The newest first.
     pub changes: Vec<Change>,
     /// The `before_offset` for older changes, if the limit has ended the search.
@@ -40,7 +40,7 @@ pub async fn read(
     admin: &Admin,
     query: &ChangeQuery,
     on_page: &(dyn Fn(Offset) + Sync),
-) -> Result<History, AdminError> {
+) -> Result<ChangeHistory, AdminError> {
     read_until(admin, query, on_page, |changes| changes.len()).await
 }
 
@@ -50,7 +50,7 @@ pub async fn read_operations(
     admin: &Admin,
     query: &ChangeQuery,
     on_page: &(dyn Fn(Offset) + Sync),
-) -> Result<History, AdminError> {
+) -> Result<ChangeHistory, AdminError> {
     let count = |changes: &[Change]| if changes.len() < MAX_STEPS { operations(changes).len() } else { usize::MAX };
     let mut history = read_until(admin, query, on_page, count).await?;
     while history.next_offset.is_some() && history.failure.is_none() && history.changes.len() < MAX_STEPS {
@@ -66,7 +66,7 @@ async fn add_missing_steps(
     admin: &Admin,
     query: &ChangeQuery,
     on_page: &(dyn Fn(Offset) + Sync),
-    history: &mut History,
+    history: &mut ChangeHistory,
 ) -> Result<bool, AdminError> {
     let rest = ChangeQuery { before_offset: history.next_offset, ..query.clone() };
     let earliest_ms = history.changes.iter().map(|it| it.at_ms.saturating_sub(MOVE_PAUSE_MS)).min();
@@ -97,11 +97,11 @@ async fn read_until(
     query: &ChangeQuery,
     on_page: &(dyn Fn(Offset) + Sync),
     count: fn(&[Change]) -> usize,
-) -> Result<History, AdminError> {
+) -> Result<ChangeHistory, AdminError> {
     let limit = query.limit;
     let mut query = query.clone();
     let mut reports = crate::ask_all(admin, &as_query(&query), |report| report.changes.is_some()).await?;
-    let mut history = History { notes: notes(&reports), ..History::default() };
+    let mut history = ChangeHistory { notes: notes(&reports), ..ChangeHistory::default() };
     history.notes.extend(fenced_note(admin).await);
     let exists = pages(&reports).any(|(_, page)| page.exists);
     if !exists && query.since_ms.is_some() && pages(&reports).any(|(_, page)| page.is_enabled) {
@@ -168,8 +168,8 @@ async fn fenced_note(admin: &Admin) -> Option<String> {
     (!fenced.is_empty()).then_some(note)
 }
 
-fn as_query(changes: &ChangeQuery) -> Query {
-    Query { changes: Some(changes.clone()), ..Query::default() }
+fn as_query(changes: &ChangeQuery) -> ActivityQuery {
+    ActivityQuery { changes: Some(changes.clone()), ..ActivityQuery::default() }
 }
 
 fn pages(reports: &Reports) -> impl Iterator<Item = (NodeId, &ChangePage)> {

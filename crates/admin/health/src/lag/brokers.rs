@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use activity_reports::backlog::{BacklogQuery, BacklogReport, MAX_QUERIES};
-use activity_reports::{Query, Report};
+use activity_reports::{ActivityQuery, ActivityReport};
 use types::{NodeId, Offset, TimestampMs, TopicPartition};
 use vltava_client::Admin;
 use wire::DescribeActivityRequest;
@@ -48,7 +48,7 @@ async fn ask(
     wanted: &[(TopicPartition, Offset)],
     gap_bytes: usize,
 ) -> BTreeMap<usize, Vec<BacklogReport>> {
-    let mut query = Query::default();
+    let mut query = ActivityQuery::default();
     for (key, from) in wanted {
         let topic = key.topic.to_string();
         query.backlogs.push(BacklogQuery { topic, partition: key.partition, from: *from, gap_bytes });
@@ -60,7 +60,8 @@ async fn ask(
 
     let mut by_index: BTreeMap<usize, Vec<BacklogReport>> = BTreeMap::new();
     for response in admin.describe_activity(&brokers, &request).await.into_values().flatten() {
-        let report: Report = serde_json::from_str(response.traffic_report().unwrap_or_default()).unwrap_or_default();
+        let report: ActivityReport =
+            serde_json::from_str(response.traffic_report().unwrap_or_default()).unwrap_or_default();
         for backlog in report.backlogs.into_iter().filter(|it| it.index < wanted.len()) {
             by_index.entry(backlog.index).or_default().push(backlog);
         }

@@ -1,4 +1,4 @@
-//! The file of a [`Ledger`]: one JSON value on each line, with a header first.
+//! The file of a [`UsageTracker`]: one JSON value on each line, with a header first.
 //!
 //! A later line supersedes an earlier one, so a save appends only what is new, or more than [`PRECISION_MS`] later than
 //! in the file. When the file has doubled, a save replaces it.
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use types::{NodeId, TimestampMs, Uuid};
 
-use super::ledger::{Ledger, Placement, Stored};
+use super::ledger::{Placement, Stored, UsageTracker};
 use super::{LastUse, Span, User};
 
 const FORMAT: u32 = 1;
@@ -34,7 +34,7 @@ enum Line {
     Sizes(TimestampMs, Vec<(String, u64)>),
 }
 
-/// What the owner of a ledger must do with its file. If that fails, it calls [`Ledger::save_failed`].
+/// What the owner of a ledger must do with its file. If that fails, it calls [`UsageTracker::save_failed`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Save {
     /// Write these bytes at this position, which is the file's end.
@@ -43,10 +43,10 @@ pub enum Save {
     Replace(Vec<u8>),
 }
 
-impl Ledger {
+impl UsageTracker {
     /// The ledger in a file. If lines are corrupt, it keeps the others, but claims to be complete only from `now_ms` on.
-    pub fn load(content: &[u8], now_ms: TimestampMs) -> Ledger {
-        let mut ledger = Ledger::new(now_ms);
+    pub fn load(content: &[u8], now_ms: TimestampMs) -> UsageTracker {
+        let mut ledger = UsageTracker::new(now_ms);
         let mut lines = content.split_inclusive(|byte| *byte == b'\n');
         let Some(Ok(Line::Header(FORMAT, since_ms))) = lines.next().map(serde_json::from_slice) else { return ledger };
 

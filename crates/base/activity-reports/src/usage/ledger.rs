@@ -44,7 +44,7 @@ pub(super) struct Topic {
     /// The last use of the latest user that a limit has displaced.
     pub(super) omitted_ms: Option<TimestampMs>,
     pub(super) placement: Stored<Placement>,
-    /// The last argument of [`Ledger::note_placement`].
+    /// The last argument of [`UsageTracker::note_placement`].
     pub(super) noted_epochs: Option<i64>,
     /// The value of [`Placement::spared_since_ms`] if the placement has not changed across the crash.
     pub(super) unconfirmed_ms: Option<TimestampMs>,
@@ -70,7 +70,7 @@ pub(super) struct Sizes {
 
 /// The uses of topics that one broker has served.
 #[derive(Debug)]
-pub struct Ledger {
+pub struct UsageTracker {
     pub(super) since_ms: TimestampMs,
     /// The last start after a crash.
     pub(super) crashed_ms: Option<TimestampMs>,
@@ -85,10 +85,10 @@ pub struct Ledger {
     pub(super) file_bytes: Option<(usize, usize)>,
 }
 
-impl Ledger {
+impl UsageTracker {
     /// A ledger that knows nothing before this time.
-    pub fn new(since_ms: TimestampMs) -> Ledger {
-        Ledger {
+    pub fn new(since_ms: TimestampMs) -> UsageTracker {
+        UsageTracker {
             since_ms,
             crashed_ms: None,
             runs: Vec::new(),
@@ -123,7 +123,7 @@ impl Ledger {
     }
 
     /// Notes that the last process did not save its last uses. They can have been of any topic, until
-    /// [`Ledger::note_placement`] shows otherwise.
+    /// [`UsageTracker::note_placement`] shows otherwise.
     pub fn note_crash(&mut self, now_ms: TimestampMs) {
         for topic in self.topics.values_mut() {
             let spared_ms = topic.placement.now.spared_since_ms.take();
@@ -267,7 +267,7 @@ impl Ledger {
         }
     }
 
-    /// Whether it is time for [`Ledger::note_sizes`].
+    /// Whether it is time for [`UsageTracker::note_sizes`].
     pub fn needs_sizes(&self, now_ms: TimestampMs) -> bool {
         // The intervals follow the wall clock, so that all brokers measure growth over the same time, and the growth of
         // a replica that moves cancels out.

@@ -1,6 +1,6 @@
 //! Who has written and read each topic, and when.
 //!
-//! Each broker keeps a [`Ledger`] of what it has served, and stores it in a file. A caller asks all brokers, so a
+//! Each broker keeps a [`UsageTracker`] of what it has served, and stores it in a file. A caller asks all brokers, so a
 //! former leader still reports the clients that it had. A broker that stops gives the others a [`UsageHandover`].
 //! [`known_since`] and [`Crashes`] say from when their reports together are complete.
 
@@ -10,7 +10,7 @@ mod ledger;
 mod tests;
 
 pub use file::Save;
-pub use ledger::{Ledger, USER_RETENTION_MS};
+pub use ledger::{USER_RETENTION_MS, UsageTracker};
 
 use std::collections::BTreeMap;
 

@@ -17,13 +17,13 @@ fn written(at_ms: TimestampMs) -> LastUse {
     LastUse { written_ms: Some(at_ms), read_ms: None }
 }
 
-fn with_topics(count: usize) -> Ledger {
-    let mut ledger = Ledger::new(START_MS);
+fn with_topics(count: usize) -> UsageTracker {
+    let mut ledger = UsageTracker::new(START_MS);
     ledger.set_topics(&mut (0..count).map(topic), START_MS);
     ledger
 }
 
-fn users(ledger: &Ledger, number: usize) -> Vec<User> {
+fn users(ledger: &UsageTracker, number: usize) -> Vec<User> {
     ledger.topic(topic(number), &|_| true).map(|it| it.users).unwrap_or_default()
 }
 
@@ -50,7 +50,7 @@ fn numbers(seed: u64) -> impl FnMut(usize) -> usize {
 #[derive(Default)]
 struct Broker {
     /// Absent while the broker is down.
-    ledger: Option<Ledger>,
+    ledger: Option<UsageTracker>,
     file: Vec<u8>,
     epoch: i64,
 }
@@ -84,12 +84,12 @@ fn reports_contain_every_use_since_they_claim_to_be_complete() {
                 (2, None) => broker.file.clear(),
                 (3, None) if broker.file.len() > 200 => broker.file[100..110].fill(0),
                 (4..=16, None) => {
-                    broker.ledger = Some(Ledger::load(&broker.file, now_ms));
+                    broker.ledger = Some(UsageTracker::load(&broker.file, now_ms));
                     broker.epoch += 1;
                 }
                 _ => {}
             }
-            brokers[0].ledger.get_or_insert_with(|| Ledger::new(now_ms));
+            brokers[0].ledger.get_or_insert_with(|| UsageTracker::new(now_ms));
 
             let running: Vec<usize> = (0..brokers.len()).filter(|id| brokers[*id].ledger.is_some()).collect();
             let (server, used) = (running[below(running.len())], below(TOPICS));
@@ -157,7 +157,7 @@ fn a_crash_spares_only_the_topics_whose_uses_were_all_saved() {
                     // A power failure also loses the file's end.
                     let lost = if below(4) == 0 { below(file.len() + 1) } else { 0 };
                     file.truncate(file.len() - lost);
-                    ledger = Ledger::load(&file, now_ms);
+                    ledger = UsageTracker::load(&file, now_ms);
                     let predecessor = std::mem::replace(&mut run, topic(100 + step as usize));
                     ledger.note_run(run);
                     write(ledger.save(), &mut file);
@@ -188,7 +188,7 @@ fn a_crash_spares_only_the_topics_whose_uses_were_all_saved() {
 
 #[test]
 fn a_new_broker_shortens_no_history_and_a_removed_one_does_unless_it_has_handed_over() {
-    let (mut old, mut new) = (Ledger::new(START_MS), Ledger::new(START_MS + DAY_MS));
+    let (mut old, mut new) = (UsageTracker::new(START_MS), UsageTracker::new(START_MS + DAY_MS));
     for at_ms in [START_MS + DAY_MS, START_MS + 3 * DAY_MS] {
         old.note_broker(2, 7, at_ms);
         new.note_broker(1, 5, at_ms);
@@ -232,7 +232,7 @@ fn users_go_after_30_days_and_the_last_use_stays() {
     write(ledger.save(), &mut file);
     assert_eq!(ledger.save(), None);
 
-    let mut loaded = Ledger::load(&file, START_MS + USER_RETENTION_MS);
+    let mut loaded = UsageTracker::load(&file, START_MS + USER_RETENTION_MS);
     loaded.expire(START_MS + USER_RETENTION_MS);
     assert_eq!(users(&loaded, 0), users(&ledger, 0));
     loaded.expire(START_MS + USER_RETENTION_MS + 1);
@@ -252,7 +252,7 @@ fn growth_is_that_of_about_the_last_day_also_after_a_restart() {
             ledger.note_sizes([(topic(0), size(hour))].into(), now_ms);
         }
         write(ledger.save(), &mut file);
-        ledger = Ledger::load(&file, now_ms);
+        ledger = UsageTracker::load(&file, now_ms);
         growth.push(ledger.growth_per_day(topic(0), size(hour), now_ms));
     }
     assert_eq!([growth[0], growth[1], growth[24], growth[60]], [None, Some(24_000), Some(24_000), Some(2_400)]);
@@ -266,7 +266,7 @@ fn the_first_format_stays_readable() {
          {{\"user\":[\"{id}\",{{\"principal\":\"User:a\",\"client_id\":\"c\",\"host\":\"::1\",\"last\":{{\"read_ms\":8}}}}]}}\n\
          {{\"sizes\":[0,[[\"{id}\",100]]]}}\n"
     );
-    let ledger = Ledger::load(file.as_bytes(), DAY_MS);
+    let ledger = UsageTracker::load(file.as_bytes(), DAY_MS);
     assert_eq!((ledger.report().since_ms, ledger.report().brokers[&2].last_ms), (5, 9));
     assert_eq!(users(&ledger, 0)[0].last.read_ms, Some(8));
     assert_eq!(ledger.growth_per_day(id, 150, DAY_MS), Some(50));

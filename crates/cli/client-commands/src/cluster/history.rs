@@ -124,7 +124,7 @@ impl History {
 }
 
 /// Prints the rows as they are formatted, because the history has no limit. Returns the warnings.
-fn print_csv(mut history: history::History) -> Result<Report, Failure> {
+fn print_csv(mut history: history::ChangeHistory) -> Result<Report, Failure> {
     const LIMIT_NOTE: &str = "--limit has left out older changes";
     let entries = export::take_entries(&mut history, LIMIT_NOTE, runtime::Clock::system().now_ms());
 

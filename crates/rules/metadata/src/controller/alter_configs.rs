@@ -11,7 +11,7 @@ use types::{ErrorCode, NodeId, Str};
 use super::draft::{Draft, MIN_IN_SYNC_REPLICAS};
 use super::{backup_all, min_in_sync};
 use crate::Refusal;
-use crate::image::{ConfigResource, Configs, ResourceType, size};
+use crate::image::{ConfigResource, ConfigResourceType, Configs, size};
 use crate::state::{StateTopic, all_topics};
 
 /// The longest value, in bytes.
@@ -136,7 +136,7 @@ pub(super) fn change(
     }
     let before = changes.iter().any(|(name, _)| *name == MIN_IN_SYNC_REPLICAS).then(|| draft.mark());
     for (name, value) in changes {
-        if resource.kind != ResourceType::BROKER && present.get(&name) == value.as_ref() {
+        if resource.kind != ConfigResourceType::BROKER && present.get(&name) == value.as_ref() {
             continue;
         }
         draft.push_config(resource, &name, value);
@@ -155,7 +155,7 @@ pub(super) fn backup_configs(
     present: &Configs,
     configs: &Configs,
 ) -> Vec<(Str, Str)> {
-    if resource.kind != ResourceType::TOPIC || !draft.options().configs.has_backup() {
+    if resource.kind != ConfigResourceType::TOPIC || !draft.options().configs.has_backup() {
         return Vec::new();
     }
     let of_state = StateTopic::backup_configs(&resource.name, present, configs);
@@ -166,7 +166,12 @@ pub(super) fn backup_configs(
 }
 
 fn check_kind(resource: &ConfigResource) -> Result<(), Refusal> {
-    let known = [ResourceType::TOPIC, ResourceType::BROKER, ResourceType::CLIENT_METRICS, ResourceType::GROUP];
+    let known = [
+        ConfigResourceType::TOPIC,
+        ConfigResourceType::BROKER,
+        ConfigResourceType::CLIENT_METRICS,
+        ConfigResourceType::GROUP,
+    ];
     if known.contains(&resource.kind) {
         return Ok(());
     }
@@ -178,7 +183,7 @@ fn check_kind(resource: &ConfigResource) -> Result<(), Refusal> {
 fn check_amount(resource: &ConfigResource, before: &Configs, after: &Configs) -> Result<(), Refusal> {
     let bytes = |configs| size::of_configs(resource, configs);
     let fits = after.len() <= MAX_BROKER_KEYS.max(before.len()) && bytes(after) <= MAX_BROKER_BYTES.max(bytes(before));
-    if fits || resource.kind != ResourceType::BROKER {
+    if fits || resource.kind != ConfigResourceType::BROKER {
         return Ok(());
     }
     let message = format!("At most {MAX_BROKER_KEYS} keys, and {MAX_BROKER_BYTES} bytes, can be set for a broker.");
@@ -187,7 +192,7 @@ fn check_amount(resource: &ConfigResource, before: &Configs, after: &Configs) ->
 
 fn check_change(draft: &Draft<'_>, resource: &ConfigResource, name: &Str, value: Option<&Str>) -> Result<(), Refusal> {
     let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidConfig, message));
-    let of_brokers = resource.kind == ResourceType::BROKER;
+    let of_brokers = resource.kind == ConfigResourceType::BROKER;
     if of_brokers && *name == MIN_IN_SYNC_REPLICAS && draft.keeps_eligible_replicas() {
         if !resource.name.is_empty() {
             return invalid(format!(
@@ -218,11 +223,11 @@ pub(super) fn check_value(name: &str, value: &str) -> Result<(), Refusal> {
 
 fn check_existence(draft: &Draft<'_>, resource: &ConfigResource) -> Result<(), Refusal> {
     match resource.kind {
-        ResourceType::TOPIC if draft.image().topic_id(&resource.name).is_none() => {
+        ConfigResourceType::TOPIC if draft.image().topic_id(&resource.name).is_none() => {
             let message = format!("Topic '{}' does not exist.", resource.name);
             Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message))
         }
-        ResourceType::BROKER if !resource.name.is_empty() => {
+        ConfigResourceType::BROKER if !resource.name.is_empty() => {
             // No node would look up its configs under a name such as `01`.
             let Some(id) = resource.name.parse().ok().filter(|id: &NodeId| id.to_string() == *resource.name) else {
                 let message = format!("'{}' is not a valid broker id.", resource.name);

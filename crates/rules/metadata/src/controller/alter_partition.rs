@@ -13,7 +13,7 @@ use types::{ErrorCode, LeaderEpoch, NodeId, Uuid};
 
 use super::draft::Draft;
 use crate::Refusal;
-use crate::image::{LeaderRecoveryState, NO_LEADER_CHANGE, Partition, Topic};
+use crate::image::{LeaderRecoveryState, NO_LEADER_CHANGE, PartitionRegistration, Topic};
 
 /// A leader changes the ISRs of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -142,7 +142,7 @@ fn alter_one(
     Ok(state_of(&changed))
 }
 
-fn state_of(partition: &Partition) -> PartitionState {
+fn state_of(partition: &PartitionRegistration) -> PartitionState {
     PartitionState {
         leader: partition.leader,
         leader_epoch: partition.leader_epoch,
@@ -152,7 +152,7 @@ fn state_of(partition: &Partition) -> PartitionState {
     }
 }
 
-fn check_epochs(sender: NodeId, partition: &Partition, wanted: &NewPartitionState) -> Result<(), Refusal> {
+fn check_epochs(sender: NodeId, partition: &PartitionRegistration, wanted: &NewPartitionState) -> Result<(), Refusal> {
     let (leader_epoch, partition_epoch) = (partition.leader_epoch, partition.partition_epoch);
     if wanted.leader_epoch > leader_epoch || wanted.partition_epoch > partition_epoch {
         let message = format!(
@@ -182,7 +182,7 @@ fn check_epochs(sender: NodeId, partition: &Partition, wanted: &NewPartitionStat
     Ok(())
 }
 
-fn check_set(partition: &Partition, wanted: &NewPartitionState) -> Result<LeaderRecoveryState, Refusal> {
+fn check_set(partition: &PartitionRegistration, wanted: &NewPartitionState) -> Result<LeaderRecoveryState, Refusal> {
     let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     let mut isr: Vec<NodeId> = wanted.isr.iter().map(|member| member.broker_id).collect();
     isr.sort_unstable();
@@ -213,7 +213,7 @@ fn check_set(partition: &Partition, wanted: &NewPartitionState) -> Result<Leader
 fn check_broker_health(
     draft: &Draft<'_>,
     topic: &Topic,
-    partition: &Partition,
+    partition: &PartitionRegistration,
     wanted: &NewPartitionState,
 ) -> Result<(), Refusal> {
     let replicas = super::fitness::Replicas::of(draft, topic, partition);
@@ -227,7 +227,11 @@ fn check_broker_health(
     }
 }
 
-fn check_members(draft: &Draft<'_>, partition: &Partition, wanted: &NewPartitionState) -> Result<(), Refusal> {
+fn check_members(
+    draft: &Draft<'_>,
+    partition: &PartitionRegistration,
+    wanted: &NewPartitionState,
+) -> Result<(), Refusal> {
     for member in &wanted.isr {
         let ineligible = |why: &str| {
             let message = format!("Broker {} is not eligible for the ISR: it {why}.", member.broker_id);

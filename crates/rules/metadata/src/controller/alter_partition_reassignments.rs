@@ -6,7 +6,7 @@ use super::draft::Draft;
 use super::placement::check_chosen_replicas;
 use super::reassignment;
 use crate::Refusal;
-use crate::image::{Partition, Topic};
+use crate::image::{PartitionRegistration, Topic};
 
 /// Starts and cancels reassignments.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,7 +88,7 @@ fn begin(
     draft: &mut Draft<'_>,
     topic: &Topic,
     number: i32,
-    partition: &Partition,
+    partition: &PartitionRegistration,
     target: &[NodeId],
     may_change_factor: bool,
 ) -> Result<(), Refusal> {
@@ -115,7 +115,7 @@ fn cancel_reassignment(
     draft: &mut Draft<'_>,
     topic: &Topic,
     number: i32,
-    partition: &Partition,
+    partition: &PartitionRegistration,
 ) -> Result<(), Refusal> {
     if !partition.is_reassigning() {
         return Err(Refusal::new(ErrorCode::NoReassignmentInProgress, "The partition is not being reassigned."));

@@ -9,7 +9,7 @@ use super::alter_configs;
 use super::draft::Draft;
 use super::options::ControllerOptions;
 use super::soft::Soft;
-use crate::image::{ClusterImage, ConfigResource, Configs, ResourceType};
+use crate::image::{ClusterImage, ConfigResource, ConfigResourceType, Configs};
 use crate::state::all_topics;
 
 /// The interval between two checks of all topics.
@@ -20,7 +20,7 @@ const MAX_TOPICS_AT_ONCE: usize = 200;
 /// The value of a broker key for the whole cluster, or else in the controller's file.
 pub(super) fn broker_value(image: &ClusterImage, options: &ControllerOptions, key: &str) -> Option<Str> {
     let dynamic = image.config(&ConfigResource::cluster(), key).cloned();
-    dynamic.or_else(|| options.configs.default_value(ResourceType::BROKER, key))
+    dynamic.or_else(|| options.configs.default_value(ConfigResourceType::BROKER, key))
 }
 
 pub(super) fn is_on(image: &ClusterImage, options: &ControllerOptions) -> bool {
@@ -110,11 +110,11 @@ mod tests {
             true
         }
 
-        fn is_list(&self, _: ResourceType, _: &str) -> bool {
+        fn is_list(&self, _: ConfigResourceType, _: &str) -> bool {
             false
         }
 
-        fn default_value(&self, _: ResourceType, name: &str) -> Option<Str> {
+        fn default_value(&self, _: ConfigResourceType, name: &str) -> Option<Str> {
             (name == all_topics::KEY).then(|| Str::from_static("true"))
         }
 

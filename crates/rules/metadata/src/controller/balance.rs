@@ -11,7 +11,7 @@ use super::elections::Election;
 use super::options::ControllerOptions;
 use super::reassignment;
 use crate::Refusal;
-use crate::image::{ClusterImage, ConfigResource, FeatureRange, Partition, Topic};
+use crate::image::{ClusterImage, ConfigResource, FeatureRange, PartitionRegistration, Topic};
 
 /// The key that turns the balancer on.
 pub const BALANCER_ENABLE: &str = "vltava.balancer.enable";
@@ -124,7 +124,7 @@ fn reject(message: &'static str) -> Result<(), Refusal> {
 /// Unlike a client's assignment, it may keep a replica on a cordoned broker.
 fn check_target(
     image: &ClusterImage,
-    partition: &Partition,
+    partition: &PartitionRegistration,
     target: &[NodeId],
     draining: &[NodeId],
 ) -> Result<(), Refusal> {
@@ -143,7 +143,14 @@ fn check_target(
     Ok(())
 }
 
-fn start(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &Partition, target: &[NodeId], reason: i8) {
+fn start(
+    draft: &mut Draft<'_>,
+    topic: &Topic,
+    number: i32,
+    partition: &PartitionRegistration,
+    target: &[NodeId],
+    reason: i8,
+) {
     let plan = reassignment::plan(partition, target);
     let only_reorders = plan.adding.is_empty() && plan.removing.is_empty();
     let mut change = draft.change(topic, number, partition);
@@ -160,7 +167,7 @@ fn start(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &Partitio
 }
 
 /// It never elects uncleanly, whatever the topic allows.
-fn cancel(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &Partition) -> Result<(), Refusal> {
+fn cancel(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &PartitionRegistration) -> Result<(), Refusal> {
     let (replicas, isr, is_unclean) = reassignment::reverted(partition);
     if !partition.is_reassigning() || is_unclean || isr.is_empty() {
         return reject("The partition is not moving, or only its new replicas have all records.");

@@ -36,7 +36,7 @@ use super::draft::Draft;
 use super::elections::{Candidates, Elected, Election, elect_where_leaderless};
 use super::rebuilt::awaits_first_leader;
 use super::soft::Soft;
-use crate::image::{Broker, ClusterImage, FeatureRange, Partition};
+use crate::image::{BrokerRegistration, ClusterImage, FeatureRange, PartitionRegistration};
 
 /// The feature with which a broker registers that it reports its logs. It is never finalized, and Kafka's controller
 /// accepts any feature whose range includes 0.
@@ -225,7 +225,7 @@ impl Known<'_> {
 }
 
 /// Is this log in the directory that the metadata names, and is its end known?
-fn is_original(log: &ReportedLog, broker: &Broker, partition: &Partition) -> bool {
+fn is_original(log: &ReportedLog, broker: &BrokerRegistration, partition: &PartitionRegistration) -> bool {
     let has_records = log.end_offset > 0;
     match partition.directory_of(broker.id) {
         // A lost log no longer names its directory, so only its emptiness shows that the disk was replaced.
@@ -242,7 +242,7 @@ pub(super) struct Comparison<'c> {
     /// The unreadable logs that can be elected without the segments that they lack.
     incomplete: Vec<(Known<'c>, Missing)>,
     /// Brokers that have not reported, or cannot read their logs.
-    unknown: Vec<&'c Broker>,
+    unknown: Vec<&'c BrokerRegistration>,
     /// An unfenced broker has not reported yet.
     is_report_due: bool,
     /// The highest high watermark of the logs that cannot be read.
@@ -422,7 +422,7 @@ impl<'c> Comparison<'c> {
 
     /// Could a replica whose log is unknown hold committed records that the known ones lack?
     fn must_wait(&self) -> bool {
-        let is_covered = |broker: &&Broker| {
+        let is_covered = |broker: &&BrokerRegistration| {
             let covers = |it: &Known<'_>| it.covered.contains(&(broker.id, broker.epoch));
             // A replica that was itself down when another covered the broker knows nothing newer, unless it has led.
             let was_down = |it: &Known<'_>| {

@@ -21,7 +21,7 @@ use super::elections::{Departure, elect_for_leaderless_partitions, remove_from_i
 use super::fencing::fence;
 use super::soft::{Session, Soft};
 use crate::Refusal;
-use crate::image::Broker;
+use crate::image::BrokerRegistration;
 
 /// A broker reports that it is alive, and the state that it requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,7 +105,7 @@ pub(super) fn heartbeat(
     })
 }
 
-fn present_state(broker: &Broker, session: &Session) -> State {
+fn present_state(broker: &BrokerRegistration, session: &Session) -> State {
     if broker.fenced {
         State::Fenced
     } else if session.controlled_shutdown_offset.is_some() {
@@ -147,14 +147,14 @@ fn next_state(
     }
 }
 
-fn unfence(draft: &mut Draft<'_>, soft: &mut Soft, broker: &Broker) {
+fn unfence(draft: &mut Draft<'_>, soft: &mut Soft, broker: &BrokerRegistration) {
     soft.hints.release(draft, broker.id);
     let record = BrokerRegistrationChangeRecord { fenced: -1, ..change_of(broker) };
     draft.push(MetadataRecord::BrokerRegistrationChange(record));
     elect_for_leaderless_partitions(draft);
 }
 
-fn begin_controlled_shutdown(draft: &mut Draft<'_>, broker: &Broker) {
+fn begin_controlled_shutdown(draft: &mut Draft<'_>, broker: &BrokerRegistration) {
     if !broker.in_controlled_shutdown {
         let record = BrokerRegistrationChangeRecord { in_controlled_shutdown: 1, ..change_of(broker) };
         draft.push(MetadataRecord::BrokerRegistrationChange(record));
@@ -195,6 +195,6 @@ fn cordon_directories(draft: &mut Draft<'_>, command: &BrokerHeartbeat) {
 }
 
 /// An empty change record for this broker's registration.
-pub(super) fn change_of(broker: &Broker) -> BrokerRegistrationChangeRecord {
+pub(super) fn change_of(broker: &BrokerRegistration) -> BrokerRegistrationChangeRecord {
     BrokerRegistrationChangeRecord { broker_id: broker.id, broker_epoch: broker.epoch, ..Default::default() }
 }

@@ -3,7 +3,7 @@
 use types::Str;
 
 use crate::Refusal;
-use crate::image::{ClusterImage, ConfigResource, Configs, ResourceType};
+use crate::image::{ClusterImage, ConfigResource, ConfigResourceType, Configs};
 
 /// What the controller must know about configuration keys.
 pub trait ConfigRules: Send + Sync {
@@ -17,7 +17,7 @@ pub trait ConfigRules: Send + Sync {
     }
 
     /// Checks one value that is about to be stored. Unlike `check`, this never sees values that are stored already.
-    fn check_new(&self, _kind: ResourceType, _name: &str, _value: &str) -> Result<(), Refusal> {
+    fn check_new(&self, _kind: ConfigResourceType, _name: &str, _value: &str) -> Result<(), Refusal> {
         Ok(())
     }
 
@@ -38,10 +38,10 @@ pub trait ConfigRules: Send + Sync {
     }
 
     /// Whether the value of this key is a list, which supports append and subtract.
-    fn is_list(&self, kind: ResourceType, name: &str) -> bool;
+    fn is_list(&self, kind: ConfigResourceType, name: &str) -> bool;
 
     /// The value of this key where nothing is set, if it has one.
-    fn default_value(&self, kind: ResourceType, name: &str) -> Option<Str>;
+    fn default_value(&self, kind: ConfigResourceType, name: &str) -> Option<Str>;
 
     /// All effective configs of a topic with these overrides, sorted by name, for the CreateTopics response. They
     /// include the cluster-wide broker configs.
@@ -72,11 +72,11 @@ impl ConfigRules for AnyConfig {
         Ok(())
     }
 
-    fn is_list(&self, _: ResourceType, _: &str) -> bool {
+    fn is_list(&self, _: ConfigResourceType, _: &str) -> bool {
         false
     }
 
-    fn default_value(&self, _: ResourceType, _: &str) -> Option<Str> {
+    fn default_value(&self, _: ConfigResourceType, _: &str) -> Option<Str> {
         None
     }
 

@@ -9,7 +9,7 @@ use super::draft::Draft;
 use super::placement::{check_chosen_replicas, new_partition};
 use super::random::Random;
 use crate::Refusal;
-use crate::image::Partition;
+use crate::image::PartitionRegistration;
 
 /// Adds partitions to topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,7 +100,7 @@ fn chosen_partitions(
     assignments: &[Vec<NodeId>],
     additional: usize,
     factor: usize,
-) -> Result<Vec<Partition>, Refusal> {
+) -> Result<Vec<PartitionRegistration>, Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidReplicaAssignment, message);
     if assignments.len() != additional {
         return Err(invalid(format!(

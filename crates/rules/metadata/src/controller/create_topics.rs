@@ -15,7 +15,7 @@ use super::draft::Draft;
 use super::placement::{Placer, check_chosen_replicas, new_partition};
 use super::random::Random;
 use crate::Refusal;
-use crate::image::{ConfigResource, Configs, Partition, ResourceType};
+use crate::image::{ConfigResource, ConfigResourceType, Configs, PartitionRegistration};
 
 /// The most partitions that one request may create.
 pub const MAX_PARTITIONS_PER_REQUEST: usize = 100_000;
@@ -135,7 +135,12 @@ pub(super) fn create_topic(
     Ok(created)
 }
 
-pub(super) fn push_partitions(draft: &mut Draft<'_>, topic_id: Uuid, first: i32, partitions: Vec<Partition>) {
+pub(super) fn push_partitions(
+    draft: &mut Draft<'_>,
+    topic_id: Uuid,
+    first: i32,
+    partitions: Vec<PartitionRegistration>,
+) {
     let version = draft.image().metadata_version();
     for (number, partition) in (first..).zip(partitions) {
         draft.push(MetadataRecord::Partition(partition.to_record(topic_id, number, version)));
@@ -215,12 +220,12 @@ fn configs_to_store(draft: &Draft<'_>, resource: &ConfigResource, mut configs: C
         configs.insert(name, value);
     }
     for (name, value) in &configs {
-        draft.options().configs.check_new(ResourceType::TOPIC, name, value)?;
+        draft.options().configs.check_new(ConfigResourceType::TOPIC, name, value)?;
     }
     Ok(configs)
 }
 
-fn chosen_partitions(draft: &Draft<'_>, topic: &NewTopic, left: usize) -> Result<Vec<Partition>, Refusal> {
+fn chosen_partitions(draft: &Draft<'_>, topic: &NewTopic, left: usize) -> Result<Vec<PartitionRegistration>, Refusal> {
     if topic.num_partitions != -1 || topic.replication_factor != -1 {
         return Err(Refusal::new(
             ErrorCode::InvalidRequest,
@@ -252,7 +257,7 @@ fn spread_partitions(
     topic: &NewTopic,
     left: usize,
     random: &mut Random,
-) -> Result<Vec<Partition>, Refusal> {
+) -> Result<Vec<PartitionRegistration>, Refusal> {
     let factor = match topic.replication_factor {
         -1 => draft.options().default_replication_factor,
         factor => factor,
@@ -280,7 +285,7 @@ pub(super) fn place_partitions(
     count: usize,
     replication_factor: usize,
     random: &mut Random,
-) -> Result<Vec<Partition>, Refusal> {
+) -> Result<Vec<PartitionRegistration>, Refusal> {
     let mut placer = Placer::new(draft, random);
     let mut partitions = Vec::with_capacity(count);
     for _ in 0..count {

@@ -13,7 +13,7 @@ use super::partition_change::PartitionChange;
 use super::reachability::BrokenLinks;
 use crate::Refusal;
 use crate::features::ELIGIBLE_LEADER_REPLICAS_VERSION;
-use crate::image::{Broker, ClusterImage, ConfigResource, Partition, Topic};
+use crate::image::{BrokerRegistration, ClusterImage, ConfigResource, PartitionRegistration, Topic};
 
 pub(super) const MIN_IN_SYNC_REPLICAS: &str = "min.insync.replicas";
 pub(super) const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable";
@@ -65,7 +65,7 @@ impl<'c> Draft<'c> {
     }
 
     /// Must unclean elections of this partition wait, because a suspect may return with all its records?
-    pub fn awaits_suspect(&self, partition: &Partition) -> bool {
+    pub fn awaits_suspect(&self, partition: &PartitionRegistration) -> bool {
         !self.suspects.is_empty() && best_replicas(partition).any(|replica| self.suspects.contains(&replica))
     }
 
@@ -130,7 +130,7 @@ impl<'c> Draft<'c> {
     }
 
     /// The broker's registration, if it has this epoch.
-    pub fn broker_with_epoch(&self, broker: NodeId, epoch: i64) -> Result<&Broker, Refusal> {
+    pub fn broker_with_epoch(&self, broker: NodeId, epoch: i64) -> Result<&BrokerRegistration, Refusal> {
         match self.image.broker(broker) {
             None => Err(Refusal::new(ErrorCode::StaleBrokerEpoch, format!("Broker {broker} is not registered."))),
             Some(registered) if registered.epoch != epoch => Err(Refusal::new(
@@ -154,7 +154,7 @@ impl<'c> Draft<'c> {
     }
 
     /// A topic's `min.insync.replicas`, capped at the replicas of one partition, as its leader applies it.
-    pub fn min_in_sync_replicas(&self, topic: &Topic, partition: &Partition) -> usize {
+    pub fn min_in_sync_replicas(&self, topic: &Topic, partition: &PartitionRegistration) -> usize {
         let set = self.topic_config(&topic.name, MIN_IN_SYNC_REPLICAS).and_then(|value| value.trim().parse().ok());
         let configured: i32 = set.unwrap_or(self.options.min_in_sync_replicas);
         usize::try_from(configured).unwrap_or(1).max(1).min(partition.replicas.len())
@@ -168,7 +168,12 @@ impl<'c> Draft<'c> {
 
     /// A change of a partition, to be filled in; it elects uncleanly where the topic allows it and no suspect is
     /// awaited.
-    pub fn change<'d>(&'d self, topic: &'d Topic, number: i32, partition: &'d Partition) -> PartitionChange<'d> {
+    pub fn change<'d>(
+        &'d self,
+        topic: &'d Topic,
+        number: i32,
+        partition: &'d PartitionRegistration,
+    ) -> PartitionChange<'d> {
         PartitionChange::new(self, topic, number, partition)
     }
 
@@ -181,7 +186,7 @@ impl<'c> Draft<'c> {
     }
 
     /// The partitions for which `wanted` holds, as topic id and number.
-    pub fn partitions_where(&self, wanted: impl Fn(&Partition) -> bool) -> Vec<(Uuid, i32)> {
+    pub fn partitions_where(&self, wanted: impl Fn(&PartitionRegistration) -> bool) -> Vec<(Uuid, i32)> {
         let topics = self.image.topics();
         let partitions =
             topics.flat_map(|topic| topic.partitions.iter().map(move |(number, it)| (topic.id, *number, it)));

@@ -24,7 +24,7 @@ use types::{NO_NODE, NodeId};
 use super::best_log::are_compared;
 use super::draft::Draft;
 use super::soft::Soft;
-use crate::image::{ClusterImage, Partition};
+use crate::image::{ClusterImage, PartitionRegistration};
 
 /// The maximum number of partitions that one periodic pass changes. The next pass handles the rest.
 pub(super) const MAX_ELECTIONS_PER_PASS: usize = 1_000;
@@ -45,7 +45,7 @@ pub(super) enum Election {
 /// The replicas from which a leader is chosen.
 pub(super) struct Candidates<'e> {
     pub image: &'e ClusterImage,
-    pub partition: &'e Partition,
+    pub partition: &'e PartitionRegistration,
     pub replicas: &'e [NodeId],
     pub unreachable: &'e [NodeId],
     pub isr: &'e [NodeId],
@@ -186,8 +186,9 @@ pub(super) fn run_periodic_elections(draft: &mut Draft<'_>, soft: &mut Soft, now
     if !draft.options().leader_rebalance {
         return;
     }
-    let unbalanced =
-        |partition: &Partition| partition.has_leader() && Some(partition.leader) != partition.preferred_leader();
+    let unbalanced = |partition: &PartitionRegistration| {
+        partition.has_leader() && Some(partition.leader) != partition.preferred_leader()
+    };
     let mut elected = 0;
     for (topic_id, number) in draft.partitions_where(unbalanced) {
         if elected == MAX_ELECTIONS_PER_PASS {

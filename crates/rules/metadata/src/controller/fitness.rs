@@ -19,7 +19,7 @@ use wire::fitness::{Cause, Problem, Report, Reports, Stage};
 
 use super::draft::Draft;
 use super::soft::Soft;
-use crate::image::{ClusterImage, ConfigResource, FeatureRange, Partition, Topic};
+use crate::image::{ClusterImage, ConfigResource, FeatureRange, PartitionRegistration, Topic};
 
 const FEATURE: &str = "vltava.fitness";
 
@@ -68,11 +68,11 @@ pub(super) struct Replicas<'d> {
     reports: &'d FitnessReports,
     image: &'d ClusterImage,
     topic: &'d Topic,
-    partition: &'d Partition,
+    partition: &'d PartitionRegistration,
 }
 
 impl<'d> Replicas<'d> {
-    pub fn of(draft: &'d Draft<'_>, topic: &'d Topic, partition: &'d Partition) -> Replicas<'d> {
+    pub fn of(draft: &'d Draft<'_>, topic: &'d Topic, partition: &'d PartitionRegistration) -> Replicas<'d> {
         Replicas { reports: &draft.fitness, image: draft.image(), topic, partition }
     }
 
@@ -165,7 +165,7 @@ pub(super) fn update(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, reports: 
     if unfit.is_empty() {
         return;
     }
-    let is_concerned = |it: &Partition| it.has_leader() && it.isr.iter().any(|id| unfit.contains(id));
+    let is_concerned = |it: &PartitionRegistration| it.has_leader() && it.isr.iter().any(|id| unfit.contains(id));
     for (topic_id, number) in draft.partitions_where(is_concerned) {
         let Some(topic) = draft.image().topic_by_id(topic_id).cloned() else { continue };
         let Some(partition) = topic.partitions.get(&number) else { continue };

@@ -27,7 +27,7 @@ use super::fencing::{FenceBroker, fence};
 use super::fitness::FitnessReports;
 use super::reachability::BrokenLinks;
 use super::soft::Soft;
-use crate::image::{Broker, ClusterImage, Partition};
+use crate::image::{BrokerRegistration, ClusterImage, PartitionRegistration};
 
 /// Hints within this time count as simultaneous.
 const BURST_WINDOW: Duration = Duration::from_secs(1);
@@ -78,7 +78,7 @@ impl Hints {
     }
 
     /// A broker sent a heartbeat. If a hint fenced this incarnation, the hint was false.
-    pub fn on_heartbeat(&mut self, broker: &Broker, now: Now) {
+    pub fn on_heartbeat(&mut self, broker: &BrokerRegistration, now: Now) {
         if let Some(hinted) = self.latest.get_mut(&broker.id).filter(|it| it.broker_epoch == broker.epoch && it.fenced)
         {
             hinted.fenced = false;
@@ -93,7 +93,7 @@ impl Hints {
     }
 
     /// Records a hint about an unfenced broker. Returns whether the broker is to be fenced.
-    fn admit(&mut self, image: &ClusterImage, broker: &Broker, now: Now) -> bool {
+    fn admit(&mut self, image: &ClusterImage, broker: &BrokerRegistration, now: Now) -> bool {
         self.latest.retain(|id, hinted| image.broker(*id).is_some_and(|it| it.epoch == hinted.broker_epoch));
         let ignored_until = self.latest.get(&broker.id).map_or(Duration::ZERO, |hinted| hinted.ignored_until);
         let hinted = Hinted { broker_epoch: broker.epoch, at: now.monotonic, fenced: false, ignored_until };
@@ -115,7 +115,7 @@ impl Hints {
 
 /// The replicas that have the most of a partition's records: ISR, eligible leader replicas and the last known leader.
 /// If all three are empty, any replica may be the one.
-pub(super) fn best_replicas(partition: &Partition) -> impl Iterator<Item = NodeId> + '_ {
+pub(super) fn best_replicas(partition: &PartitionRegistration) -> impl Iterator<Item = NodeId> + '_ {
     let known = [&partition.isr, &partition.eligible_leader_replicas, &partition.last_known_elr];
     let fallback = known.iter().all(|replicas| replicas.is_empty()).then_some(&partition.replicas);
     known.into_iter().chain(fallback).flatten().copied()

@@ -14,7 +14,7 @@ use types::NodeId;
 
 use super::balance::has_balancer;
 use super::draft::{Draft, MIN_IN_SYNC_REPLICAS, Mark};
-use crate::image::{ClusterImage, ConfigResource, Partition, ResourceType, Topic};
+use crate::image::{ClusterImage, ConfigResource, ConfigResourceType, PartitionRegistration, Topic};
 
 /// The size of the smallest ISR with which one of these replicas would commit records as the leader.
 ///
@@ -32,8 +32,8 @@ pub(super) fn smallest_committing_isr(image: &ClusterImage, topic: &Topic, repli
 /// start of that change.
 pub(super) fn follow_change(draft: &mut Draft<'_>, before: &Mark, resource: &ConfigResource) {
     let topics: Vec<_> = match resource.kind {
-        ResourceType::TOPIC => draft.image().topic(&resource.name).into_iter().cloned().collect(),
-        ResourceType::BROKER => draft.image().topics().cloned().collect(),
+        ConfigResourceType::TOPIC => draft.image().topic(&resource.name).into_iter().cloned().collect(),
+        ConfigResourceType::BROKER => draft.image().topics().cloned().collect(),
         _ => Vec::new(),
     };
     let has_kafka_controller = draft.image().controllers().values().any(|node| !has_balancer(&node.features));
@@ -77,6 +77,6 @@ fn limit_eligible_replicas(draft: &mut Draft<'_>, topic: &Topic) -> bool {
     has_changed
 }
 
-fn has_holders_outside_isr(partition: &Partition) -> bool {
+fn has_holders_outside_isr(partition: &PartitionRegistration) -> bool {
     partition.holders().any(|id| !partition.isr.contains(&id))
 }

@@ -14,7 +14,7 @@ use super::draft::Draft;
 use super::random::Random;
 use crate::Refusal;
 use crate::image::mirror::{ADOPTED_ACL, acls_resource, group_resource, key, settings_resource, topic_resource};
-use crate::image::{ConfigResource, Partition};
+use crate::image::{ConfigResource, PartitionRegistration};
 
 pub(super) fn update(draft: &mut Draft<'_>, update: &MirrorUpdate) -> Result<(), Refusal> {
     let before = draft.mark();
@@ -95,7 +95,7 @@ fn update_topic(draft: &mut Draft<'_>, topic: &Topic, left: &mut usize, random: 
     let (leader_epoch, version) = (state.first_local_epoch(), draft.image().metadata_version());
     for (number, partition) in local.partitions.iter().filter(|(_, it)| it.leader_epoch < leader_epoch) {
         let partition_epoch = partition.partition_epoch.wrapping_add(1);
-        let raised = Partition { leader_epoch, partition_epoch, ..Partition::clone(partition) };
+        let raised = PartitionRegistration { leader_epoch, partition_epoch, ..PartitionRegistration::clone(partition) };
         draft.push(MetadataRecord::Partition(raised.to_record(local.id, *number, version)));
     }
     Ok(())

@@ -20,7 +20,7 @@ use super::elections::{self, Candidates, Election};
 use super::min_in_sync::smallest_committing_isr;
 use super::reassignment;
 use super::rebuilt::awaits_first_leader;
-use crate::image::{ClusterImage, LeaderRecoveryState, NO_LEADER_CHANGE, Partition, Topic, holders};
+use crate::image::{ClusterImage, LeaderRecoveryState, NO_LEADER_CHANGE, PartitionRegistration, Topic, holders};
 
 /// A partition's next state, to be filled in and then turned into a record.
 pub(super) struct PartitionChange<'d> {
@@ -28,7 +28,7 @@ pub(super) struct PartitionChange<'d> {
     reports: &'d Reports,
     topic: &'d Topic,
     number: i32,
-    partition: &'d Partition,
+    partition: &'d PartitionRegistration,
     min_in_sync_replicas: usize,
     keeps_eligible_replicas: bool,
     awaits_suspect: bool,
@@ -55,7 +55,12 @@ pub(super) struct PartitionChange<'d> {
 }
 
 impl<'d> PartitionChange<'d> {
-    pub fn new(draft: &'d Draft<'_>, topic: &'d Topic, number: i32, partition: &'d Partition) -> PartitionChange<'d> {
+    pub fn new(
+        draft: &'d Draft<'_>,
+        topic: &'d Topic,
+        number: i32,
+        partition: &'d PartitionRegistration,
+    ) -> PartitionChange<'d> {
         let awaits_suspect = draft.awaits_suspect(partition);
         let mut unreachable = draft.broken_links.unreachable_followers(partition);
         unreachable.extend(super::fitness::Replicas::of(draft, topic, partition).unfit_followers());

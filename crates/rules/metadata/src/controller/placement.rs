@@ -14,7 +14,7 @@ use super::draft::Draft;
 use super::partition_change::directory_for_new_replica;
 use super::random::Random;
 use crate::Refusal;
-use crate::image::{ClusterImage, LeaderRecoveryState, Partition};
+use crate::image::{ClusterImage, LeaderRecoveryState, PartitionRegistration};
 
 /// Assigns the replicas of one partition after another.
 pub(super) struct Placer<'r> {
@@ -179,10 +179,10 @@ pub(super) fn check_chosen_replicas(
 }
 
 /// A new partition with these replicas, led by the first active one. `None` if no replica is active.
-pub(super) fn new_partition(image: &ClusterImage, replicas: Vec<NodeId>) -> Option<Partition> {
+pub(super) fn new_partition(image: &ClusterImage, replicas: Vec<NodeId>) -> Option<PartitionRegistration> {
     let isr: Vec<NodeId> = replicas.iter().copied().filter(|id| image.is_active(*id)).collect();
     let leader = *isr.first()?;
-    Some(Partition {
+    Some(PartitionRegistration {
         directories: replicas.iter().map(|id| directory_for_new_replica(image, *id)).collect(),
         replicas,
         isr,

@@ -12,7 +12,7 @@ use types::NodeId;
 
 use super::draft::Draft;
 use super::soft::Soft;
-use crate::image::Partition;
+use crate::image::PartitionRegistration;
 
 /// The pairs of brokers of which the first gets no response at the advertised address of the second. The value says
 /// whether that has lasted long enough to replace a leader.
@@ -21,17 +21,17 @@ pub struct BrokenLinks(pub Arc<BTreeMap<(NodeId, NodeId), bool>>);
 
 impl BrokenLinks {
     /// The followers that a member of the ISR could not fetch from.
-    pub(super) fn unreachable_followers(&self, partition: &Partition) -> Vec<NodeId> {
+    pub(super) fn unreachable_followers(&self, partition: &PartitionRegistration) -> Vec<NodeId> {
         let is_unreachable = |to: NodeId| partition.isr.iter().any(|&from| self.0.contains_key(&(from, to)));
         partition.replicas.iter().copied().filter(|&id| id != partition.leader && is_unreachable(id)).collect()
     }
 
-    fn has_lost_leader(&self, follower: NodeId, partition: &Partition) -> bool {
+    fn has_lost_leader(&self, follower: NodeId, partition: &PartitionRegistration) -> bool {
         self.0.get(&(follower, partition.leader)) == Some(&true)
     }
 
     /// The size of the ISR that this replica could keep as the leader.
-    fn isr_under(&self, leader: NodeId, partition: &Partition) -> usize {
+    fn isr_under(&self, leader: NodeId, partition: &PartitionRegistration) -> usize {
         partition.isr.iter().filter(|&&from| !self.0.contains_key(&(from, leader))).count()
     }
 }

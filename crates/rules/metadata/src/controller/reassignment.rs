@@ -6,7 +6,7 @@
 
 use types::{NodeId, Str};
 
-use crate::image::{ClusterImage, Partition, Topic};
+use crate::image::{ClusterImage, PartitionRegistration, Topic};
 
 /// The replica lists of a partition during a reassignment.
 pub(super) struct Plan {
@@ -17,7 +17,7 @@ pub(super) struct Plan {
 
 /// Plans the move to these replicas. It replaces a reassignment in progress. The replicas which that one has added stay
 /// marked as added, so that a cancellation still removes them.
-pub(super) fn plan(partition: &Partition, target: &[NodeId]) -> Plan {
+pub(super) fn plan(partition: &PartitionRegistration, target: &[NodeId]) -> Plan {
     let current = &partition.replicas;
     let is_original = |id: &NodeId| current.contains(id) && !partition.adding_replicas.contains(id);
     let mut removing: Vec<NodeId> = current.iter().copied().filter(|id| !target.contains(id)).collect();
@@ -45,7 +45,7 @@ pub(super) fn completed(
 }
 
 /// The replicas and the ISR after a cancellation, and whether it could lose committed records.
-pub(super) fn reverted(partition: &Partition) -> (Vec<NodeId>, Vec<NodeId>, bool) {
+pub(super) fn reverted(partition: &PartitionRegistration) -> (Vec<NodeId>, Vec<NodeId>, bool) {
     let staying = |ids: &[NodeId]| -> Vec<NodeId> {
         ids.iter().copied().filter(|id| !partition.adding_replicas.contains(id)).collect()
     };
@@ -85,7 +85,7 @@ pub struct OngoingReassignment {
 
 /// The reassignments in progress, by topic, for the named partitions or for all.
 pub fn list_partition_reassignments(image: &ClusterImage, of: Option<&[TopicPartitions]>) -> Vec<OngoingReassignment> {
-    let ongoing = |topic: &Topic, number: i32, partition: &Partition| {
+    let ongoing = |topic: &Topic, number: i32, partition: &PartitionRegistration| {
         partition.is_reassigning().then(|| OngoingReassignment {
             topic: topic.name.clone(),
             partition: number,

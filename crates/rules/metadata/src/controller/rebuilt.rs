@@ -5,25 +5,30 @@ use types::{LeaderEpoch, Uuid};
 
 use super::draft::Draft;
 use super::elections::Election;
-use crate::image::{Partition, Topic};
+use crate::image::{PartitionRegistration, Topic};
 
 /// A restore raises each leader epoch to a multiple of this number, and resets the partition epoch.
 pub const RESTORED_EPOCH_STEP: LeaderEpoch = 1_000;
 
 /// Has the partition its first leader since a restore? That is whichever replica started first. Only a restore makes
 /// the leader epoch exceed the partition epoch.
-fn has_first_leader(partition: &Partition) -> bool {
+fn has_first_leader(partition: &PartitionRegistration) -> bool {
     partition.leader_epoch > partition.partition_epoch.max(RESTORED_EPOCH_STEP)
         && partition.leader_epoch % RESTORED_EPOCH_STEP == 1
 }
 
 /// Has the partition had no leader since a restore? Then no replica has any of its records.
-pub(super) fn awaits_first_leader(partition: &Partition) -> bool {
+pub(super) fn awaits_first_leader(partition: &PartitionRegistration) -> bool {
     partition.leader_epoch > partition.partition_epoch && partition.leader_epoch % RESTORED_EPOCH_STEP == 0
 }
 
 /// Follows a change of the ISR. Returns true if the preferred replica has replaced the first leader.
-pub(super) fn elect_preferred(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &Partition) -> bool {
+pub(super) fn elect_preferred(
+    draft: &mut Draft<'_>,
+    topic: &Topic,
+    number: i32,
+    partition: &PartitionRegistration,
+) -> bool {
     if !(draft.options().leader_rebalance && has_first_leader(partition)) {
         return false;
     }
@@ -38,7 +43,7 @@ pub(super) fn elect_on_new_disk(
     draft: &Draft<'_>,
     topic: &Topic,
     number: i32,
-    partition: &Partition,
+    partition: &PartitionRegistration,
 ) -> Option<PartitionChangeRecord> {
     let is_on = |key| draft.topic_config(&topic.name, key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
     // Leaders add the segments in the store to an empty catalog again.

@@ -19,7 +19,7 @@ use super::elections::{Departure, remove_from_isrs};
 use super::soft::Soft;
 use crate::Refusal;
 use crate::features::METADATA_VERSION;
-use crate::image::{Broker, Endpoint, FeatureRange};
+use crate::image::{BrokerRegistration, Endpoint, FeatureRange};
 
 /// The most brokers that may be registered.
 /// The probes in `schema/protocol.txt` have the same limit.
@@ -122,7 +122,7 @@ pub(super) fn register(
 }
 
 /// A replica on a new disk is about to fetch from its leader. Its partial log must not pass for that of a holder.
-fn forget_replaced_holders(draft: &mut Draft<'_>, broker: &Broker) {
+fn forget_replaced_holders(draft: &mut Draft<'_>, broker: &BrokerRegistration) {
     let concerned = draft.partitions_where(|partition| {
         partition.has_leader()
             && partition.ineligible_holders.contains(&broker.id)
@@ -136,9 +136,9 @@ fn forget_replaced_holders(draft: &mut Draft<'_>, broker: &Broker) {
     }
 }
 
-fn registration(draft: &Draft<'_>, command: &RegisterBroker) -> Broker {
+fn registration(draft: &Draft<'_>, command: &RegisterBroker) -> BrokerRegistration {
     let keeps_directories = draft.image().metadata_version().has_directories();
-    Broker {
+    BrokerRegistration {
         id: command.broker_id,
         epoch: command.next_offset,
         incarnation_id: command.incarnation_id,

@@ -14,7 +14,7 @@ use super::backup_all;
 use super::best_log::Reports;
 use super::hints::Hints;
 use super::options::ControllerOptions;
-use crate::image::{Broker, ClusterImage};
+use crate::image::{BrokerRegistration, ClusterImage};
 
 /// The controller's soft state: state that is only in memory, not in the log, and that a new active controller
 /// rebuilds.
@@ -70,7 +70,7 @@ impl Soft {
     }
 
     /// The session of a broker's present incarnation.
-    pub(super) fn session(&mut self, broker: &Broker, now: Now) -> &mut Session {
+    pub(super) fn session(&mut self, broker: &BrokerRegistration, now: Now) -> &mut Session {
         let fresh = || Session {
             epoch: broker.epoch,
             last_heard: now.monotonic,
@@ -87,7 +87,7 @@ impl Soft {
     }
 
     /// Notes that a broker has registered at this offset.
-    pub(super) fn registered(&mut self, broker: &Broker, registration_offset: Offset, now: Now) {
+    pub(super) fn registered(&mut self, broker: &BrokerRegistration, registration_offset: Offset, now: Now) {
         let session = self.session(broker, now);
         session.last_heard = now.monotonic;
         session.registration_offset = Some(registration_offset);
@@ -107,12 +107,17 @@ impl Soft {
     }
 
     /// When the broker's session expires unless a heartbeat arrives.
-    pub(super) fn session_end(&mut self, broker: &Broker, options: &ControllerOptions, now: Now) -> Duration {
+    pub(super) fn session_end(
+        &mut self,
+        broker: &BrokerRegistration,
+        options: &ControllerOptions,
+        now: Now,
+    ) -> Duration {
         expiry(self.session(broker, now), options)
     }
 
     /// May the broker's process still be running? A fenced one is while it sends heartbeats, as during log recovery.
-    pub(super) fn is_alive(&mut self, broker: &Broker, options: &ControllerOptions, now: Now) -> bool {
+    pub(super) fn is_alive(&mut self, broker: &BrokerRegistration, options: &ControllerOptions, now: Now) -> bool {
         let session = self.session(broker, now);
         let has_session = (!broker.fenced || session.is_running) && now.monotonic < expiry(session, options);
         has_session || self.hints.is_suspect(broker.id, now)
@@ -189,7 +194,7 @@ fn is_due(next: &mut Option<Duration>, now: Now, interval_ms: i64) -> bool {
     is_due
 }
 
-fn unfenced(image: &ClusterImage) -> impl Iterator<Item = &Broker> {
+fn unfenced(image: &ClusterImage) -> impl Iterator<Item = &BrokerRegistration> {
     image.brokers().values().map(|broker| &**broker).filter(|broker| !broker.fenced)
 }
 

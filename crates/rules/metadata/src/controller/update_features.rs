@@ -11,7 +11,7 @@ use types::{ErrorCode, Str};
 use super::draft::{Draft, MIN_IN_SYNC_REPLICAS};
 use super::min_in_sync;
 use crate::features::{ELIGIBLE_LEADER_REPLICAS_VERSION, Feature, KRAFT_VERSION, METADATA_VERSION};
-use crate::image::{ConfigResource, FeatureRange, ResourceType, feature_record};
+use crate::image::{ConfigResource, ConfigResourceType, FeatureRange, feature_record};
 use crate::refusal::{REPEATED_BYTES, abridged};
 use crate::{MetadataVersion, Refusal};
 
@@ -180,7 +180,7 @@ fn unify_min_in_sync_replicas(draft: &mut Draft<'_>) {
     let configured = draft.image().configs().iter();
     let of_single_brokers: Vec<ConfigResource> = configured
         .filter(|(resource, configs)| {
-            resource.kind == ResourceType::BROKER && !resource.name.is_empty() && configs.contains_key(&name)
+            resource.kind == ConfigResourceType::BROKER && !resource.name.is_empty() && configs.contains_key(&name)
         })
         .map(|(resource, _)| resource.clone())
         .collect();

@@ -13,10 +13,10 @@ use internal_records::{
 use state_machine::SharedMap;
 use types::{NodeId, Str, Uuid};
 
-use super::nodes::{Broker, ControllerNode};
-use super::topic::{Partition, Topic};
+use super::nodes::{BrokerRegistration, ControllerNode};
+use super::topic::{PartitionRegistration, Topic};
 use super::{
-    ClusterImage, ConfigResource, DelegationToken, QuotaEntity, ResourceType, ScramCredential, ScramKey, size,
+    ClusterImage, ConfigResource, ConfigResourceType, DelegationToken, QuotaEntity, ScramCredential, ScramKey, size,
     unified_name,
 };
 use crate::MetadataVersion;
@@ -64,7 +64,7 @@ impl ClusterImage {
         match record {
             MetadataRecord::FeatureLevel(record) => self.apply_feature(record)?,
             MetadataRecord::RegisterBroker(record) => {
-                self.brokers.insert(record.broker_id, Arc::new(Broker::from_record(record)));
+                self.brokers.insert(record.broker_id, Arc::new(BrokerRegistration::from_record(record)));
             }
             MetadataRecord::UnregisterBroker(record) => {
                 self.registered(record.broker_id, record.broker_epoch)?;
@@ -143,7 +143,7 @@ impl ClusterImage {
     }
 
     /// The registration with this id and this epoch, to be changed.
-    fn registered(&mut self, broker: NodeId, epoch: i64) -> Result<&mut Broker, InvalidRecord> {
+    fn registered(&mut self, broker: NodeId, epoch: i64) -> Result<&mut BrokerRegistration, InvalidRecord> {
         let registration = self.brokers.get_mut(&broker).ok_or(InvalidRecord::UnknownBroker(broker))?;
         if registration.epoch != epoch {
             return Err(InvalidRecord::BrokerEpoch { broker, registered: registration.epoch, epoch });
@@ -188,7 +188,7 @@ impl ClusterImage {
 
     fn apply_partition(&mut self, record: &PartitionRecord) -> Result<(), InvalidRecord> {
         let topic = self.topics.get_mut(&record.topic_id).ok_or(InvalidRecord::UnknownTopic(record.topic_id))?;
-        let partition = Arc::new(Partition::from_record(record));
+        let partition = Arc::new(PartitionRegistration::from_record(record));
         if Arc::make_mut(topic).partitions.insert(record.partition_id, partition).is_none() {
             self.partition_count += 1;
         }
@@ -216,7 +216,7 @@ impl ClusterImage {
         } else {
             self.topic_id(&record.topic_name).into_iter().collect()
         };
-        let has_any = |partition: &Partition| {
+        let has_any = |partition: &PartitionRegistration| {
             !partition.eligible_leader_replicas.is_empty()
                 || !partition.last_known_elr.is_empty()
                 || !partition.ineligible_holders.is_empty()
@@ -247,7 +247,7 @@ impl ClusterImage {
 
     fn apply_config(&mut self, record: &ConfigRecord) {
         let resource =
-            ConfigResource { kind: ResourceType(record.resource_type), name: record.resource_name.detached() };
+            ConfigResource { kind: ConfigResourceType(record.resource_type), name: record.resource_name.detached() };
         let present = self.configs.remove(&resource);
         self.count_entry(None, present.as_ref().map(|_| size::ENTRY));
         let mut configs = present.unwrap_or_default();

@@ -8,26 +8,26 @@ use types::Str;
 
 /// The type of a config resource, as Kafka's code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ResourceType(pub i8);
+pub struct ConfigResourceType(pub i8);
 
-impl ResourceType {
+impl ConfigResourceType {
     /// A topic.
-    pub const TOPIC: ResourceType = ResourceType(2);
+    pub const TOPIC: ConfigResourceType = ConfigResourceType(2);
     /// A broker by its id, or, with an empty name, all of them.
-    pub const BROKER: ResourceType = ResourceType(4);
+    pub const BROKER: ConfigResourceType = ConfigResourceType(4);
     /// The log levels of a broker; never in the metadata log.
-    pub const BROKER_LOGGER: ResourceType = ResourceType(8);
+    pub const BROKER_LOGGER: ConfigResourceType = ConfigResourceType(8);
     /// A subscription to clients' metrics.
-    pub const CLIENT_METRICS: ResourceType = ResourceType(16);
+    pub const CLIENT_METRICS: ConfigResourceType = ConfigResourceType(16);
     /// A group.
-    pub const GROUP: ResourceType = ResourceType(32);
+    pub const GROUP: ConfigResourceType = ConfigResourceType(32);
 }
 
 /// A resource that can have configs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResource {
     /// Its kind.
-    pub kind: ResourceType,
+    pub kind: ConfigResourceType,
     /// Its name.
     pub name: Str,
 }
@@ -35,22 +35,22 @@ pub struct ConfigResource {
 impl ConfigResource {
     /// The configuration of a topic.
     pub fn topic(name: impl Into<Str>) -> ConfigResource {
-        ConfigResource { kind: ResourceType::TOPIC, name: name.into() }
+        ConfigResource { kind: ConfigResourceType::TOPIC, name: name.into() }
     }
 
     /// The configuration of a group.
     pub fn group(name: impl Into<Str>) -> ConfigResource {
-        ConfigResource { kind: ResourceType::GROUP, name: name.into() }
+        ConfigResource { kind: ConfigResourceType::GROUP, name: name.into() }
     }
 
     /// The configuration of a broker.
     pub fn broker(id: types::NodeId) -> ConfigResource {
-        ConfigResource { kind: ResourceType::BROKER, name: Str::from(id.to_string()) }
+        ConfigResource { kind: ConfigResourceType::BROKER, name: Str::from(id.to_string()) }
     }
 
     /// The resource with the defaults for all brokers.
     pub fn cluster() -> ConfigResource {
-        ConfigResource { kind: ResourceType::BROKER, name: Str::EMPTY }
+        ConfigResource { kind: ConfigResourceType::BROKER, name: Str::EMPTY }
     }
 }
 

@@ -13,9 +13,9 @@
 use bytes::Bytes;
 use types::NodeId;
 
-use super::Partition;
+use super::PartitionRegistration;
 
-impl Partition {
+impl PartitionRegistration {
     /// The replicas that were given every committed record. One can appear twice.
     pub(crate) fn holders(&self) -> impl Iterator<Item = NodeId> + '_ {
         // Kafka's controller can keep other replicas in this field, but then it lists several.

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use types::{LeaderEpoch, Offset, Str, Uuid};
 
-use super::{ClusterImage, ConfigResource, Configs, ResourceType};
+use super::{ClusterImage, ConfigResource, ConfigResourceType, Configs};
 
 /// The type of all resources here.
-pub const RESOURCE_TYPE: ResourceType = ResourceType(0);
+pub const RESOURCE_TYPE: ConfigResourceType = ConfigResourceType(0);
 const MIRROR_PREFIX: &str = "mirror:";
 /// The value in [`acls_resource`] for an ACL that existed before the mirror took it over.
 pub const ADOPTED_ACL: &str = "adopted";

@@ -33,13 +33,13 @@ use types::{LeaderEpoch, NodeId, Str, Uuid};
 
 pub use apply::InvalidRecord;
 pub use changes::{Changes, TopicChange, TopicEvent};
-pub use config::{ConfigResource, Configs, DelegationToken, ResourceType, ScramCredential, ScramKey};
-pub use nodes::{Broker, ControllerNode, Endpoint, FeatureRange};
+pub use config::{ConfigResource, ConfigResourceType, Configs, DelegationToken, ScramCredential, ScramKey};
+pub use nodes::{BrokerRegistration, ControllerNode, Endpoint, FeatureRange};
 pub use quota::{QuotaEntity, QuotaKey};
 pub use snapshot::feature_record;
 pub use store_claim::StoreClaim;
 pub(crate) use topic::NO_LEADER_CHANGE;
-pub use topic::{LeaderRecoveryState, Partition, Topic};
+pub use topic::{LeaderRecoveryState, PartitionRegistration, Topic};
 
 use crate::MetadataVersion;
 use crate::features::METADATA_VERSION;
@@ -48,7 +48,7 @@ use crate::features::METADATA_VERSION;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterImage {
     features: SharedMap<Str, i16>,
-    brokers: SharedMap<NodeId, Arc<Broker>>,
+    brokers: SharedMap<NodeId, Arc<BrokerRegistration>>,
     controllers: SharedMap<NodeId, Arc<ControllerNode>>,
     topics: SharedMap<Uuid, Arc<Topic>>,
     topic_ids: SharedMap<Str, Uuid>,
@@ -111,12 +111,12 @@ impl ClusterImage {
 
     /// A broker's registration.
     #[inline]
-    pub fn broker(&self, id: NodeId) -> Option<&Arc<Broker>> {
+    pub fn broker(&self, id: NodeId) -> Option<&Arc<BrokerRegistration>> {
         self.brokers.get(&id)
     }
 
     /// Every registered broker, by id.
-    pub fn brokers(&self) -> &SharedMap<NodeId, Arc<Broker>> {
+    pub fn brokers(&self) -> &SharedMap<NodeId, Arc<BrokerRegistration>> {
         &self.brokers
     }
 
@@ -185,7 +185,7 @@ impl ClusterImage {
     }
 
     /// A partition by its topic's name and its number.
-    pub fn partition(&self, topic: &str, number: i32) -> Option<&Arc<Partition>> {
+    pub fn partition(&self, topic: &str, number: i32) -> Option<&Arc<PartitionRegistration>> {
         self.topic(topic)?.partitions.get(&number)
     }
 
@@ -211,7 +211,7 @@ impl ClusterImage {
     /// The groups that have settings of their own.
     pub fn configured_groups(&self) -> impl Iterator<Item = &Str> {
         let following = self.configs.iter_from(&ConfigResource::group(Str::EMPTY)).map(|(resource, _)| resource);
-        following.take_while(|resource| resource.kind == ResourceType::GROUP).map(|resource| &resource.name)
+        following.take_while(|resource| resource.kind == ConfigResourceType::GROUP).map(|resource| &resource.name)
     }
 
     /// All configs that are set for a resource; `None` if there are none.

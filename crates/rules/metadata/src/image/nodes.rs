@@ -40,7 +40,7 @@ impl FeatureRange {
 
 /// A broker's registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Broker {
+pub struct BrokerRegistration {
     /// Its node id.
     pub id: NodeId,
     /// Differs for every incarnation and only grows: the log offset at which it registered.
@@ -63,7 +63,7 @@ pub struct Broker {
     pub cordoned_log_dirs: Vec<Uuid>,
 }
 
-impl Broker {
+impl BrokerRegistration {
     /// Whether it may lead and join ISRs.
     #[inline]
     pub fn is_active(&self) -> bool {
@@ -99,8 +99,8 @@ impl Broker {
         self.cordoned_log_dirs.is_empty() || self.log_dirs.iter().any(|dir| !self.cordoned_log_dirs.contains(dir))
     }
 
-    pub(super) fn from_record(record: &RegisterBrokerRecord) -> Broker {
-        Broker {
+    pub(super) fn from_record(record: &RegisterBrokerRecord) -> BrokerRegistration {
+        BrokerRegistration {
             id: record.broker_id,
             epoch: record.broker_epoch,
             incarnation_id: record.incarnation_id,

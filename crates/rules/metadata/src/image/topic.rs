@@ -20,7 +20,7 @@ pub struct Topic {
     /// Its name.
     pub name: Str,
     /// Its partitions by number.
-    pub partitions: SharedMap<i32, Arc<Partition>>,
+    pub partitions: SharedMap<i32, Arc<PartitionRegistration>>,
 }
 
 impl Topic {
@@ -61,7 +61,7 @@ impl LeaderRecoveryState {
 
 /// A partition's state as the controller decided it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Partition {
+pub struct PartitionRegistration {
     /// The brokers that hold a replica, the preferred leader first.
     pub replicas: Vec<NodeId>,
     /// For each replica the log directory it lives in.
@@ -97,7 +97,7 @@ pub struct Partition {
     pub balancer_reason: Option<i8>,
 }
 
-impl Partition {
+impl PartitionRegistration {
     /// Whether it has a leader.
     pub fn has_leader(&self) -> bool {
         self.leader != NO_NODE
@@ -119,9 +119,9 @@ impl Partition {
         self.directories.get(place).copied()
     }
 
-    pub(super) fn from_record(record: &PartitionRecord) -> Partition {
+    pub(super) fn from_record(record: &PartitionRecord) -> PartitionRegistration {
         let (clean_since, has_doubtful_election) = clean_elections::read(record);
-        let mut partition = Partition {
+        let mut partition = PartitionRegistration {
             replicas: record.replicas.clone(),
             directories: record.directories.clone(),
             isr: record.isr.clone(),
@@ -144,7 +144,7 @@ impl Partition {
     }
 
     /// The partition after a change. Fields that the record omits stay unchanged.
-    pub fn changed(&self, record: &PartitionChangeRecord) -> Partition {
+    pub fn changed(&self, record: &PartitionChangeRecord) -> PartitionRegistration {
         let elected = record.leader != NO_LEADER_CHANGE;
         let or_else = |new: &Option<Vec<NodeId>>, old: &Vec<NodeId>| new.as_ref().unwrap_or(old).clone();
         let replicas = or_else(&record.replicas, &self.replicas);
@@ -152,7 +152,7 @@ impl Partition {
             Some(directories) => directories.clone(),
             None => replicas.iter().map(|id| self.directory_of(*id).unwrap_or(Uuid::DIRECTORY_MIGRATING)).collect(),
         };
-        let mut changed = Partition {
+        let mut changed = PartitionRegistration {
             replicas,
             directories,
             isr: or_else(&record.isr, &self.isr),

@@ -7,7 +7,7 @@ use internal_records::PartitionRecord;
 use internal_records::tags::UncleanElectionsField;
 use types::{LeaderEpoch, NO_EPOCH, Uuid};
 
-use super::{ClusterImage, LeaderRecoveryState, Partition};
+use super::{ClusterImage, LeaderRecoveryState, PartitionRegistration};
 
 impl ClusterImage {
     /// The leader epochs of a partition's last two unclean elections, the older one first; -1 for none.
@@ -15,7 +15,13 @@ impl ClusterImage {
         self.unclean_elections.get(&(topic_id, number)).copied().unwrap_or([NO_EPOCH; 2])
     }
 
-    pub(super) fn note_election(&mut self, topic_id: Uuid, number: i32, old: &Partition, new: &Partition) {
+    pub(super) fn note_election(
+        &mut self,
+        topic_id: Uuid,
+        number: i32,
+        old: &PartitionRegistration,
+        new: &PartitionRegistration,
+    ) {
         let is_elected = new.has_leader() && (new.leader != old.leader || !is_recovering(old));
         if is_elected && is_recovering(new) {
             // The older one matters only if another replica can bring back what it has truncated.
@@ -38,7 +44,7 @@ impl ClusterImage {
     }
 }
 
-fn is_recovering(partition: &Partition) -> bool {
+fn is_recovering(partition: &PartitionRegistration) -> bool {
     partition.leader_recovery_state == LeaderRecoveryState::Recovering
 }
 

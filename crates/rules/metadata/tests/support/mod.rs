@@ -24,18 +24,18 @@ impl ConfigRules for Rules {
         }
     }
 
-    fn check_new(&self, _: ResourceType, name: &str, value: &str) -> Result<(), Refusal> {
+    fn check_new(&self, _: ConfigResourceType, name: &str, value: &str) -> Result<(), Refusal> {
         match (name, value) {
             ("remote.storage.enable", "true") => Err(Refusal::new(ErrorCode::InvalidConfig, "it is not supported")),
             _ => Ok(()),
         }
     }
 
-    fn is_list(&self, _: ResourceType, name: &str) -> bool {
+    fn is_list(&self, _: ConfigResourceType, name: &str) -> bool {
         name == "cleanup.policy"
     }
 
-    fn default_value(&self, _: ResourceType, name: &str) -> Option<Str> {
+    fn default_value(&self, _: ConfigResourceType, name: &str) -> Option<Str> {
         (name == "cleanup.policy").then(|| Str::from("delete"))
     }
 
@@ -323,8 +323,8 @@ impl Cluster {
         }
     }
 
-    pub fn partition(&self, topic: &str, number: i32) -> Partition {
-        Partition::clone(self.image().partition(topic, number).expect("the partition exists"))
+    pub fn partition(&self, topic: &str, number: i32) -> PartitionRegistration {
+        PartitionRegistration::clone(self.image().partition(topic, number).expect("the partition exists"))
     }
 
     /// Leader, ISR and eligible replicas of a partition, in one line.

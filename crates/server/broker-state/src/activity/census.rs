@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use metadata::ClusterImage;
-use metadata::image::Partition;
+use metadata::image::PartitionRegistration;
 use parking_lot::Mutex;
 use types::{NodeId, Str};
 
@@ -50,6 +50,6 @@ fn count(image: &ClusterImage, broker: NodeId) -> Census {
 }
 
 /// Replicas that a reassignment is still copying do not count.
-pub fn is_under_replicated(partition: &Partition) -> bool {
+pub fn is_under_replicated(partition: &PartitionRegistration) -> bool {
     partition.replicas.iter().any(|id| !partition.isr.contains(id) && !partition.adding_replicas.contains(id))
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use activity_reports::{GroupLag, History, Key};
+use activity_reports::{GroupLag, Key, TimeSeries};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use types::{REDRIVE_GROUP_PREFIX, SharedSort, TimestampMs};
@@ -110,7 +110,7 @@ pub struct LagSample {
 #[derive(Debug)]
 pub struct Lags {
     last: Mutex<Arc<LagSample>>,
-    pub history: Mutex<History>,
+    pub history: Mutex<TimeSeries>,
     /// A large sample holds the lock for long, so only blocking work takes it.
     pub backlogs: Mutex<super::Backlogs>,
     requested_ms: Mutex<TimestampMs>,
@@ -124,7 +124,7 @@ impl Lags {
         let (last, backlogs, requested_ms, requested, recorded) = Default::default();
         Lags {
             last,
-            history: Mutex::new(History::of_gauges(HISTORY_BYTES)),
+            history: Mutex::new(TimeSeries::of_gauges(HISTORY_BYTES)),
             backlogs,
             requested_ms,
             requested,

@@ -34,11 +34,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use activity_reports::usage::{LastUse, Ledger};
-use activity_reports::{History, Key, Values};
+use activity_reports::usage::{LastUse, UsageTracker};
+use activity_reports::{Key, TimeSeries, Values};
 pub use observe::escape::shortened;
 use parking_lot::{Mutex, MutexGuard};
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::metrics::Requests;
 use replica_manager::partition::Partitions;
 use runtime::Clock;
@@ -55,8 +55,8 @@ pub struct RecentActivity {
     pub started_ms: TimestampMs,
     pub rates: Rates,
     pub client_rates: ClientRates,
-    pub topic_history: Mutex<History>,
-    pub connector_history: Mutex<History>,
+    pub topic_history: Mutex<TimeSeries>,
+    pub connector_history: Mutex<TimeSeries>,
     pub lags: Lags,
     pub clients: Arc<Clients>,
     pub denials: Denials,
@@ -75,8 +75,8 @@ impl RecentActivity {
             started_ms: clock.now_ms(),
             rates: Rates::new(clock.clone()),
             client_rates: ClientRates::new(clock.now_ms()),
-            topic_history: Mutex::new(History::of_rates(TOPIC_HISTORY_BYTES)),
-            connector_history: Mutex::new(History::of_rates(CONNECTOR_HISTORY_BYTES)),
+            topic_history: Mutex::new(TimeSeries::of_rates(TOPIC_HISTORY_BYTES)),
+            connector_history: Mutex::new(TimeSeries::of_rates(CONNECTOR_HISTORY_BYTES)),
             lags: Lags::new(),
             clients: Arc::default(),
             denials: Denials::default(),
@@ -90,7 +90,7 @@ impl RecentActivity {
     }
 
     /// Samples all rates if a new interval has begun, and returns whether it has.
-    pub fn sample_if_due(&self, partitions: &Partitions, requests: &Requests, cluster: &Cluster) -> bool {
+    pub fn sample_if_due(&self, partitions: &Partitions, requests: &Requests, cluster: &MetadataCache) -> bool {
         let Some(interval) = self.rates.sample_if_due(partitions, requests) else { return false };
         self.sample_clients(&interval, cluster);
         if interval.stays_idle {
@@ -113,7 +113,7 @@ impl RecentActivity {
         Now { ms: self.clock.now_ms(), monotonic: self.clock.monotonic() }
     }
 
-    fn sample_clients(&self, interval: &rates::Interval, cluster: &Cluster) {
+    fn sample_clients(&self, interval: &rates::Interval, cluster: &MetadataCache) {
         let now_ms = interval.end_ms;
         let mut ledger = self.topic_users.current(cluster, now_ms);
         let mut user_bytes = self.user_bytes.lock();
@@ -127,7 +127,7 @@ impl RecentActivity {
     }
 
     /// Stores new users without waiting for the sample, so that a crash hides almost no use. Waits for the disk.
-    pub fn save_users(&self, partitions: &Partitions, cluster: &Cluster, now_ms: TimestampMs) {
+    pub fn save_users(&self, partitions: &Partitions, cluster: &MetadataCache, now_ms: TimestampMs) {
         let mut ledger = self.topic_users.current(cluster, now_ms);
         let has_new = self.client_rates.for_each_new(&mut |client, topic, counts| {
             note_user(&mut ledger, client, topic, counts, self.now());
@@ -144,7 +144,7 @@ impl RecentActivity {
     }
 
     /// The users of the topics, including those since the last sample.
-    pub fn current_users(&self, cluster: &Cluster, now_ms: TimestampMs) -> MutexGuard<'_, Ledger> {
+    pub fn current_users(&self, cluster: &MetadataCache, now_ms: TimestampMs) -> MutexGuard<'_, UsageTracker> {
         let mut ledger = self.topic_users.current(cluster, now_ms);
         self.client_rates.for_each_unsampled(&mut |client, topic, counts| {
             note_user(&mut ledger, client, topic, counts, self.now());
@@ -153,7 +153,7 @@ impl RecentActivity {
         ledger
     }
 
-    fn note_uncounted_uses(&self, ledger: &mut Ledger, now_ms: TimestampMs) {
+    fn note_uncounted_uses(&self, ledger: &mut UsageTracker, now_ms: TimestampMs) {
         for (topic, is_fetch) in self.client_rates.take_uncounted() {
             let (written_ms, read_ms) = if is_fetch { (None, Some(now_ms)) } else { (Some(now_ms), None) };
             ledger.note_use(topic, LastUse { written_ms, read_ms });
@@ -161,7 +161,7 @@ impl RecentActivity {
     }
 }
 
-fn note_user(ledger: &mut Ledger, client: &Identity, topic: Uuid, counts: Counts, now: Now) {
+fn note_user(ledger: &mut UsageTracker, client: &Identity, topic: Uuid, counts: Counts, now: Now) {
     let at_ms = now.ms - now.monotonic.saturating_sub(counts.last_at).as_millis() as TimestampMs;
 
     // Only a rejected Produce request leaves counts without bytes and without a fetch.

@@ -9,10 +9,10 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
-use activity_reports::usage::{Ledger, Save};
+use activity_reports::usage::{Save, UsageTracker};
 use metadata::ClusterImage;
 use parking_lot::{Mutex, MutexGuard};
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::partition::{Partitions, Topic};
 use runtime::{Disk, Open};
 use storage::LogDirectory;
@@ -31,7 +31,7 @@ pub struct TopicUsers {
     node: NodeId,
     disk: Disk,
     path: PathBuf,
-    ledger: Mutex<Ledger>,
+    ledger: Mutex<UsageTracker>,
     /// The image whose topics the ledger has.
     followed: Mutex<Weak<ClusterImage>>,
     /// Keeps the saves in order.
@@ -46,10 +46,10 @@ impl TopicUsers {
         let disk = directory.disk().clone();
         let path = directory.path().join(FILE);
         let ledger = Mutex::new(match disk.read_bounded(&path, MAX_FILE_BYTES) {
-            Ok(content) => Ledger::load(&content, now_ms),
+            Ok(content) => UsageTracker::load(&content, now_ms),
             Err(_) => {
                 let stale = disk.read_bounded(&path.with_file_name(STALE_FILE), MAX_FILE_BYTES).unwrap_or_default();
-                let mut ledger = Ledger::load(&stale, now_ms);
+                let mut ledger = UsageTracker::load(&stale, now_ms);
                 ledger.claim_only_since(now_ms);
                 ledger
             }
@@ -79,7 +79,7 @@ impl TopicUsers {
         &self,
         incarnation: Option<Uuid>,
         was_clean: bool,
-        cluster: &Cluster,
+        cluster: &MetadataCache,
         now_ms: TimestampMs,
     ) {
         // The topics that exist already are then known to be older than a new ledger.
@@ -92,7 +92,7 @@ impl TopicUsers {
 
     /// Notes the topics without a replica on this broker, whose uses a crash cannot lose. The ledger must have all
     /// uses.
-    pub(super) fn note_placements(&self, ledger: &mut Ledger, cluster: &Cluster) {
+    pub(super) fn note_placements(&self, ledger: &mut UsageTracker, cluster: &MetadataCache) {
         let image = cluster.image();
         // An older image may lack a replica that the previous process had.
         if image.broker(self.node).is_none_or(|it| it.epoch != cluster.broker_epoch()) {
@@ -109,7 +109,7 @@ impl TopicUsers {
     }
 
     /// The ledger, with the topics and the active brokers of the present image.
-    pub(super) fn current(&self, cluster: &Cluster, now_ms: TimestampMs) -> MutexGuard<'_, Ledger> {
+    pub(super) fn current(&self, cluster: &MetadataCache, now_ms: TimestampMs) -> MutexGuard<'_, UsageTracker> {
         let mut ledger = self.ledger.lock();
         // Loaded under the lock, because an older image would make the ledger forget a new topic.
         let image = cluster.image();
@@ -151,7 +151,7 @@ impl TopicUsers {
         self.write(true, |ledger| Some(ledger.save_all()));
     }
 
-    fn write(&self, is_durable: bool, prepare: impl FnOnce(&mut Ledger) -> Option<Save>) {
+    fn write(&self, is_durable: bool, prepare: impl FnOnce(&mut UsageTracker) -> Option<Save>) {
         let _writing = self.writing.lock();
         let Some(save) = prepare(&mut self.ledger.lock()) else { return };
         if let Err(error) = self.perform(save, is_durable) {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use config::Settings;
 use metadata::ClusterImage;
-use metadata::image::{Broker, FeatureRange};
+use metadata::image::{BrokerRegistration, FeatureRange};
 use security::jwt::GroupsClaim;
 use types::{NodeId, Str};
 
@@ -61,10 +61,10 @@ pub fn ignoring(image: &ClusterImage) -> Vec<NodeId> {
     unfenced(image).filter(|broker| is_enabled && !applies(broker)).map(|broker| broker.id).collect()
 }
 
-fn unfenced(image: &ClusterImage) -> impl Iterator<Item = &Broker> {
-    image.brokers().values().map(|broker| -> &Broker { broker }).filter(|broker| !broker.fenced)
+fn unfenced(image: &ClusterImage) -> impl Iterator<Item = &BrokerRegistration> {
+    image.brokers().values().map(|broker| -> &BrokerRegistration { broker }).filter(|broker| !broker.fenced)
 }
 
-fn applies(broker: &Broker) -> bool {
+fn applies(broker: &BrokerRegistration) -> bool {
     broker.features.iter().any(|feature| feature.name == FEATURE)
 }

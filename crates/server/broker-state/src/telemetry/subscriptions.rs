@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::{Kind, Resolved, Source, SourcedValue};
-use metadata::image::{Configs, ResourceType};
+use metadata::image::{ConfigResourceType, Configs};
 use metadata::{ClusterImage, ConfigResource, Refusal};
 use regex::bytes::{Regex, RegexBuilder};
 use types::{ErrorCode, Str, Uuid};
@@ -128,8 +128,8 @@ fn parse_match(pair: &str) -> Result<(usize, Regex), String> {
 }
 
 fn resources(image: &ClusterImage) -> impl Iterator<Item = (&ConfigResource, &Arc<Configs>)> {
-    let first = ConfigResource { kind: ResourceType::CLIENT_METRICS, name: Str::EMPTY };
-    image.configs().iter_from(&first).take_while(|(resource, _)| resource.kind == ResourceType::CLIENT_METRICS)
+    let first = ConfigResource { kind: ConfigResourceType::CLIENT_METRICS, name: Str::EMPTY };
+    image.configs().iter_from(&first).take_while(|(resource, _)| resource.kind == ConfigResourceType::CLIENT_METRICS)
 }
 
 /// The subscriptions of one metadata image.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use internal_records::{ConfigRecord, MetadataRecord};
-use metadata::image::{Configs, ResourceType};
+use metadata::image::{ConfigResourceType, Configs};
 use runtime::Random;
 use types::Str;
 
@@ -63,7 +63,7 @@ impl Fixture {
 
     fn set(&mut self, subscription: &str, key: &str, value: Option<&str>) {
         let record = ConfigRecord {
-            resource_type: ResourceType::CLIENT_METRICS.0,
+            resource_type: ConfigResourceType::CLIENT_METRICS.0,
             resource_name: subscription.into(),
             name: key.into(),
             value: value.map(Str::from),

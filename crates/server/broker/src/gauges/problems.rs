@@ -9,7 +9,7 @@ use conditions::finding::Finding;
 use conditions::table::cluster::{
     BROKER_DOWN, DISK_FAILED, DISK_LOW, NO_QUORUM, OFFLINE, UNDER_MIN_ISR, UNDER_REPLICATED,
 };
-use conditions::{Clients, Kind, table};
+use conditions::{ClientImpact, Kind, table};
 use metadata::ClusterImage;
 use replica_manager::partition::Partition;
 use types::{NodeId, TopicPartition};
@@ -40,8 +40,11 @@ fn stopped_nodes(node: &Node, image: &ClusterImage) -> Vec<Finding> {
         for problem in report.established().filter(|it| it.cause != Cause::DeniedStore) {
             unfit.insert(id);
             let leads = || image.topics().flat_map(|it| it.partitions.values()).any(|it| it.leader == id);
-            let clients =
-                if problem.stage == Stage::Confirmed && leads() { Clients::Affected } else { Clients::Unaffected };
+            let clients = if problem.stage == Stage::Confirmed && leads() {
+                ClientImpact::Affected
+            } else {
+                ClientImpact::Unaffected
+            };
             let kind = table::kind(problem.cause.name());
             found.extend(kind.map(|kind| Finding { clients, ..finding(kind).nodes([id]) }));
         }

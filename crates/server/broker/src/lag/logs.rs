@@ -12,7 +12,7 @@ use broker_state::node::Node;
 use bytes::{Buf, BufMut, Bytes};
 use coordinators::share_partitions::LogEnd;
 use replica_manager::partition::{Isolation, Partition};
-use tasks::Group;
+use tasks::TaskGroup;
 use types::{NO_EPOCH, NO_TIMESTAMP, Offset, TimestampMs};
 
 use super::{Kind, Queries, get_partition};
@@ -30,7 +30,11 @@ pub(crate) struct Measured {
 }
 
 /// Partitions whose leader does not respond are left out.
-pub(crate) async fn query(node: &Arc<Node>, group: &Group, wanted: Vec<(PartitionId, Vec<Offset>)>) -> Vec<Measured> {
+pub(crate) async fn query(
+    node: &Arc<Node>,
+    group: &TaskGroup,
+    wanted: Vec<(PartitionId, Vec<Offset>)>,
+) -> Vec<Measured> {
     let queries = encode(node, &wanted);
     let mut measured = Vec::new();
     let responses = queries.send(node, group, Kind::Logs).await;

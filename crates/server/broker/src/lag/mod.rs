@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use broker_state::node::Node;
 use bytes::{Buf, BufMut, Bytes};
-use tasks::Group;
+use tasks::TaskGroup;
 use types::{NodeId, Uuid};
 use wire::{ListOffsetsRequest, ListOffsetsResponse};
 
@@ -90,7 +90,7 @@ impl Queries {
         &mut query.bytes
     }
 
-    async fn send(self, node: &Arc<Node>, group: &Group, kind: Kind) -> Responses {
+    async fn send(self, node: &Arc<Node>, group: &TaskGroup, kind: Kind) -> Responses {
         let mut calls = Vec::new();
         for (broker, queries) in self.0 {
             calls.push(send_to(node, group, kind, broker, queries));
@@ -109,7 +109,7 @@ impl Queries {
 /// Stops at the first failure, so a broker that does not respond costs one timeout.
 async fn send_to(
     node: &Arc<Node>,
-    group: &Group,
+    group: &TaskGroup,
     kind: Kind,
     broker: NodeId,
     queries: Vec<Query>,
@@ -125,7 +125,7 @@ async fn send_to(
 }
 
 /// `None` without a response, and `Some(None)` for a response without results.
-async fn call(node: &Arc<Node>, group: &Group, kind: Kind, broker: NodeId, query: Bytes) -> Option<Option<Bytes>> {
+async fn call(node: &Arc<Node>, group: &TaskGroup, kind: Kind, broker: NodeId, query: Bytes) -> Option<Option<Bytes>> {
     if broker == node.id {
         let node = node.clone();
         return group.blocking(move || evaluate(&node, kind, query)).await.ok();

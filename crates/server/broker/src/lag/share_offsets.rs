@@ -11,14 +11,14 @@ use broker_state::node::Node;
 use bytes::{Buf, BufMut, Bytes};
 use coordinators::coordinator::partition_of;
 use shares::coordinator::ShareKey;
-use tasks::Group;
+use tasks::TaskGroup;
 use types::{NO_OFFSET, Offset, SHARE_GROUP_STATE, Str};
 
 use super::{Kind, Queries, get_partition};
 
 /// The start offset and the number of finished records behind it, in the order of the keys. `None` where the
 /// coordinator does not respond.
-pub(crate) async fn query(node: &Arc<Node>, group: &Group, keys: Vec<ShareKey>) -> Vec<Option<(Offset, i32)>> {
+pub(crate) async fn query(node: &Arc<Node>, group: &TaskGroup, keys: Vec<ShareKey>) -> Vec<Option<(Offset, i32)>> {
     let mut found = vec![None; keys.len()];
     let reader = node.clone();
     let Ok((queries, keys)) = group.blocking(move || (encode(&reader, &keys), keys)).await else { return found };

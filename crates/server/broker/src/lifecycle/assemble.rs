@@ -37,7 +37,7 @@ use observe::Registry;
 use quorum::{QuorumOptions, ReplicaKey, VoterSet};
 use remote_storage::remote::Remote;
 use remote_storage::wal::Wal;
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::directories::Directories;
 use replica_manager::fetch_sessions::FetchSessions;
 use replica_manager::fetchers::{FetcherOptions, FetcherParts, Fetchers};
@@ -48,7 +48,7 @@ use replica_manager::peers::{BrokerClient, LostBrokers, Peers, Transport};
 use replica_manager::quotas::{Connections, Quotas, Throttles};
 use runtime::Random;
 use storage::LogDirectories;
-use tasks::{Group, Watched};
+use tasks::{TaskGroup, Watched};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use types::{NO_TIMESTAMP, Uuid};
 
@@ -63,7 +63,7 @@ pub struct Assembled {
     pub node: Arc<Node>,
     pub(super) driver: Driver,
     pub(super) publisher: Publisher,
-    pub(super) background: Group,
+    pub(super) background: TaskGroup,
     pub(super) isr_changes: UnboundedReceiver<Arc<Partition>>,
     /// The broker epoch of the last clean shutdown; -1 if the last shutdown was not clean.
     pub(super) clean_broker_epoch: i64,
@@ -86,7 +86,8 @@ pub fn assemble(
     let (id, clock) = (settings.node_id(), options.clock.clone());
     let metadata = (opened.metadata_directory.clone(), opened.metadata_log.clone());
     let directories = Directories::new(LogDirectories::new(opened.for_topics)?, metadata, opened.damaged, opened.logs);
-    let (cluster, kraft) = (Cluster::new(ControllerOptions::default().supported_features), Kraft::new(clock.clone()));
+    let (cluster, kraft) =
+        (MetadataCache::new(ControllerOptions::default().supported_features), Kraft::new(clock.clone()));
     let peers = Peers::new(id, transport, options.random.clone());
     let quotas = Arc::new(Quotas::new(&settings));
     let request_timeout = tasks::millis(settings.get_int(key!("request.timeout.ms")));
@@ -131,7 +132,7 @@ pub fn assemble(
         random: options.random,
         settings,
     };
-    let (background, (proposals, isr_changes)) = (Group::default(), mpsc::unbounded_channel());
+    let (background, (proposals, isr_changes)) = (TaskGroup::default(), mpsc::unbounded_channel());
     node.broker = node.settings.is_broker().then(|| broker(&node, &options.disk, &peers, &background));
     let mirror_guard = MirrorGuard::open(options.disk.clone(), node.settings.metadata_log_dir().as_ref());
     let failed = node.failed.clone();
@@ -177,7 +178,7 @@ fn durability(settings: &Settings) -> Durability {
     Durability::named(settings.get_str(key!("vltava.durability")))
 }
 
-fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &Group) -> Broker {
+fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &TaskGroup) -> Broker {
     let (settings, clock, cluster) = (&node.settings, &node.clock, &node.cluster);
     let partitions = Arc::new(Partitions::default());
     let commit_timeout = tasks::millis(settings.get_int(key!("offsets.commit.timeout.ms")));

@@ -15,7 +15,7 @@ use log_upkeep::moves;
 use replica_manager::partition::Partition;
 use runtime::Descriptors;
 use storage::{Log, LogDirectory, StorageError};
-use tasks::Group;
+use tasks::TaskGroup;
 use tokio::sync::mpsc::UnboundedReceiver;
 use types::CLUSTER_METADATA;
 
@@ -35,7 +35,7 @@ const MAX_CLOSED_PER_ROUND: u64 = 500;
 const STORES_CHECK: Duration = Duration::from_secs(10);
 
 /// Starts what must run before the node joins the cluster.
-pub(super) fn start_services(node: &Arc<Node>, group: &Group, isr_changes: UnboundedReceiver<Arc<Partition>>) {
+pub(super) fn start_services(node: &Arc<Node>, group: &TaskGroup, isr_changes: UnboundedReceiver<Arc<Partition>>) {
     group.spawn(node.detector.clone().run());
     group.spawn_to_end(super::self_check::run(node.clone(), group.token().clone()));
     group.spawn(node.liveness.clone().fence_lost_brokers_on_activation(node.lost_brokers.clone()));
@@ -59,7 +59,7 @@ pub(super) fn start_services(node: &Arc<Node>, group: &Group, isr_changes: Unbou
 }
 
 /// Starts the periodic work of a node that serves.
-pub(super) fn start_periodic_work(node: &Arc<Node>, group: &Group) {
+pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
     let every = |key: &str| Duration::from_millis(node.settings.get_long(key).clamp(1, 86_400_000) as u64);
     group.spawn(room::watch(node.clone(), group.clone()));
     repeat_blocking(node, group, every("log.retention.check.interval.ms"), retain);
@@ -152,7 +152,7 @@ fn reload_certificates(node: &Node) {
 }
 
 /// Repeats work that waits for the disk.
-fn repeat_blocking(node: &Arc<Node>, group: &Group, every: Duration, work: impl Fn(&Node) + Send + Sync + 'static) {
+fn repeat_blocking(node: &Arc<Node>, group: &TaskGroup, every: Duration, work: impl Fn(&Node) + Send + Sync + 'static) {
     let work: Arc<dyn Fn(&Node) + Send + Sync> = Arc::new(work);
     let (node, runner) = (node.clone(), group.clone());
     group.spawn(async move {

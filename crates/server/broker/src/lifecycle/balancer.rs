@@ -13,13 +13,13 @@ use config::key;
 use controller_client::live_config::is_enabled;
 use log_upkeep::moves;
 use request_path::request::partition_key;
-use tasks::Group;
+use tasks::TaskGroup;
 use types::{ErrorCode, NodeId, TopicPartition};
 
 /// The user of the balancer's entries in the history.
 const USER: &str = "vltava-balancer";
 
-pub(super) fn start(node: &Arc<Node>, group: &Group) {
+pub(super) fn start(node: &Arc<Node>, group: &TaskGroup) {
     if node.settings.is_controller() {
         let node = node.clone();
         group.spawn(async move {
@@ -76,7 +76,7 @@ fn add_to_history(node: &Node, change: Change) {
 }
 
 /// Reports each minute, and at once to a new controller. A heartbeat does not carry it, because it can be megabytes.
-async fn report(node: Arc<Node>, group: Group) {
+async fn report(node: Arc<Node>, group: TaskGroup) {
     let first_delay = node.balancer.settings(&node.cluster.image()).full_disk_delay();
     let mut next_relief = node.clock.monotonic() + first_delay;
     loop {

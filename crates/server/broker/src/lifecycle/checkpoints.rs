@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use broker_state::node::Node;
 use storage::{Log, LogDirectory};
-use tasks::Group;
+use tasks::TaskGroup;
 
 /// Up to this many busy logs take their checkpoints together, at the end of the interval.
 const MAX_BURST: usize = 16;
@@ -19,7 +19,7 @@ const MIN_STEP: Duration = Duration::from_millis(50);
 /// Until the file has a log's new recovery point, a recovery may have to read its whole active segment.
 const MAX_FILE_LAG: Duration = Duration::from_secs(1);
 
-pub(super) async fn run(node: Arc<Node>, group: Group, directory: Arc<LogDirectory>, interval: Duration) {
+pub(super) async fn run(node: Arc<Node>, group: TaskGroup, directory: Arc<LogDirectory>, interval: Duration) {
     // A step fails only if it panics; the next round tries again.
     let step = |logs: Vec<Arc<Log>>, writes_files: bool| {
         let (node, directory) = (node.clone(), directory.clone());

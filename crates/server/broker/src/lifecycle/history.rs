@@ -19,7 +19,7 @@ use replica_manager::partition::Unacknowledged;
 use replica_manager::peers::BrokerClient;
 use runtime::Disk;
 use storage::Origin;
-use tasks::Group;
+use tasks::TaskGroup;
 use types::{Backoff, CHANGE_HISTORY, ErrorCode, NodeId, Uuid};
 use wire::ProduceRequest;
 use wire::produce_request::{PartitionData, TopicData};
@@ -37,7 +37,7 @@ const STALLED_AFTER: Duration = Duration::from_secs(5);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Leaves the gap for a crash before the node takes its first request.
-pub(super) async fn prepare(node: &Arc<Node>, group: &Group) {
+pub(super) async fn prepare(node: &Arc<Node>, group: &TaskGroup) {
     // The file is missing after a clean stop, but also on the empty disk that replaces a lost one.
     let follows_crash = node.activity.changes.follows_crash.load(Ordering::Relaxed);
     if follows_crash && node.cluster.image().topic(CHANGE_HISTORY).is_some() {
@@ -51,7 +51,7 @@ pub(super) async fn prepare(node: &Arc<Node>, group: &Group) {
     }
 }
 
-pub(super) async fn write(node: Arc<Node>, group: Group) {
+pub(super) async fn write(node: Arc<Node>, group: TaskGroup) {
     let changes = &node.activity.changes;
     if !is_enabled(&node) {
         if node.cluster.image().topic(CHANGE_HISTORY).is_some() {

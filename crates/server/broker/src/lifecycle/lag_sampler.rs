@@ -13,7 +13,7 @@ use broker_state::activity::{Backlogs, PartitionId, Progress};
 use broker_state::node::Node;
 use parking_lot::Mutex;
 use shares::coordinator::ShareKey;
-use tasks::Group;
+use tasks::TaskGroup;
 use types::{CONSUMER_OFFSETS, Offset, TimestampMs, Uuid};
 
 use crate::lag::{logs, share_offsets};
@@ -44,7 +44,7 @@ struct Position {
 /// For each group and partition without a committed offset: the earliest time at which it may have been assigned.
 type Assignments = BTreeMap<(Key, i32), TimestampMs>;
 
-pub(super) async fn run(node: Arc<Node>, group: Group) {
+pub(super) async fn run(node: Arc<Node>, group: TaskGroup) {
     let assigned = Arc::new(Mutex::new(Assignments::new()));
     loop {
         let due = tasks::until_multiple(node.clock.now_ms(), INTERVAL);
@@ -54,7 +54,7 @@ pub(super) async fn run(node: Arc<Node>, group: Group) {
     }
 }
 
-async fn sample(node: &Arc<Node>, group: &Group, kept: &Arc<Mutex<Assignments>>) -> Option<()> {
+async fn sample(node: &Arc<Node>, group: &TaskGroup, kept: &Arc<Mutex<Assignments>>) -> Option<()> {
     let started_ms = node.clock.now_ms();
     let own = node.clone();
     let (mut readers, skipped_groups) = group.blocking(move || read_groups(&own)).await.ok()?;
@@ -136,7 +136,7 @@ fn read_groups(node: &Node) -> (Vec<Reader>, usize) {
     (readers, 0)
 }
 
-async fn add_share_offsets(node: &Arc<Node>, group: &Group, readers: &mut Vec<Reader>) {
+async fn add_share_offsets(node: &Arc<Node>, group: &TaskGroup, readers: &mut Vec<Reader>) {
     let mut keys = Vec::new();
     for reader in readers.iter().filter(|it| it.is_share) {
         for position in &reader.positions {

@@ -9,7 +9,7 @@ use broker_state::node::{Broker, Node};
 use log_upkeep::moves;
 use replica_manager::partition::Diskless;
 use replica_manager::peers::Role;
-use tasks::{BoxFuture, Group};
+use tasks::{BoxFuture, TaskGroup};
 use tokio::sync::oneshot;
 
 use super::assemble::Assembled;
@@ -41,8 +41,8 @@ pub struct Process {
     /// The node.
     pub node: Arc<Node>,
     /// Coordinators, fetchers and all periodic work.
-    pub(crate) background: Group,
-    heartbeats: Group,
+    pub(crate) background: TaskGroup,
+    heartbeats: TaskGroup,
     /// Complete when the driver and the publisher have ended.
     loops: [oneshot::Receiver<()>; 2],
     clean_broker_epoch: i64,
@@ -63,7 +63,7 @@ impl Process {
         background::start_services(&node, &background, isr_changes);
         // The quorum needs the controller listeners before anything else can happen.
         listeners.open(&node, Role::Controller);
-        let process = Process { node, background, heartbeats: Group::default(), loops, clean_broker_epoch };
+        let process = Process { node, background, heartbeats: TaskGroup::default(), loops, clean_broker_epoch };
         let joined = tokio::select! {
             biased;
             reason = process.node.failure() => Some(Err(StartError::Metadata(reason))),

@@ -8,7 +8,7 @@ use broker_state::node::Node;
 use conditions::table::cluster::DISK_LOW;
 use config::Settings;
 use storage::{SpaceLevel, SpaceThresholds};
-use tasks::Group;
+use tasks::TaskGroup;
 use wire::fitness::Cause;
 
 /// The polling interval of a disk with enough free space.
@@ -22,7 +22,7 @@ const FILLING_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const URGENT_RETENTION: Duration = Duration::from_secs(5);
 
 /// Polls the disks until it is dropped. Each poll runs on a blocking thread, because a network file system can be slow.
-pub(super) async fn watch(node: Arc<Node>, group: Group) {
+pub(super) async fn watch(node: Arc<Node>, group: TaskGroup) {
     let marks = marks(&node.settings);
     let mut next_retention = tasks::now();
     loop {

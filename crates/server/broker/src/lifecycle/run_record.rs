@@ -9,11 +9,11 @@ use std::sync::Arc;
 use broker_state::node::Node;
 use metadata::ClusterImage;
 use metadata::controller::{Completeness, RegisterBroker};
-use metadata::image::Broker;
+use metadata::image::BrokerRegistration;
 use replica_manager::directories::leaderless::Inherited;
 use replica_manager::partition::Durability;
 use storage::{LogDirectory, Run};
-use tasks::Group;
+use tasks::TaskGroup;
 use types::NodeId;
 
 fn log_directories(node: &Node) -> impl Iterator<Item = &Arc<LogDirectory>> {
@@ -22,7 +22,11 @@ fn log_directories(node: &Node) -> impl Iterator<Item = &Arc<LogDirectory>> {
 
 /// Determines how complete the logs are if this process replaces `predecessor`. The files of any older process are a
 /// restored copy.
-pub(crate) fn inherited(node: &Node, registration: &RegisterBroker, predecessor: Option<&Broker>) -> Inherited {
+pub(crate) fn inherited(
+    node: &Node,
+    registration: &RegisterBroker,
+    predecessor: Option<&BrokerRegistration>,
+) -> Inherited {
     let mut inherited = Inherited {
         completeness: Completeness::Doubtful,
         covered: Vec::new(),
@@ -63,7 +67,7 @@ pub(super) fn record_stop(node: &Node, directory: &LogDirectory, broker_epoch: i
 }
 
 /// Runs from the broker's registration on. The only broker of a cluster writes only `vltava-boot`.
-pub(crate) async fn keep_recorded(node: Arc<Node>, group: Group) {
+pub(crate) async fn keep_recorded(node: Arc<Node>, group: TaskGroup) {
     let (cluster, interval) = (&node.cluster, tasks::millis(node.settings.get_int("broker.session.timeout.ms").max(1)));
     let worker = node.clone();
     let _ = group.blocking(move || record_boot(&worker)).await;

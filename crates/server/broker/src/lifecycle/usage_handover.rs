@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use activity_reports::Query;
+use activity_reports::ActivityQuery;
 use broker_state::node::Node;
 use replica_manager::peers::{Address, PeerError, Pool, Role};
 use types::NodeId;
@@ -27,7 +27,7 @@ pub(super) async fn send(node: &Node) {
     let parts = node.activity.current_users(&node.cluster, node.clock.now_ms()).hand_over(node.id, epoch);
     let mut requests = Vec::new();
     for part in parts {
-        let query = Query { handover: Some(part), ..Query::default() };
+        let query = ActivityQuery { handover: Some(part), ..ActivityQuery::default() };
         let mut request = DescribeActivityRequest::default();
         request.set_traffic_query(serde_json::to_vec(&query).unwrap_or_default());
         requests.push(request);

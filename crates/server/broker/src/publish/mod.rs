@@ -19,9 +19,9 @@ use broker_state::authorization::Authorization;
 use config::Settings;
 use controller::kraft::{ActiveController, Committed, Kraft};
 use controller_client::live_config::LiveConfig;
-use metadata::image::ResourceType;
+use metadata::image::ConfigResourceType;
 use metadata::{Changes, ClusterImage};
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::peers::Peers;
 use replica_manager::quotas::{Connections, Quotas};
 use runtime::Clock;
@@ -38,7 +38,7 @@ pub(crate) struct Publisher {
     pub(crate) settings: Arc<Settings>,
     pub(crate) clock: Clock,
     pub(crate) kraft: Kraft,
-    pub(crate) cluster: Cluster,
+    pub(crate) cluster: MetadataCache,
     pub(crate) peers: Peers,
     pub(crate) authorization: Authorization,
     pub(crate) listener_security: Arc<[Arc<ListenerSecurity>]>,
@@ -100,7 +100,7 @@ impl Publisher {
     }
 
     fn update_listeners(&self, changes: &Changes, before: &ClusterImage, image: &ClusterImage) {
-        if !changes.configs.iter().any(|it| it.kind == ResourceType::BROKER) {
+        if !changes.configs.iter().any(|it| it.kind == ConfigResourceType::BROKER) {
             return;
         }
         let live = LiveConfig::of(image, self.node);

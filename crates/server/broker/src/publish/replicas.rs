@@ -14,11 +14,11 @@ use coordinators::coordinator::{
 use groups::DeletedTopic;
 use log_upkeep::moves;
 use metadata::features::TRANSACTION_VERSION;
-use metadata::image::{LeaderRecoveryState, Partition as PartitionImage, ResourceType, Topic as TopicImage};
+use metadata::image::{ConfigResourceType, LeaderRecoveryState, PartitionRegistration, Topic as TopicImage};
 use metadata::image::{TopicChange, TopicEvent};
 use metadata::{Changes, ClusterImage};
 use remote_storage::wal::Wal;
-use replica_manager::directories::{Directories, Place, is_electable};
+use replica_manager::directories::{Directories, LogPlacement, is_electable};
 use replica_manager::fetchers::Fetchers;
 use replica_manager::partition::{Diskless, Mirrored, Partition, PartitionContext, Partitions, Tiered};
 use replica_manager::quotas::Throttles;
@@ -205,7 +205,7 @@ impl ReplicaPublisher {
                 removed.extend(here.filter(|_| !types::canary::planted("removed-replica-keeps-leading")));
                 continue;
             }
-            let (was_here, place) = (was_here(number), Place::of(registration, self.node));
+            let (was_here, place) = (was_here(number), LogPlacement::of(registration, self.node));
             let is_given_up = place.can_be_fetched && place.assigned == Uuid::DIRECTORY_LOST;
             if let Some(corrupt) = here.take_if(|it| is_given_up && (it.is_replaceable() || it.lacks_first_records())) {
                 known.iter().for_each(|known| known.remove(std::slice::from_ref(&corrupt)));
@@ -224,7 +224,7 @@ impl ReplicaPublisher {
             let is_needed = place.can_be_fetched || place.is_lost_everywhere || is_elected;
             if here.is_none() && (!was_here || is_needed || is_moved) {
                 let is_retry = was_here && place.can_be_fetched;
-                let place = Place { is_new: self.is_started() && !was_here, is_elected, ..place };
+                let place = LogPlacement { is_new: self.is_started() && !was_here, is_elected, ..place };
                 here = self.open(TopicPartition::new(topic.name.as_str(), number), topic.id, place, &config, is_retry);
                 opened.extend(here.clone());
             }
@@ -266,7 +266,7 @@ impl ReplicaPublisher {
         &self,
         name: TopicPartition,
         topic_id: Uuid,
-        place: Place,
+        place: LogPlacement,
         config: &TopicConfig,
         is_retry: bool,
     ) -> Option<Arc<Partition>> {
@@ -294,7 +294,7 @@ impl ReplicaPublisher {
         }
     }
 
-    fn change_role(&self, partition: &Arc<Partition>, registration: &PartitionImage, image: &ClusterImage) {
+    fn change_role(&self, partition: &Arc<Partition>, registration: &PartitionRegistration, image: &ClusterImage) {
         self.context.activity.roles.raise();
         partition.set_placement(self.node, Some(registration));
         self.directories.at(partition.directory()).into_iter().for_each(|it| mirrors::rewind(partition, it));
@@ -372,11 +372,11 @@ impl ReplicaPublisher {
         live: &LiveConfig,
     ) -> bool {
         let has_changed = |kind| changes.configs.iter().any(|it| it.kind == kind);
-        let brokers_changed = has_changed(ResourceType::BROKER) && LiveConfig::of(before, self.node) != *live;
+        let brokers_changed = has_changed(ConfigResourceType::BROKER) && LiveConfig::of(before, self.node) != *live;
         if brokers_changed {
             self.groups.set_options(group_options(&live.settings(&self.settings), live, image));
-        } else if has_changed(ResourceType::GROUP) {
-            let groups = changes.configs.iter().filter(|it| it.kind == ResourceType::GROUP);
+        } else if has_changed(ConfigResourceType::GROUP) {
+            let groups = changes.configs.iter().filter(|it| it.kind == ConfigResourceType::GROUP);
             let names: Vec<types::Str> = groups.map(|it| it.name.clone()).collect();
             self.groups.update_groups(&names, &live.settings(&self.settings), live, image);
         }
@@ -391,7 +391,7 @@ impl ReplicaPublisher {
     fn update_topic_configs(&self, changes: &Changes, all: bool, image: &ClusterImage, live: &LiveConfig) {
         // Retention also depends on the state of a mirrored topic, and on the settings of its mirror.
         use metadata::image::mirror::{RESOURCE_TYPE, settings_resource};
-        let own = changes.configs.iter().filter(|it| it.kind == ResourceType::TOPIC || it.kind == RESOURCE_TYPE);
+        let own = changes.configs.iter().filter(|it| it.kind == ConfigResourceType::TOPIC || it.kind == RESOURCE_TYPE);
         let all = all || image.mirrors().any(|(name, _)| changes.configs.contains(&settings_resource(name)));
         let topics = match all {
             true => self.partitions.topics(),
@@ -416,7 +416,7 @@ impl ReplicaPublisher {
         if types::canary::planted("isr-shrinks-before-raise") {
             return;
         }
-        let own = changes.configs.iter().filter(|resource| resource.kind == ResourceType::TOPIC);
+        let own = changes.configs.iter().filter(|resource| resource.kind == ConfigResourceType::TOPIC);
         let topics = match all {
             true => self.partitions.topics(),
             false => own.filter_map(|resource| self.partitions.topic(&resource.name)).collect(),

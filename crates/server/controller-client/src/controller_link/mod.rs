@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use metadata::{Answer, Command};
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::peers::{Address, PeerError, Peers, Pool, Role};
 use runtime::{Permit, Random};
 use tasks::BoxFuture;
@@ -31,7 +31,7 @@ const MAX_BACKOFF: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct ControllerLink {
     kraft: Box<dyn LocalQuorum>,
-    cluster: Cluster,
+    cluster: MetadataCache,
     heartbeats: Pool,
     alter_partition: Pool,
     forwarding: Pool,
@@ -51,7 +51,12 @@ pub enum Routed<T> {
 type Attempt<'a, T> = BoxFuture<'a, Result<Option<T>, PeerError>>;
 
 impl ControllerLink {
-    pub fn new(kraft: Box<dyn LocalQuorum>, cluster: Cluster, peers: &Peers, timeout: Duration) -> ControllerLink {
+    pub fn new(
+        kraft: Box<dyn LocalQuorum>,
+        cluster: MetadataCache,
+        peers: &Peers,
+        timeout: Duration,
+    ) -> ControllerLink {
         let pool = |connections| Pool::new(peers.clone(), Role::Controller, connections);
         ControllerLink {
             kraft,

@@ -11,7 +11,7 @@ use balancing::space::{Disk, Disks};
 use config::key;
 use controller_client::live_config::{cluster_long, is_enabled};
 use metadata::controller::has_balancer;
-use metadata::image::Partition;
+use metadata::image::PartitionRegistration;
 use metadata::{ClusterImage, ConfigResource};
 use types::{NodeId, TopicPartition};
 use wire::fitness::{Cause, Reports};
@@ -117,7 +117,7 @@ fn partitions(
 }
 
 /// The replicas in a failed directory of an active broker.
-fn offline(image: &ClusterImage, partition: &Partition) -> Vec<NodeId> {
+fn offline(image: &ClusterImage, partition: &PartitionRegistration) -> Vec<NodeId> {
     let replicas = partition.replicas.iter().zip(&partition.directories).filter(|(id, _)| !partition.isr.contains(id));
     let has_failed = |id: NodeId, directory| {
         image.broker(id).is_some_and(|it| it.is_active() && !it.has_online_directory(directory))

@@ -22,7 +22,7 @@ use controller_client::live_config;
 use metadata::controller::{BALANCER_DRAIN, BALANCER_ENABLE, Balance, BalanceStep, drained_ids, has_balancer};
 use metadata::{Answer, ClusterImage, Command};
 use parking_lot::Mutex;
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use runtime::Clock;
 use types::{NodeId, TopicPartition};
 use wire::fitness::Reports;
@@ -44,14 +44,14 @@ type Report = (Duration, Arc<Load>);
 pub struct Balancer {
     file: Arc<config::Settings>,
     clock: Clock,
-    cluster: Cluster,
+    cluster: MetadataCache,
     kraft: Kraft,
     reports: Mutex<BTreeMap<NodeId, Report>>,
     status: Mutex<Option<Status>>,
 }
 
 impl Balancer {
-    pub fn new(file: &Arc<config::Settings>, clock: &Clock, cluster: &Cluster, kraft: &Kraft) -> Balancer {
+    pub fn new(file: &Arc<config::Settings>, clock: &Clock, cluster: &MetadataCache, kraft: &Kraft) -> Balancer {
         let (reports, status) = Default::default();
         Balancer {
             file: file.clone(),

@@ -22,7 +22,7 @@ use config::Settings;
 use metadata::controller::BrokenLinks;
 use metadata::{ClusterImage, Command};
 use parking_lot::Mutex;
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::fetchers::Reachability;
 use replica_manager::partition::Lease;
 use replica_manager::peers::{Peers, Role};
@@ -51,7 +51,7 @@ pub struct FailureDetector {
     settings: Arc<Settings>,
     cluster_id: Str,
     clock: Clock,
-    cluster: Cluster,
+    cluster: MetadataCache,
     kraft: Kraft,
     peers: Peers,
     is_enabled: bool,
@@ -91,7 +91,7 @@ impl FailureDetector {
         settings: &Arc<Settings>,
         cluster_id: &str,
         clock: &Clock,
-        cluster: &Cluster,
+        cluster: &MetadataCache,
         kraft: &Kraft,
         peers: &Peers,
     ) -> FailureDetector {

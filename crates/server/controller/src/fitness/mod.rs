@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use config::Settings;
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::peers::Peers;
 use runtime::Clock;
 use tokio::sync::Notify;
@@ -43,7 +43,7 @@ pub struct Fitness {
     settings: Arc<Settings>,
     cluster_id: Str,
     clock: Clock,
-    cluster: Cluster,
+    cluster: MetadataCache,
     kraft: Kraft,
     peers: Peers,
     own: ArcSwap<Report>,
@@ -75,7 +75,7 @@ impl Fitness {
         settings: &Arc<Settings>,
         cluster_id: &str,
         clock: &Clock,
-        cluster: &Cluster,
+        cluster: &MetadataCache,
         kraft: &Kraft,
         peers: &Peers,
     ) -> Fitness {

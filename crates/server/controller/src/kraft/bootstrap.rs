@@ -10,7 +10,7 @@ use internal_records::MetadataRecord;
 use metadata::MetadataVersion;
 use metadata::controller::Bootstrap;
 use metadata::features::METADATA_VERSION;
-use metadata_files::checkpoint::{BOOTSTRAP, Checkpoint};
+use metadata_files::checkpoint::{BOOTSTRAP, MetadataSnapshot};
 use quorum::{ControlRecord, SnapshotId};
 use runtime::Disk;
 use types::CLUSTER_METADATA;
@@ -27,7 +27,7 @@ pub fn read(disk: &Disk, directory: &Path) -> Result<Bootstrap, String> {
         if !disk.exists(&path) {
             return Ok(bootstrap);
         }
-        records = Checkpoint::read(disk, &path).map_err(|error| error.to_string())?.records;
+        records = MetadataSnapshot::read(disk, &path).map_err(|error| error.to_string())?.records;
     }
     bootstrap.features.clear();
     for record in records {
@@ -50,7 +50,7 @@ pub fn may_list_voters(disk: &Disk, directory: &Path) -> bool {
 }
 
 /// The snapshot at offset 0: empty if there is none, and `None` if it cannot be read.
-fn initial_snapshot(disk: &Disk, directory: &Path) -> Option<Checkpoint> {
+fn initial_snapshot(disk: &Disk, directory: &Path) -> Option<MetadataSnapshot> {
     let path = directory.join(format!("{CLUSTER_METADATA}-0")).join(SnapshotId::BOOTSTRAP.file_name());
-    if disk.exists(&path) { Checkpoint::read(disk, &path).ok() } else { Some(Checkpoint::default()) }
+    if disk.exists(&path) { MetadataSnapshot::read(disk, &path).ok() } else { Some(MetadataSnapshot::default()) }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use internal_records::{MetadataRecord, TopicRecord};
-use metadata_files::checkpoint::Checkpoint;
+use metadata_files::checkpoint::MetadataSnapshot;
 use quorum::{QuorumState, ReplicaKey, SnapshotId};
 use runtime::{Clock, Random, SimulatedDisk};
 use storage::{Log, LogDirectory, LogOptions};
@@ -151,7 +151,7 @@ impl World {
                 metadata.committed(end_offset);
                 let mut records = self.written.iter().map(|name| topic(name));
                 let id = SnapshotId { end_offset, epoch };
-                metadata.write_snapshot(id, &Checkpoint::default(), &mut records, LEVEL, NOW_MS)?;
+                metadata.write_snapshot(id, &MetadataSnapshot::default(), &mut records, LEVEL, NOW_MS)?;
                 metadata.trim_to(id, KEEP_BYTES)?;
                 // A node does this periodically.
                 let removal = log.retain(NOW_MS).map_err(|error| error.to_string())?;

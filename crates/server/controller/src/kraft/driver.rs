@@ -16,7 +16,7 @@ use metadata::{ClusterImage, Command};
 use observe::RateLimitedLog;
 use quorum::message::{FetchedRecords, LogSummary, Request, Response, SnapshotBytes};
 use quorum::{Alarm, Batches, Input, Output, Quorum, QuorumOptions, SnapshotId};
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::peers::{Address, LostBrokers, Peers};
 use runtime::{Clock, Disk};
 use state_machine::{Machine, Now, Ticket};
@@ -44,7 +44,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// What the driver needs.
 pub struct DriverParts {
     pub kraft: Kraft,
-    pub cluster: Cluster,
+    pub cluster: MetadataCache,
     pub peers: Peers,
     pub lost: LostBrokers,
     pub disk: Disk,

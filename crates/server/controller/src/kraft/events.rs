@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use metadata::image::{LeaderRecoveryState, Partition};
+use metadata::image::{LeaderRecoveryState, PartitionRegistration};
 use metadata::{Changes, ClusterImage, Command};
 use observe::{PartitionList, RateLimitedLog, info_up_to};
 use types::{LeaderEpoch, NodeId};
@@ -29,8 +29,8 @@ struct Change<'a> {
     kind: Kind,
     topic: &'a str,
     number: i32,
-    old: &'a Partition,
-    new: &'a Partition,
+    old: &'a PartitionRegistration,
+    new: &'a PartitionRegistration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,12 @@ enum Kind {
 }
 
 impl Kind {
-    fn of(old: &Partition, new: &Partition, last_unclean: LeaderEpoch, cause: Cause) -> Option<Kind> {
+    fn of(
+        old: &PartitionRegistration,
+        new: &PartitionRegistration,
+        last_unclean: LeaderEpoch,
+        cause: Cause,
+    ) -> Option<Kind> {
         let is_catch_up =
             matches!(cause, Cause::AlterPartition(_)) && old.isr.iter().all(|replica| new.isr.contains(replica));
         Some(match new.leader {
@@ -230,7 +235,11 @@ fn log_brokers(changes: &Changes, before: &ClusterImage, after: &ClusterImage, c
 /// Can the new leader lack committed records? One from outside the ISR has them all if it has completed a reassignment,
 /// or if its log was compared with an eligible one. `last_unclean` is the epoch of the partition's last unclean
 /// election, which the leader may have recovered from between two images.
-pub(super) fn is_unclean_election(old: &Partition, new: &Partition, last_unclean: LeaderEpoch) -> bool {
+pub(super) fn is_unclean_election(
+    old: &PartitionRegistration,
+    new: &PartitionRegistration,
+    last_unclean: LeaderEpoch,
+) -> bool {
     // One change can add a replica to the ISR and elect it. An unclean election leaves no other member.
     if old.has_leader() && new.isr.contains(&old.leader) {
         return false;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use metadata::image::Partition;
+use metadata::image::PartitionRegistration;
 use metadata::{Changes, ClusterImage};
 use parking_lot::Mutex;
 use types::{LeaderEpoch, NodeId, Str, TimestampMs};
@@ -22,7 +22,7 @@ const MERGE_WINDOW_MS: TimestampMs = 5_000;
 
 /// The recent events of the cluster.
 #[derive(Debug, Default)]
-pub struct History(Mutex<State>);
+pub struct RecentEvents(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -56,7 +56,7 @@ enum Cause {
     Lagged,
 }
 
-impl History {
+impl RecentEvents {
     /// Newest first.
     pub fn list(&self) -> Vec<Event> {
         self.0.lock().events.iter().cloned().collect()
@@ -142,8 +142,8 @@ fn broker_event(id: NodeId, before: &ClusterImage, after: &ClusterImage) -> Opti
 struct Step<'a> {
     before: &'a ClusterImage,
     after: &'a ClusterImage,
-    old: &'a Partition,
-    new: &'a Partition,
+    old: &'a PartitionRegistration,
+    new: &'a PartitionRegistration,
     /// The epoch of its last unclean election.
     last_unclean: LeaderEpoch,
 }
@@ -245,13 +245,13 @@ impl Cause {
 mod tests {
     use super::*;
 
-    fn summaries(history: &History) -> Vec<(String, i32)> {
+    fn summaries(history: &RecentEvents) -> Vec<(String, i32)> {
         history.list().into_iter().map(|it| (it.summary.into(), it.partition_count)).collect()
     }
 
     #[test]
     fn only_a_change_of_the_quorum_leader_is_an_event() {
-        let history = History::default();
+        let history = RecentEvents::default();
         [(1, 4), (1, 4), (2, 5)].into_iter().for_each(|(leader, epoch)| history.quorum_leader(leader, epoch, 0));
         assert_eq!(summaries(&history), [("Node 2 became the active controller in epoch 5".to_owned(), 0)]);
         (6..1_000).for_each(|epoch| history.quorum_leader(2, epoch, 0));
@@ -260,7 +260,7 @@ mod tests {
 
     #[test]
     fn equal_changes_in_quick_succession_are_one_event() {
-        let history = History::default();
+        let history = RecentEvents::default();
         let joined = Event { partition_count: 2, ..Change::Expansion { replica: 3 }.event() };
         for now_ms in [0, MERGE_WINDOW_MS, MERGE_WINDOW_MS + 1] {
             history.0.lock().push(joined.clone(), now_ms);

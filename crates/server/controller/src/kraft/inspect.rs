@@ -9,7 +9,7 @@ use internal_records::{FeatureLevelRecord, MetadataRecord};
 use metadata::ClusterImage;
 use metadata::controller::Bootstrap;
 use metadata::features::{METADATA_VERSION, supported_levels};
-use metadata::image::ResourceType;
+use metadata::image::ConfigResourceType;
 use quorum::{CheckpointName, Stage};
 use runtime::Disk;
 use storage::inspect::{BatchFile, Corruption, FileKind, Found, SmallFile, base_offset, read_small, trusted_end};
@@ -29,7 +29,7 @@ struct Inspected {
 
 impl Inspected {
     fn take(&mut self, record: MetadataRecord) -> Result<(), String> {
-        if matches!(&record, MetadataRecord::Config(config) if config.resource_type == ResourceType::BROKER.0) {
+        if matches!(&record, MetadataRecord::Config(config) if config.resource_type == ConfigResourceType::BROKER.0) {
             return self.configs.apply(&record).map_err(|error| error.to_string());
         }
         if let MetadataRecord::FeatureLevel(feature) = record {

@@ -12,7 +12,7 @@ use metadata::Command;
 use metadata::controller::FenceBroker;
 use parking_lot::Mutex;
 use quorum::Input;
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::peers::LostBrokers;
 use types::{LeaderEpoch, NodeId};
 
@@ -26,7 +26,7 @@ const RECENTLY: Duration = Duration::from_secs(5);
 pub struct Liveness {
     node: NodeId,
     kraft: Kraft,
-    cluster: Cluster,
+    cluster: MetadataCache,
     /// The number of open connections of each broker that has any.
     open: Mutex<BTreeMap<NodeId, usize>>,
 }
@@ -39,7 +39,7 @@ pub struct Presence {
 }
 
 impl Liveness {
-    pub fn new(node: NodeId, kraft: Kraft, cluster: Cluster) -> Liveness {
+    pub fn new(node: NodeId, kraft: Kraft, cluster: MetadataCache) -> Liveness {
         Liveness { node, kraft, cluster, open: Mutex::default() }
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use batch::{BatchBuilder, Batches, Records};
 use bytes::Bytes;
 use internal_records::MetadataRecord;
-use metadata_files::checkpoint::{Checkpoint, Visitor, control_batch, decode_record};
+use metadata_files::checkpoint::{MetadataSnapshot, Visitor, control_batch, decode_record};
 use quorum::{
     CheckpointName, ControlRecord, EpochStart, QUORUM_STATE_FILE, QuorumState, RecoveredLog, SnapshotId, SnapshotInfo,
     Stage,
@@ -255,7 +255,7 @@ impl MetadataLog {
     pub(super) fn write_snapshot(
         &self,
         id: SnapshotId,
-        checkpoint: &Checkpoint,
+        checkpoint: &MetadataSnapshot,
         records: &mut dyn Iterator<Item = MetadataRecord>,
         metadata_version: i16,
         now_ms: TimestampMs,
@@ -451,8 +451,8 @@ pub(super) fn corruption_message(path: &Path, damage: &Corruption) -> String {
     damaged(format!("{} at byte {}: {}", path.display(), damage.position, damage.reason))
 }
 
-pub(super) fn stream_checkpoint(disk: &Disk, path: &Path, visit: Visitor<'_>) -> Result<Checkpoint, String> {
-    Checkpoint::stream(disk, path, visit).map_err(|error| error.to_string())
+pub(super) fn stream_checkpoint(disk: &Disk, path: &Path, visit: Visitor<'_>) -> Result<MetadataSnapshot, String> {
+    MetadataSnapshot::stream(disk, path, visit).map_err(|error| error.to_string())
 }
 
 /// Decodes the metadata records of a batch that have these offsets.
@@ -503,7 +503,7 @@ mod tests {
         metadata.append_records(&[records], 1, 0).unwrap();
         metadata.committed(5);
         let id = SnapshotId { end_offset: 3, epoch: 1 };
-        metadata.write_snapshot(id, &Checkpoint::default(), &mut std::iter::empty(), 30, 0).unwrap();
+        metadata.write_snapshot(id, &MetadataSnapshot::default(), &mut std::iter::empty(), 30, 0).unwrap();
         metadata.trim_to(id, 0).unwrap();
         assert_eq!(metadata.replay(&mut |_| Ok(())).map(|replayed| replayed.last_record), Ok(Some(4)));
         let mut offsets = Vec::new();

@@ -10,7 +10,7 @@ use quorum::{Quorum, RoleName, SnapshotInfo};
 use state_machine::Now;
 use types::{LeaderEpoch, NodeId, Offset, TimestampMs};
 
-use super::history::History;
+use super::history::RecentEvents;
 
 /// The driver's state and metrics, which other threads read.
 #[derive(Debug, Default)]
@@ -56,7 +56,7 @@ pub struct Status {
     /// Leaders that were elected from outside the ISR and have all committed records (KIP-966).
     pub eligible_elections: Counter,
     /// Recent elections and ISR changes.
-    pub history: History,
+    pub history: RecentEvents,
 }
 
 /// The driver's state after its last round.

@@ -22,7 +22,7 @@ use conditions::table::queues::TRANSACTION_MARKERS_FAILING;
 use controller_client::live_config::is_enabled;
 use groups::{Answer as GroupAnswer, Command as GroupCommand};
 use parking_lot::Mutex;
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::partition::{Partition, Partitions, Unacknowledged};
 use replica_manager::peers::BrokerClient;
 use runtime::Clock;
@@ -72,7 +72,7 @@ pub struct MarkerWriter {
     groups: Arc<GroupCoordinators>,
     clock: Clock,
     node: NodeId,
-    cluster: Cluster,
+    cluster: MetadataCache,
     brokers: BrokerClient,
     /// Markers that wait for the object store must not take the connections of the others.
     diskless_brokers: BrokerClient,
@@ -124,7 +124,7 @@ impl MarkerWriter {
         groups: Arc<GroupCoordinators>,
         clock: Clock,
         node: NodeId,
-        cluster: Cluster,
+        cluster: MetadataCache,
         brokers: impl Fn() -> BrokerClient,
     ) -> MarkerWriter {
         let (orders, waiting) = mpsc::unbounded_channel();

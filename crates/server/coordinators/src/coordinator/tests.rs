@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use batch::ProduceRules;
 use config::Settings;
 use groups::{DeletedTopic, GroupOptions};
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::partition::{Durability, Partition, PartitionContext, Partitions, SyncTurns, Term, TopicRules};
 use replica_manager::peers::{BrokerClient, Peers, Tcp};
 use replication::LeaderView;
@@ -108,7 +108,7 @@ pub(super) fn marker_writer(
 ) -> Arc<MarkerWriter> {
     static SETTINGS: LazyLock<Arc<Settings>> =
         LazyLock::new(|| Arc::new(Settings::from_properties(&Settings::zero_configuration_properties()).unwrap().0));
-    let cluster = Cluster::new(Vec::new());
+    let cluster = MetadataCache::new(Vec::new());
     let brokers = || {
         BrokerClient::new(
             Peers::new(1, Arc::new(Tcp::new(SETTINGS.clone())), runtime::Random::seeded(1)),

@@ -33,13 +33,13 @@ use std::sync::atomic::AtomicU64;
 use config::Settings;
 use controller_client::topic_client::TopicClient;
 use parking_lot::Mutex;
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::memory::WorkScheduler;
 use replica_manager::partition::{Partition, Partitions};
 use runtime::Clock;
 use shares::coordinator::ShareKey;
 use state_machine::{Now, Share, Total};
-use tasks::Group;
+use tasks::TaskGroup;
 use tokio::sync::Semaphore;
 use types::{ErrorCode, Str};
 
@@ -55,13 +55,13 @@ const MAX_DEAD_LETTER_WRITES: usize = 16;
 pub struct ShareParts {
     pub settings: Arc<Settings>,
     pub clock: Clock,
-    pub cluster: Cluster,
+    pub cluster: MetadataCache,
     pub partitions: Arc<Partitions>,
     pub persister: Arc<Persister>,
     /// Writes dead letters.
     pub client: TopicClient,
     pub work: Arc<WorkScheduler>,
-    pub background: Group,
+    pub background: TaskGroup,
 }
 
 /// The share sessions and share partitions of a broker. The lock order is a session's state, `led`, a partition's

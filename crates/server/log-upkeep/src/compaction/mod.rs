@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use replica_manager::partition::Partition;
 use replica_manager::peers::BrokerClient;
 use storage::{Cleaned, StorageError};
-use tasks::Group;
+use tasks::TaskGroup;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use types::NodeId;
@@ -69,7 +69,7 @@ pub fn awaited(image: &ClusterImage, partition: &Partition) -> Vec<NodeId> {
 }
 
 /// Compacts logs until the group stops.
-pub async fn run(compaction: Arc<Compaction>, group: Group) {
+pub async fn run(compaction: Arc<Compaction>, group: TaskGroup) {
     // One message for each run that has ended.
     let (ended, mut ends) = mpsc::unbounded_channel();
     let mut running = 0;
@@ -115,7 +115,7 @@ async fn run_one(
     compaction: Arc<Compaction>,
     choice: Choice,
     options: Options,
-    group: Group,
+    group: TaskGroup,
     ended: mpsc::UnboundedSender<()>,
 ) {
     let (log, cleaning, stop) = (choice.log.clone(), compaction.clone(), group.token().clone());

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use conditions::table::nodes::CONTROLLER_FAILING;
 use metadata::controller::{AssignReplicasToDirs, DirectoryAssignment, MAX_ASSIGNMENTS, TopicAssignment};
-use metadata::image::Partition as Registration;
+use metadata::image::PartitionRegistration;
 use metadata::{Answer, Command};
 use replica_manager::directories::Directories;
 use replica_manager::partition::Partition;
@@ -45,7 +45,7 @@ pub fn assignment_due(
     directories: &Directories,
     node: NodeId,
     replica: &Partition,
-    registration: &Registration,
+    registration: &PartitionRegistration,
 ) -> Option<Uuid> {
     let known = registration.directory_of(node)?;
     // An ordinary election would not notice that this log lacks its first records.

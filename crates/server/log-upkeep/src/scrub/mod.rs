@@ -15,7 +15,7 @@ use std::sync::atomic::AtomicU64;
 use replica_manager::partition::{Partition, gaps};
 use replica_manager::peers::BrokerClient;
 use storage::{GapLimits, Gaps, Log, LogDirectory, ScanFile, StorageError, Verified};
-use tasks::Group;
+use tasks::TaskGroup;
 use types::{Offset, TopicPartition};
 
 use crate::log_manager::LogManager;
@@ -29,7 +29,7 @@ pub const READ_BYTES: usize = 1024 * 1024;
 pub struct Scrubber {
     logs: LogManager,
     brokers: BrokerClient,
-    tasks: Group,
+    tasks: TaskGroup,
     pub counts: Counts,
 }
 
@@ -52,7 +52,7 @@ enum Unavailable {
 }
 
 impl Scrubber {
-    pub fn new(logs: LogManager, brokers: BrokerClient, tasks: Group) -> Scrubber {
+    pub fn new(logs: LogManager, brokers: BrokerClient, tasks: TaskGroup) -> Scrubber {
         Scrubber { logs, brokers, tasks, counts: Counts::default() }
     }
 

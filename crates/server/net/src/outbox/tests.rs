@@ -20,9 +20,9 @@ fn response(disk: &Disk, lengths: &[u32]) -> (Outbox, Vec<u8>) {
     for (index, &length) in lengths.iter().enumerate() {
         let (header, records) = (format!("partition {index}"), content.slice(index..index + length as usize));
         expected.extend_from_slice(&[header.as_bytes(), &records].concat());
-        outbox.push(Segment::Bytes(header.into()));
+        outbox.push(ResponsePart::Bytes(header.into()));
         let bytes = (index % 7 == 6).then_some(records);
-        outbox.push(Segment::File(FileSlice { file: file.clone(), position: index as u64, length, bytes }));
+        outbox.push(ResponsePart::File(FileSlice { file: file.clone(), position: index as u64, length, bytes }));
     }
     (outbox, expected)
 }
@@ -97,7 +97,7 @@ async fn a_cold_slice_blocks_neither_the_worker_nor_the_bytes_before_it() {
 #[tokio::test]
 async fn a_truncated_file_ends_the_connection_without_stale_bytes() {
     let ((mut outbox, _), (mut stream, _client)) = (response(&Disk::memory(), &[100]), connection().await);
-    let Segment::File(slice) = &outbox.segments[1] else { panic!("a header, then a slice") };
+    let ResponsePart::File(slice) = &outbox.segments[1] else { panic!("a header, then a slice") };
     slice.file.set_len(50).unwrap();
     assert!(poll_fn(|context| outbox.poll_send(&mut stream, context)).await.is_err());
     assert_eq!(outbox.bytes(), 100);

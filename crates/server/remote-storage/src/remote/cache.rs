@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use storage::{RemoteIndex, StartState};
-use tiering::{Chunks, INDEXES_SUFFIX, LOG_SUFFIX, PartitionId, Segment};
+use tiering::{Chunks, INDEXES_SUFFIX, LOG_SUFFIX, PartitionId, RemoteSegment};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use types::{Offset, Uuid};
@@ -37,7 +37,7 @@ pub(super) struct Layout {
 /// Something to download.
 #[derive(Clone, Debug)]
 pub(super) enum Wanted {
-    Layout(PartitionId, Arc<Segment>),
+    Layout(PartitionId, Arc<RemoteSegment>),
     Chunk(Arc<Layout>, u32),
 }
 

@@ -9,7 +9,7 @@ use batch::{BatchBuilder, BatchError, Batches, Records};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tasks::Watched;
-use tiering::{Catalog, Event, PartitionCatalog, PartitionId, PartitionKey, Segment, State};
+use tiering::{Catalog, Event, PartitionCatalog, PartitionId, PartitionKey, RemoteSegment, State};
 use types::{ErrorCode, LeaderEpoch, NO_EPOCH, Offset, Uuid};
 
 use super::{CATALOG_TOPIC, Remote, RemoteError};
@@ -67,11 +67,11 @@ impl SharedCatalog {
     }
 
     /// A partition's finished segments; `None` while they are loading.
-    pub fn segments(&self, key: PartitionKey) -> Option<Vec<Arc<Segment>>> {
+    pub fn segments(&self, key: PartitionKey) -> Option<Vec<Arc<RemoteSegment>>> {
         self.with(key, |it| it.finished().collect()).ok().map(Option::unwrap_or_default)
     }
 
-    pub fn state(&self, key: PartitionKey, segment: &Segment) -> Result<Option<State>, RemoteError> {
+    pub fn state(&self, key: PartitionKey, segment: &RemoteSegment) -> Result<Option<State>, RemoteError> {
         Ok(self.with(key, |it| it.state(segment.id))?.flatten())
     }
 
@@ -224,7 +224,7 @@ impl Remote {
         &self,
         partition: &PartitionId,
         leader_epoch: LeaderEpoch,
-        events: &[(Arc<Segment>, Event)],
+        events: &[(Arc<RemoteSegment>, Event)],
     ) -> Result<(), RemoteError> {
         if events.is_empty() {
             return Ok(());
@@ -249,7 +249,7 @@ impl Remote {
     }
 
     /// Adds segments that are complete in the store to the catalog.
-    pub async fn register(&self, partition: &PartitionId, segments: &[Arc<Segment>]) -> Result<(), RemoteError> {
+    pub async fn register(&self, partition: &PartitionId, segments: &[Arc<RemoteSegment>]) -> Result<(), RemoteError> {
         self.create_catalog().await?;
         self.catalog.loaded(partition.key()).await?;
         for segments in segments.chunks(MAX_SEGMENTS_IN_BATCH) {

@@ -38,7 +38,7 @@ use log_upkeep::log_manager::LogManager;
 use replica_manager::partition::{Partition, RemoteReads, Tiered};
 use replica_manager::quotas::Throttles;
 use storage::StorageError;
-use tasks::Group;
+use tasks::TaskGroup;
 use tiering::{Author, Chain};
 use types::{ErrorCode, LeaderEpoch, Offset, Str};
 
@@ -169,7 +169,7 @@ pub struct Remote {
     pub logs: LogManager,
     pub client: TopicClient,
     pub throttles: Arc<Throttles>,
-    pub tasks: Group,
+    pub tasks: TaskGroup,
     pub catalog: catalog::SharedCatalog,
     pub stats: stats::Stats,
     cluster_id: Str,
@@ -187,7 +187,7 @@ impl Remote {
         logs: LogManager,
         client: TopicClient,
         throttles: Arc<Throttles>,
-        tasks: Group,
+        tasks: TaskGroup,
         disk: &runtime::Disk,
     ) -> Arc<Remote> {
         let cache_bytes = logs.settings.get_long("vltava.store.cache.bytes") as usize;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use storage::StartState;
 use tiering::{Event, INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, MAX_INDEXES_BYTES, MAX_MANIFEST_BYTES};
-use tiering::{Manifest, PartitionId, Sections, Segment, State};
+use tiering::{Manifest, PartitionId, RemoteSegment, Sections, State};
 use types::LeaderEpoch;
 
 use super::{Remote, RemoteError};
@@ -34,7 +34,11 @@ pub(super) async fn download<T, F: Future<Output = Result<T, RemoteError>>>(
 
 impl Remote {
     /// Checks that this broker finds a segment in its store.
-    pub(crate) async fn check_stored(&self, partition: &PartitionId, segment: &Segment) -> Result<(), RemoteError> {
+    pub(crate) async fn check_stored(
+        &self,
+        partition: &PartitionId,
+        segment: &RemoteSegment,
+    ) -> Result<(), RemoteError> {
         let path = self.path(partition, segment)?;
         let checked = async {
             let _permit = self.checks.acquire_many((1 + segment.size / BYTES_PER_PERMIT).min(MAX_PERMITS)).await;
@@ -51,7 +55,7 @@ impl Remote {
     }
 
     /// The name of a segment's objects without the ending.
-    pub fn path(&self, partition: &PartitionId, segment: &Segment) -> Result<String, RemoteError> {
+    pub fn path(&self, partition: &PartitionId, segment: &RemoteSegment) -> Result<String, RemoteError> {
         let Some(prefix) = segment.prefix() else { return Ok(segment.path(partition)) };
         let key = format!("{prefix}{}", segment.path(partition));
         let name = self.config.as_ref().and_then(|config| config.aiven_name(&key)).map(str::to_owned);
@@ -68,7 +72,7 @@ impl Remote {
     pub(super) async fn read_indexes(
         &self,
         path: &str,
-        segment: &Segment,
+        segment: &RemoteSegment,
     ) -> Result<(Manifest, Sections), RemoteError> {
         let name = format!("{path}{INDEXES_SUFFIX}");
         let (manifest, indexes) = tokio::join!(self.read_manifest(path), self.store.get(&name, MAX_INDEXES_BYTES));
@@ -84,7 +88,7 @@ impl Remote {
     pub(crate) async fn start_state(
         &self,
         partition: &PartitionId,
-        segment: &Arc<Segment>,
+        segment: &Arc<RemoteSegment>,
     ) -> Result<StartState, RemoteError> {
         let path = self.path(partition, segment)?;
         let (_, [_, _, producers, epochs, _]) = Box::pin(download(|| self.read_indexes(&path, segment))).await?;
@@ -104,7 +108,7 @@ impl Remote {
     }
 
     /// The segments with those paths.
-    pub(crate) async fn list_segments(&self, partition: &PartitionId) -> Result<Vec<Arc<Segment>>, RemoteError> {
+    pub(crate) async fn list_segments(&self, partition: &PartitionId) -> Result<Vec<Arc<RemoteSegment>>, RemoteError> {
         let mut paths = self.list_paths(partition).await?;
         let mut segments = self.catalog.segments(partition.key()).unwrap_or_default();
         segments.retain(|segment| paths.remove(segment.path(partition).as_str()));
@@ -121,7 +125,11 @@ impl Remote {
     }
 
     /// Deletes a segment's objects. Without its manifest, a restore ignores the others.
-    pub(crate) async fn delete_objects(&self, partition: &PartitionId, segment: &Segment) -> Result<(), RemoteError> {
+    pub(crate) async fn delete_objects(
+        &self,
+        partition: &PartitionId,
+        segment: &RemoteSegment,
+    ) -> Result<(), RemoteError> {
         let path = self.path(partition, segment)?;
         for suffix in [MANIFEST_SUFFIX, INDEXES_SUFFIX, LOG_SUFFIX] {
             self.store.delete(&format!("{path}{suffix}")).await?;
@@ -134,9 +142,10 @@ impl Remote {
         &self,
         partition: &PartitionId,
         leader_epoch: LeaderEpoch,
-        mut segments: Vec<(Arc<Segment>, Event)>,
+        mut segments: Vec<(Arc<RemoteSegment>, Event)>,
     ) -> Result<(), RemoteError> {
-        let is_deleting = |it: &Segment| matches!(self.catalog.state(partition.key(), it), Ok(Some(State::Deleting)));
+        let is_deleting =
+            |it: &RemoteSegment| matches!(self.catalog.state(partition.key(), it), Ok(Some(State::Deleting)));
         segments.truncate(MAX_PARALLEL);
         let new: Vec<_> = segments.iter().filter(|it| !is_deleting(&it.0)).cloned().collect();
         self.owner().await?;

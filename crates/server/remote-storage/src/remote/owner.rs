@@ -18,7 +18,7 @@ use controller_client::live_config::is_enabled;
 use metadata::image::StoreClaim;
 use metadata::{Answer, Command};
 use parking_lot::Mutex;
-use tiering::{Lineage, Owner, PartitionCatalog, PartitionId, Segment};
+use tiering::{Lineage, Owner, PartitionCatalog, PartitionId, RemoteSegment};
 use tokio::time::Instant;
 use types::ErrorCode;
 
@@ -293,7 +293,7 @@ impl Remote {
     }
 
     /// A remote segment that may be the only copy of records which were not deleted.
-    async fn needed_segment(&self) -> Result<Option<(PartitionId, std::sync::Arc<Segment>)>, RemoteError> {
+    async fn needed_segment(&self) -> Result<Option<(PartitionId, std::sync::Arc<RemoteSegment>)>, RemoteError> {
         if self.logs.cluster.image().topic(CATALOG_TOPIC).is_none() {
             return Ok(None);
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use replica_manager::peers::PeerError;
 use storage::{CleanerOptions, CleanerPosition, LogOptions, StreamCleaner, Tiering};
-use tiering::{Chain, Piece, Segment, epochs_within};
+use tiering::{Chain, Piece, RemoteSegment, epochs_within};
 use types::{Offset, TimestampMs, Uuid};
 
 use super::leader::{Leader, READ_BYTES, Upload};
@@ -179,7 +179,7 @@ impl Leader<'_> {
         if !has_changed && group.len() == 1 && offsets.end <= run.mapped.start {
             return Ok(false);
         }
-        let segment = Segment {
+        let segment = RemoteSegment {
             id: self.new_id(),
             start: offsets.start,
             end: offsets.end,

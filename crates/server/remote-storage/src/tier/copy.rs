@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use replica_manager::partition::{Diskless, Tiered};
 use storage::{LocalSegment, Tiering};
-use tiering::{Chain, Segment, State};
+use tiering::{Chain, RemoteSegment, State};
 use types::{Offset, Uuid};
 
 use super::leader::Leader;
@@ -126,7 +126,8 @@ impl Leader<'_> {
         }
 
         let generation = if replaces { self.next_generation(Uuid::ZERO)? } else { 0 };
-        draft.segment = Arc::new(Segment { id: self.new_id(), generation, ..Segment::clone(&draft.segment) });
+        draft.segment =
+            Arc::new(RemoteSegment { id: self.new_id(), generation, ..RemoteSegment::clone(&draft.segment) });
         Ok(draft)
     }
 

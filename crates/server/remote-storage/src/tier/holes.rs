@@ -17,7 +17,7 @@ use std::time::Duration;
 use batch::Batches;
 use replica_manager::partition::{Partition, Tier, Tiered};
 use storage::{StorageError, Tiering};
-use tiering::{Author, Chain, Piece, Segment};
+use tiering::{Author, Chain, Piece, RemoteSegment};
 use types::{Offset, Uuid, canary};
 
 use super::Manager;
@@ -260,7 +260,7 @@ async fn replace(
     let shadowed = chain.within(start..local.offsets.end).iter().map(|piece| piece.segment.generation);
     let generation = shadowed.max().unwrap_or(0) + 1;
     let id = replacement_id(remote, &piece.segment, &draft.segment);
-    draft.segment = Arc::new(Segment { id, generation, ..Segment::clone(&draft.segment) });
+    draft.segment = Arc::new(RemoteSegment { id, generation, ..RemoteSegment::clone(&draft.segment) });
 
     let uploaded = upload(manager, partition, &draft, may_upload).await;
     remote.stats.copies.count(&uploaded);
@@ -270,7 +270,7 @@ async fn replace(
 }
 
 /// The catalog does not list a failed attempt, so the next one writes the same objects, also after a restart.
-fn replacement_id(remote: &Remote, replaced: &Segment, replacement: &Segment) -> Uuid {
+fn replacement_id(remote: &Remote, replaced: &RemoteSegment, replacement: &RemoteSegment) -> Uuid {
     let parts = [remote.logs.node as u64, replacement.start as u64, replacement.end as u64, replacement.size.into()];
     // The prime of the 128-bit FNV hash.
     let mix = |hash: u128, part: u64| (hash ^ u128::from(part)).wrapping_mul((1 << 88) + 0x13b);

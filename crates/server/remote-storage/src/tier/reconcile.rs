@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use bucket_client::ErrorKind;
 use replica_manager::partition::Tiered;
-use tiering::{Chain, Event, Owner, Segment, State};
+use tiering::{Chain, Event, Owner, RemoteSegment, State};
 use types::Offset;
 
 use super::leader::Leader;
@@ -109,7 +109,7 @@ impl Leader<'_> {
 
     /// Writes down the offsets that only these segments have. The first report stays, because a repeated check no
     /// longer finds the segments that the catalog has dropped.
-    async fn report_loss(&self, owner: &Owner, lost: &[(Arc<Segment>, Event)]) -> Result<(), RemoteError> {
+    async fn report_loss(&self, owner: &Owner, lost: &[(Arc<RemoteSegment>, Event)]) -> Result<(), RemoteError> {
         let ids: BTreeSet<_> = lost.iter().map(|it| it.0.id).collect();
         let chain = self.chain()?;
         let local_start = self.partition.local_start();
@@ -130,7 +130,7 @@ impl Leader<'_> {
     }
 
     /// Do other segments or the disk have the records of a replacement that the catalog lists as unfinished?
-    pub(super) fn can_abort(&self, chain: &Chain, segment: &Segment) -> bool {
+    pub(super) fn can_abort(&self, chain: &Chain, segment: &RemoteSegment) -> bool {
         let covered = chain.covered_from(segment.start.max(chain.log().start));
         self.is_reconciled() && covered >= segment.end.min(self.partition.local_start())
     }

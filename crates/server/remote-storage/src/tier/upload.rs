@@ -6,7 +6,7 @@ use std::sync::Arc;
 use replica_manager::partition::Partition;
 use storage::{AbortedList, Gaps, IndexBuilder, LocalSegment, StartState, StorageError, Verified};
 use tiering::{Author, Chain, ChunkChecksums, INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, Manifest};
-use tiering::{PartitionId, Segment, epochs_within};
+use tiering::{PartitionId, RemoteSegment, epochs_within};
 use tokio::sync::SemaphorePermit;
 use types::Offset;
 
@@ -16,7 +16,7 @@ use crate::remote::{Remote, RemoteError};
 
 /// Everything in a segment's objects but the batches.
 pub(super) struct Draft {
-    pub(super) segment: Arc<Segment>,
+    pub(super) segment: Arc<RemoteSegment>,
     pub(super) author: Author,
     pub(super) end: StartState,
     pub(super) aborted: AbortedList,
@@ -46,14 +46,14 @@ impl Draft {
         };
         let (end, aborted, size) = remote.blocking(read).await?;
 
-        let segment = Segment {
+        let segment = RemoteSegment {
             start,
             end: offsets.end,
             size: size as u32,
             max_timestamp: local.newest_ms,
             epochs: epochs_within(chain.history(), offsets),
             has_aborted: !aborted.is_empty(),
-            ..Segment::default()
+            ..RemoteSegment::default()
         };
         Ok(Draft { segment: Arc::new(segment), author, end, aborted })
     }

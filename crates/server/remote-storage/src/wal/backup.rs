@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use conditions::table::store::BACKUP_BEHIND;
 use metadata::ClusterImage;
-use metadata_files::checkpoint::Checkpoint;
+use metadata_files::checkpoint::MetadataSnapshot;
 use replica_manager::partition::{Diskless, Partition};
 use tiering::wal::{Mark, Marks, encode_marks};
 use tokio::sync::{Mutex, Notify};
@@ -129,7 +129,7 @@ impl Wal {
             let (now_ms, snapshot) = (self.logs.clock.now_ms(), image.clone());
             let encode = move || {
                 let checkpoint =
-                    Checkpoint { quorum: Vec::new(), records: snapshot.to_records(), last_contained_ms: now_ms };
+                    MetadataSnapshot { quorum: Vec::new(), records: snapshot.to_records(), last_contained_ms: now_ms };
                 checkpoint.encode(0, snapshot.metadata_version().level(), now_ms).map_err(Failure::Local)
             };
             self.put_backup(&objects::version(&directory, offset), self.blocking(encode).await?).await?;

@@ -54,7 +54,7 @@ use parking_lot::Mutex;
 use replica_manager::fetchers::Downloads;
 use replica_manager::partition::{AppendError, Diskless, Partition, Tiered, Uploads};
 use runtime::{Account, Disk};
-use tasks::Group;
+use tasks::TaskGroup;
 use tiering::wal::Key;
 use tokio::time::Instant;
 use types::{Backoff, NodeId, Str};
@@ -108,7 +108,7 @@ pub struct Wal {
     groups: Arc<dyn CommittedOffsets>,
     upload_memory: Account,
     pub downloads: Arc<Downloads>,
-    background: Group,
+    background: TaskGroup,
     /// The incarnation, and when the last successful check of the owner began.
     owner: Mutex<Option<(u64, Instant)>>,
     rebuilds: rebuild::Rebuilds,
@@ -148,7 +148,7 @@ impl Wal {
         groups: Arc<dyn CommittedOffsets>,
         disk: &Disk,
         memory: &Account,
-        background: Group,
+        background: TaskGroup,
     ) -> Wal {
         let memory_limit = remote.logs.settings.get_long("vltava.store.buffer.bytes") as usize / 4;
         Wal {

@@ -8,7 +8,7 @@ use batch::{BatchError, Batches};
 use bucket_client::{ErrorKind, Store, StoreError};
 use bytes::Bytes;
 use storage::{GapFiller, RemoteIndex};
-use tiering::{Author, ChunkChecksums, Manifest, PartitionId, Sections, Segment, epochs_within};
+use tiering::{Author, ChunkChecksums, Manifest, PartitionId, RemoteSegment, Sections, epochs_within};
 use tiering::{INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, MAX_INDEXES_BYTES, MAX_MANIFEST_BYTES};
 use types::{Offset, Uuid};
 
@@ -129,11 +129,11 @@ pub(super) type Filler = [(String, Bytes); 3];
 pub(super) async fn filler(
     store: &Store,
     partition: &PartitionId,
-    segments: &[Arc<Segment>],
+    segments: &[Arc<RemoteSegment>],
     gap: Range<Offset>,
     all_unmarked: &mut Vec<(i64, Range<Offset>)>,
 ) -> Result<Option<Filler>, StoreError> {
-    let rank = |it: &&Arc<Segment>| (it.last_epoch(), it.generation);
+    let rank = |it: &&Arc<RemoteSegment>| (it.last_epoch(), it.generation);
     let Some(before) = segments.iter().filter(|it| it.end == gap.start).max_by_key(rank) else { return Ok(None) };
     let Some(after) = segments.iter().filter(|it| it.start == gap.end).max_by_key(rank) else { return Ok(None) };
     let earlier = objects::if_readable(read_indexes(store, &before.path(partition)).await)?;
@@ -144,7 +144,7 @@ pub(super) async fn filler(
     let Some(GapFiller { batches, indexes, history, unmarked, .. }) = content else { return Ok(None) };
     all_unmarked.extend(unmarked);
     let [one, other] = [before, after].map(|it| u128::from_be_bytes(it.id.to_bytes()));
-    let segment = Segment {
+    let segment = RemoteSegment {
         // Nodes that restore at the same time write the same objects.
         id: Uuid::from_random((one ^ other.rotate_left(1)).to_be_bytes()),
         start: gap.start,
@@ -153,7 +153,7 @@ pub(super) async fn filler(
         max_timestamp: before.max_timestamp,
         epochs: epochs_within(&history, gap),
         has_aborted: !indexes[4].is_empty(),
-        ..Segment::default()
+        ..RemoteSegment::default()
     };
     let mut checksums = ChunkChecksums::default();
     checksums.update(&batches);

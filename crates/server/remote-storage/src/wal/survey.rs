@@ -9,7 +9,7 @@ use bucket_client::{ErrorKind, Store, StoreError};
 use replica_manager::fetchers::Downloads;
 use tiering::rebuild::{self, Plan, Span};
 use tiering::wal::{Key, Mark, Section, StoredLog};
-use tiering::{Cut, INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, Manifest, PartitionId, Segment};
+use tiering::{Cut, INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, Manifest, PartitionId, RemoteSegment};
 use types::{NO_EPOCH, Offset, SharedSort};
 
 use super::objects::{self, MAX_REQUESTS_IN_FLIGHT};
@@ -23,7 +23,7 @@ const MAX_MANIFESTS_IN_FLIGHT: usize = 4;
 /// The objects of one partition.
 pub(super) struct Inventory {
     pub(super) id: PartitionId,
-    pub(super) segments: Vec<Arc<Segment>>,
+    pub(super) segments: Vec<Arc<RemoteSegment>>,
     pub(super) sections: Vec<Section>,
     pub(super) mark: Mark,
     stored: Option<StoredLog>,
@@ -38,7 +38,7 @@ impl Inventory {
     }
 }
 
-pub(super) fn span(segment: &Segment) -> Span {
+pub(super) fn span(segment: &RemoteSegment) -> Span {
     Span { offsets: segment.start..segment.end, last_epoch: segment.epochs.last().map_or(NO_EPOCH, |it| it.0) }
 }
 
@@ -201,7 +201,7 @@ async fn check_indexes(store: &Store, inventory: &mut Inventory) -> Result<Vec<S
     let (mut corrupt, mut intact) = (Vec::new(), Vec::new());
     loop {
         let (plan, segments) = (inventory.plan(), &inventory.segments);
-        let borders = |it: &Segment| {
+        let borders = |it: &RemoteSegment| {
             plan.gaps.iter().any(|gap| gap.start > plan.offsets.start && (it.end == gap.start || it.start == gap.end))
         };
         let needed: Vec<_> =

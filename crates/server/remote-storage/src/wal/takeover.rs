@@ -6,7 +6,7 @@ use std::time::Duration;
 use bucket_client::{ErrorKind, Store, StoreError};
 use metadata::ClusterImage;
 use metadata::image::Endpoint;
-use metadata_files::checkpoint::Checkpoint;
+use metadata_files::checkpoint::MetadataSnapshot;
 use tiering::wal::ObjectId;
 use tiering::{Lineage, Owner};
 use tokio::time::Instant;
@@ -128,7 +128,7 @@ async fn last_upload_ms(
     let directory = objects::metadata(incarnation);
     let mut time_ms = receipts.all.iter().filter(|it| it.0 == incarnation).filter_map(|it| it.2.time_ms).max();
     if let Some(name) = objects::newest(store, &directory).await?.filter(|it| *it != objects::version(&directory, 0)) {
-        let snapshot = if_readable(objects::read(store, &name, MAX_BACKUP_BYTES, Checkpoint::decode).await)?;
+        let snapshot = if_readable(objects::read(store, &name, MAX_BACKUP_BYTES, MetadataSnapshot::decode).await)?;
         time_ms = time_ms.max(snapshot.map(|it| it.last_contained_ms));
     }
     Ok(time_ms)
@@ -242,7 +242,7 @@ pub async fn silent_owner(store: &Store) -> Result<Option<SilentOwner>, StoreErr
 /// The newest metadata backup of exactly this incarnation, if it can be read.
 pub(super) async fn read_image(store: &Store, incarnation: u64) -> Result<Option<ClusterImage>, StoreError> {
     let Some(name) = objects::newest(store, &objects::metadata(incarnation)).await? else { return Ok(None) };
-    let snapshot = if_readable(objects::read(store, &name, MAX_BACKUP_BYTES, Checkpoint::decode).await)?;
+    let snapshot = if_readable(objects::read(store, &name, MAX_BACKUP_BYTES, MetadataSnapshot::decode).await)?;
     let mut image = ClusterImage::new();
     let is_valid = snapshot.is_some_and(|snapshot| snapshot.records.iter().all(|it| image.apply(it).is_ok()));
     Ok(is_valid.then_some(image))

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use batch::{BatchView, Batches};
 use bucket_client::{Store, StoreError};
 use storage::{AbortedList, IndexBuilder, RemoteIndex, StartState};
-use tiering::{Author, Chain, ChunkChecksums, Manifest, PartitionId, Piece, Segment, epochs_within, history_of};
+use tiering::{Author, Chain, ChunkChecksums, Manifest, PartitionId, Piece, RemoteSegment, epochs_within, history_of};
 use tiering::{INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX};
 use types::{Offset, Uuid};
 
@@ -27,7 +27,7 @@ pub(super) struct Unmarked {
 impl Unmarked {
     pub(super) fn new(
         partition: PartitionId,
-        segments: &[Arc<Segment>],
+        segments: &[Arc<RemoteSegment>],
         log: Range<Offset>,
         transactions: Vec<(i64, Range<Offset>)>,
     ) -> Unmarked {
@@ -56,7 +56,7 @@ impl Unmarked {
         let mut aborted = AbortedList::new(0..Offset::MAX);
         let old_index = RemoteIndex::decode(old.start, &sections).map_err(|error| corrupt(&source, error))?;
         old_index.collect_aborted(*start..old.end, &mut aborted);
-        let mut segment = Segment {
+        let mut segment = RemoteSegment {
             // Nodes that restore at the same time write the same objects.
             id: Uuid::from_random(
                 u128::from_be_bytes(old.id.to_bytes()).wrapping_add(*start as u128 + 1).to_be_bytes(),
@@ -64,7 +64,7 @@ impl Unmarked {
             start: *start,
             epochs: epochs_within(&old.epochs, *start..old.end),
             generation: old.generation + 1,
-            ..Segment::clone(old)
+            ..RemoteSegment::clone(old)
         };
         let (path, mut reader) = (segment.path(&self.partition), LogReader::new(store, &source, &manifest));
         let mut log = store.upload(&format!("{path}{LOG_SUFFIX}"));

@@ -5,7 +5,7 @@ use std::path::Path;
 use storage::StorageError;
 use types::{TopicPartition, Uuid};
 
-use super::{Directories, Place};
+use super::{Directories, LogPlacement};
 use crate::partition::Partition;
 
 impl Directories {
@@ -89,7 +89,7 @@ impl Directories {
     }
 
     /// Renames a corrupt log, because a new topic has its name or the replica is fetched again.
-    pub(super) fn make_way_for(&self, name: &TopicPartition, place: Place) -> Result<(), StorageError> {
+    pub(super) fn make_way_for(&self, name: &TopicPartition, place: LogPlacement) -> Result<(), StorageError> {
         let index = self.damaged.lock().get(name).copied();
         if let Some(directory) = index.and_then(|index| self.at(index)) {
             if !place.is_new {

@@ -8,12 +8,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use metadata::controller::Missing;
-use metadata::image::Partition as Registration;
+use metadata::image::PartitionRegistration;
 use storage::{GapLimits, Log, StorageError};
 use types::{LeaderEpoch, NO_EPOCH, NodeId, Offset, TopicPartition, Uuid};
 
 use super::other_topics::is_replica_of;
-use super::{Directories, Place};
+use super::{Directories, LogPlacement};
 use crate::partition::Partition;
 
 /// The end of a log that lacks a closed segment.
@@ -78,7 +78,7 @@ impl Directories {
     }
 
     /// A loaded log that lacks a closed segment counts as corrupt if other replicas may have the records.
-    pub(super) fn check_segments(&self, name: &TopicPartition, place: Place) -> Result<(), StorageError> {
+    pub(super) fn check_segments(&self, name: &TopicPartition, place: LogPlacement) -> Result<(), StorageError> {
         let Some(segment) = self.incomplete.get(name) else { return Ok(()) };
         let Some((log, index)) = self.loaded.lock().get(name).cloned() else { return Ok(()) };
         let directory = &self.all.all()[index];
@@ -112,7 +112,7 @@ impl Directories {
         &self,
         name: &TopicPartition,
         topic_id: Uuid,
-        place: Place,
+        place: LogPlacement,
     ) -> Result<(), StorageError> {
         let usable = self.usable.lock().get(name).cloned();
         let Some(UsableLog { log, directory: index, holes }) = usable else { return Ok(()) };
@@ -151,7 +151,12 @@ impl Directories {
     }
 
     /// The same for a replica that was opened without its first segments, until its partition has a leader.
-    pub fn remains_of_open(&self, replica: &Partition, registration: &Registration, node: NodeId) -> Option<Remains> {
+    pub fn remains_of_open(
+        &self,
+        replica: &Partition,
+        registration: &PartitionRegistration,
+        node: NodeId,
+    ) -> Option<Remains> {
         let is_waiting = !registration.has_leader()
             && registration.directory_of(node) == Some(Uuid::DIRECTORY_LOST)
             && self.at(replica.directory())?.has_missing_start(replica.log());

@@ -20,11 +20,11 @@ use conditions::Conditions;
 use config::Settings;
 use parking_lot::Mutex;
 use runtime::{Account, Clock};
-use tasks::{BoxFuture, Group};
+use tasks::{BoxFuture, TaskGroup};
 use tokio::sync::Notify;
 use types::{LeaderEpoch, NodeId, Uuid};
 
-use crate::cluster::Cluster;
+use crate::cluster::MetadataCache;
 use crate::directories::Directories;
 use crate::metrics::Replication;
 use crate::partition::{Diskless, Durability, Partition};
@@ -114,7 +114,7 @@ pub struct FetcherParts {
     pub clock: Clock,
     pub conditions: Conditions,
     pub durability: Durability,
-    pub cluster: Cluster,
+    pub cluster: MetadataCache,
     pub peers: Peers,
     pub detector: Arc<dyn Reachability>,
     pub lost: LostBrokers,
@@ -164,7 +164,7 @@ impl Mailbox {
 #[derive(Debug)]
 pub struct Fetchers {
     parts: Arc<FetcherParts>,
-    tasks: Group,
+    tasks: TaskGroup,
     /// The number of worker threads.
     workers: usize,
     table: Mutex<Table>,
@@ -214,7 +214,7 @@ impl Table {
 
 impl Fetchers {
     /// The fetchers will run in this group of tasks.
-    pub fn new(parts: FetcherParts, settings: &Settings, tasks: Group) -> Fetchers {
+    pub fn new(parts: FetcherParts, settings: &Settings, tasks: TaskGroup) -> Fetchers {
         let workers = runtime::worker_count();
         let (count, max_bytes) = fetchers_per_leader(settings, workers);
         parts.options.max_bytes.store(max_bytes, Ordering::Relaxed);

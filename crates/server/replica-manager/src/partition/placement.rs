@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
-use metadata::image::Partition as Registration;
+use metadata::image::PartitionRegistration;
 use parking_lot::Mutex;
 use types::{LeaderEpoch, NodeId};
 
@@ -40,7 +40,7 @@ struct BalancerMove {
 
 impl Partition {
     /// Applies the partition's registration on this broker; `None` if the replica is being removed.
-    pub fn set_placement(&self, node: NodeId, registration: Option<&Registration>) {
+    pub fn set_placement(&self, node: NodeId, registration: Option<&PartitionRegistration>) {
         let Placement { is_in_isr, has_adding_replicas, has_eligible_replicas, .. } = &self.placement;
         has_eligible_replicas
             .store(registration.is_some_and(|it| !it.eligible_leader_replicas.is_empty()), Ordering::Relaxed);
@@ -53,7 +53,7 @@ impl Partition {
         self.set_balancer_move(node, registration.filter(|it| it.balancer_reason.is_some()));
     }
 
-    fn set_balancer_move(&self, node: NodeId, registration: Option<&Registration>) {
+    fn set_balancer_move(&self, node: NodeId, registration: Option<&PartitionRegistration>) {
         let mut moving = self.placement.balancer_move.lock();
         let before = moving
             .take()

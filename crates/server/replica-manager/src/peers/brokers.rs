@@ -8,7 +8,7 @@ use types::NodeId;
 use wire::Request;
 
 use super::{Address, PeerError, Peers, Pool, Role};
-use crate::cluster::Cluster;
+use crate::cluster::MetadataCache;
 
 /// Requests in flight to one broker. A request can wait for replication there, so each has its own connection.
 const MAX_IN_FLIGHT: usize = 64;
@@ -17,7 +17,7 @@ const MAX_IN_FLIGHT: usize = 64;
 #[derive(Debug)]
 pub struct BrokerClient {
     pool: Pool,
-    cluster: Cluster,
+    cluster: MetadataCache,
     listener: String,
     timeout: Duration,
     /// The node's, for the jitter of retries.
@@ -25,7 +25,7 @@ pub struct BrokerClient {
 }
 
 impl BrokerClient {
-    pub fn new(peers: Peers, cluster: Cluster, settings: &Settings) -> BrokerClient {
+    pub fn new(peers: Peers, cluster: MetadataCache, settings: &Settings) -> BrokerClient {
         BrokerClient {
             random: peers.random.clone(),
             pool: Pool::new(peers, Role::Broker, MAX_IN_FLIGHT),

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use types::NodeId;
 
-use crate::cluster::Cluster;
+use crate::cluster::MetadataCache;
 
 /// The longest delay of one response.
 const MAX_DELAY: Duration = Duration::from_millis(200);
@@ -23,7 +23,7 @@ const DELAY_PERIOD: Duration = Duration::from_secs(1);
 /// Brokers that this node has lost its connection to. Clones are the same set.
 #[derive(Clone, Debug)]
 pub struct LostBrokers {
-    cluster: Cluster,
+    cluster: MetadataCache,
     losses: Arc<Mutex<BTreeMap<NodeId, Loss>>>,
     found: Arc<Notify>,
 }
@@ -37,7 +37,7 @@ struct Loss {
 }
 
 impl LostBrokers {
-    pub fn new(cluster: Cluster) -> LostBrokers {
+    pub fn new(cluster: MetadataCache) -> LostBrokers {
         LostBrokers { cluster, losses: Arc::default(), found: Arc::default() }
     }
 

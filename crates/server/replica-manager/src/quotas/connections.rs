@@ -93,7 +93,7 @@ struct Count {
 
 /// The slot of an open connection. Dropping it frees the slot.
 #[derive(Debug)]
-pub struct Place {
+pub struct ConnectionSlot {
     shared: Arc<Shared>,
     listener: Arc<str>,
     counts_for_node: bool,
@@ -129,7 +129,7 @@ impl Connections {
         for_controllers: bool,
         address: IpAddr,
         now: Duration,
-    ) -> AcceptDecision<Place> {
+    ) -> AcceptDecision<ConnectionSlot> {
         let (shared, rules, address) = (&self.0, self.0.rules.load(), address.to_canonical());
         let bounds = rules.listeners.get(&**listener).copied().unwrap_or(rules.node);
         let per_address = rules.of_address.get(&address).copied().unwrap_or(rules.per_address);
@@ -156,7 +156,7 @@ impl Connections {
         on_listener.created += 1;
         node.open += usize::from(counts_for_node);
         *addresses.entry(address).or_default() += 1;
-        let place = Place { shared: shared.clone(), listener: listener.clone(), counts_for_node, address };
+        let place = ConnectionSlot { shared: shared.clone(), listener: listener.clone(), counts_for_node, address };
         let too_fast = shared.pause_of(address, now);
         on_listener.waits_for_address = too_fast;
         if !too_fast.is_zero() {
@@ -246,7 +246,7 @@ impl Rules {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut open = self.shared.open.lock();
         open.node.open -= usize::from(self.counts_for_node);
@@ -281,7 +281,11 @@ mod tests {
         limited(QuotaKey::ProducerByteRate, 1.0)
     }
 
-    fn enter(connections: &Connections, listener: &str, address: IpAddr) -> Result<(Place, Duration), &'static str> {
+    fn enter(
+        connections: &Connections,
+        listener: &str,
+        address: IpAddr,
+    ) -> Result<(ConnectionSlot, Duration), &'static str> {
         match connections.enter(&listener.into(), listener == "CONTROLLER", address, seconds(100)) {
             AcceptDecision::Accept(place, pause) => Ok((place, pause)),
             AcceptDecision::Throttle(..) => Err("later"),

@@ -26,7 +26,7 @@ use observe::Page;
 use parking_lot::RwLock;
 use types::Str;
 
-pub use connections::{Connections, Place};
+pub use connections::{ConnectionSlot, Connections};
 pub use limits::Client;
 pub(crate) use replication::Credit;
 pub use replication::{Throttle, Throttles};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::image::QuotaKey;
-use net::{Answer, Segment, Segments};
+use net::{Answer, ResponsePart, Segments};
 use observe::RateLimitedLog;
 use replica_manager::metrics::Answered;
 use runtime::FileSlice;
@@ -215,7 +215,7 @@ impl Finish {
         writer.fill_length()?;
 
         if writer.is_contiguous() {
-            return Ok(Segments::from_buf([Segment::Bytes(writer.into_bytes()?)]));
+            return Ok(Segments::from_buf([ResponsePart::Bytes(writer.into_bytes()?)]));
         }
         Ok(writer.into_encoded().pieces.into_iter().filter_map(|piece| segment(piece, slices)).collect())
     }
@@ -236,10 +236,10 @@ impl Finish {
     }
 }
 
-fn segment(piece: Piece, slices: &[FileSlice]) -> Option<Segment> {
+fn segment(piece: Piece, slices: &[FileSlice]) -> Option<ResponsePart> {
     match piece {
-        Piece::Bytes(bytes) => Some(Segment::Bytes(bytes)),
-        Piece::Deferred(index) => slices.get(index as usize).cloned().map(Segment::File),
+        Piece::Bytes(bytes) => Some(ResponsePart::Bytes(bytes)),
+        Piece::Deferred(index) => slices.get(index as usize).cloned().map(ResponsePart::File),
     }
 }
 

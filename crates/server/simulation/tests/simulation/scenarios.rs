@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use batch::BatchBuilder;
 use bytes::Bytes;
-use metadata::image::Partition as Registration;
+use metadata::image::PartitionRegistration;
 use replica_manager::partition::{Partition, Precedence, ProduceFrom};
 use runtime::{Fault, Random};
 use types::{ErrorCode, NodeId};
@@ -83,7 +83,7 @@ pub(super) fn cluster(shape: &Shape, replicas: &[NodeId], configs: &'static [(&s
 
 impl World {
     /// The partition as the controller has published it.
-    pub(super) fn registration(&self) -> Arc<Registration> {
+    pub(super) fn registration(&self) -> Arc<PartitionRegistration> {
         self.machine(1).node().unwrap().cluster.image().partition(TOPIC, 0).unwrap().clone()
     }
 

@@ -3,7 +3,7 @@
 //! offsets.
 
 use batch::{Header, TimestampType};
-use thread_handover::{Outcome, Ticket};
+use thread_handover::{Outcome, WriteTicket};
 use types::{LeaderEpoch, NO_TIMESTAMP, Offset};
 
 use super::group::Source;
@@ -17,19 +17,19 @@ use crate::error::StorageError;
 pub struct Queued {
     info: AppendInfo,
     /// `None` for a duplicate of a batch that is already written.
-    ticket: Option<Ticket<StorageError>>,
+    ticket: Option<WriteTicket<StorageError>>,
 }
 
 impl Queued {
     /// Returns the result of the append. Call it after [`Log::write_queued`] has returned.
     #[inline]
     pub fn written(self) -> Result<AppendInfo, StorageError> {
-        if self.ticket.as_ref().is_none_or(Ticket::is_written) { Ok(self.info) } else { self.unwritten() }
+        if self.ticket.as_ref().is_none_or(WriteTicket::is_written) { Ok(self.info) } else { self.unwritten() }
     }
 
     #[cold]
     fn unwritten(&self) -> Result<AppendInfo, StorageError> {
-        let reason = match self.ticket.as_ref().map(Ticket::outcome) {
+        let reason = match self.ticket.as_ref().map(WriteTicket::outcome) {
             None | Some(Outcome::Written) => return Ok(self.info),
             Some(Outcome::Failed(error)) => return Err(error),
             Some(Outcome::Abandoned) => "the log was closed before the batch was written".into(),

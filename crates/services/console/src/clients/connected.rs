@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use activity::clients::{self, Client};
-use activity_reports::{ClientQuery, Query, Report};
+use activity_reports::{ActivityQuery, ActivityReport, ClientQuery};
 use askama::Template;
 use serde::Serialize;
 use types::SharedSort;
@@ -120,7 +120,7 @@ fn sort(rows: &mut [Row], column: &str) {
 
 /// The same clients as in `vltava clients`, in the order of their ids.
 async fn read(context: &Context) -> Result<Vec<Row>, Error> {
-    let query = Query { client_list: Some(ClientQuery { limit: usize::MAX }), ..Query::default() };
+    let query = ActivityQuery { client_list: Some(ClientQuery { limit: usize::MAX }), ..ActivityQuery::default() };
     let request = history::request(DescribeActivityRequest::default(), &query);
     let survey = Survey::require(context, &request, "clients").await?;
     let clients::Clients { mut all, now_ms, .. } = clients_of(context, &survey);
@@ -134,7 +134,7 @@ fn clients_of(context: &Context, survey: &Survey) -> clients::Clients {
     let mut reports = activity::Reports::default();
     for (broker, response) in survey.responses() {
         let json = response.traffic_report().unwrap_or_default();
-        let report: Report = serde_json::from_str(json).unwrap_or_default();
+        let report: ActivityReport = serde_json::from_str(json).unwrap_or_default();
         if report.client_list.is_none() {
             context.missing(format!("The clients of broker {broker}: it runs an earlier version."));
         } else if report.is_truncated {

@@ -9,7 +9,7 @@ mod recent;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use activity_reports::{ClientRate, GroupLag, Query, Selection};
+use activity_reports::{ActivityQuery, ClientRate, GroupLag, Selection};
 use askama::Template;
 use serde::Serialize;
 use types::SharedSort;
@@ -177,8 +177,8 @@ async fn show(context: Context) -> Outcome {
     context.page("Flow", &Page { topics, is_full, drawing, listing })
 }
 
-fn query(selection: Selection) -> Query {
-    Query { lags: Some(selection.clone()), clients: Some(selection), ..Query::default() }
+fn query(selection: Selection) -> ActivityQuery {
+    ActivityQuery { lags: Some(selection.clone()), clients: Some(selection), ..ActivityQuery::default() }
 }
 
 /// Takes turns among the busiest topics, those with the largest lag and those in `named`, and fills up with others.

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use activity_reports::{GroupLag, Query};
+use activity_reports::{ActivityQuery, GroupLag};
 use serde::Serialize;
 use types::SharedSort;
 
@@ -41,7 +41,9 @@ impl Behind {
 
 /// Those with the longest lag in time come first.
 pub(crate) async fn find(context: &Context) -> Vec<Behind> {
-    let reports = Reports::read(context, &Query { lags: Some(history::first(MAX_ROWS)), ..Query::default() }).await;
+    let reports =
+        Reports::read(context, &ActivityQuery { lags: Some(history::first(MAX_ROWS)), ..ActivityQuery::default() })
+            .await;
     let (mut candidates, mut seen) = (reports.lags(), BTreeSet::new());
     // A redrive keeps its progress as the offsets of a group, which no consumer follows.
     let is_redrive = |id: &str| id.starts_with(&redrive::progress_group(""));

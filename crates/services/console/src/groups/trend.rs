@@ -1,6 +1,6 @@
 //! Whether the lag of a group grows, from the last ten minutes of its coordinator's history.
 
-use activity_reports::{Axis, GraphQuery, Query, Subject};
+use activity_reports::{ActivityQuery, Axis, GraphQuery, Subject};
 use serde::Serialize;
 
 use super::lag::Lag;
@@ -31,7 +31,7 @@ impl Trend {
         let axis = Axis::until(context.now_ms(), STEP_MS, POINTS);
         let topic = Some(context.name("topic").to_owned()).filter(|it| !it.is_empty());
         let graphs = ids.into_iter().map(|id| GraphQuery { subject: Subject::Group(id), topic: topic.clone(), axis });
-        let query = Query { graphs: graphs.collect(), ..Query::default() };
+        let query = ActivityQuery { graphs: graphs.collect(), ..ActivityQuery::default() };
         let reports = Reports::read(context, &query).await;
         let trend = |index| {
             let values: Vec<_> = reports.line(&query, index).into_iter().map(|it| Some(f64::from(it?[0]))).collect();

@@ -1,6 +1,6 @@
 //! The graphs of brokers: their samples on one time axis.
 
-use activity_reports::Query;
+use activity_reports::ActivityQuery;
 use serde::Serialize;
 use vltava_client::DescribeActivityRequest;
 use vltava_client::describe_activity_response::Sample;
@@ -33,7 +33,7 @@ type Line = Vec<Option<f64>>;
 impl Graphs {
     /// Makes a request include the samples for the chosen time range.
     pub(crate) fn request(context: &Context, request: DescribeActivityRequest) -> DescribeActivityRequest {
-        let query = Query { samples_of_day: history::span_ms(context) > HOUR_MS, ..Query::default() };
+        let query = ActivityQuery { samples_of_day: history::span_ms(context) > HOUR_MS, ..ActivityQuery::default() };
         history::request(DescribeActivityRequest { include_history: true, ..request }, &query)
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use activity::topics::{IN_USE_MS, TopicUsage, Use};
-use activity_reports::Query;
+use activity_reports::ActivityQuery;
 use activity_reports::usage::UsageQuery;
 use config::units::format_duration;
 use serde::Serialize;
@@ -53,7 +53,8 @@ impl Uses {
 
     /// The page's notice names each broker that does not report.
     async fn read(context: &Context, query: UsageQuery) -> Uses {
-        let query = Query { usage: Some(UsageQuery { with_dependents: true, ..query }), ..Query::default() };
+        let query =
+            ActivityQuery { usage: Some(UsageQuery { with_dependents: true, ..query }), ..ActivityQuery::default() };
         let reports = activity::ask_all(&context.admin(), &query, |report| report.usage.is_some()).await;
         let Some(mut reports) = context.partial("The writers and readers", reports) else { return Uses::default() };
         for note in reports.notes("its writers and readers are unknown") {

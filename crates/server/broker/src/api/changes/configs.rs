@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use activity_reports::changes::{Change, kind};
 use metadata::ConfigResource;
 use metadata::controller::ConfigOperation;
-use metadata::image::ResourceType;
+use metadata::image::ConfigResourceType;
 use request_path::request::{Context, PendingChanges};
 use types::Str;
 use wire::{AlterConfigsRequest, IncrementalAlterConfigsRequest};
@@ -40,13 +40,17 @@ fn key_of(resource_type: i8, name: &str) -> String {
 
 fn change_of<'p>(pending: &'p mut PendingChanges, resource_type: i8, name: &str) -> Option<&'p mut Change> {
     let key = key_of(resource_type, name);
-    match ResourceType(resource_type) {
-        ResourceType::TOPIC => pending.change(&key, "alter", kind::TOPIC, name),
-        ResourceType::GROUP => pending.change(&key, "alter", kind::GROUP, name),
-        ResourceType::BROKER if name.is_empty() => pending.change(&key, "alter", kind::CLUSTER, "broker defaults"),
-        ResourceType::BROKER => pending.change(&key, "alter", kind::BROKER, name),
-        ResourceType::BROKER_LOGGER => pending.change(&key, "set-log-levels", kind::BROKER, name),
-        ResourceType::CLIENT_METRICS => pending.change(&key, "alter", kind::CLUSTER, &format!("client metrics {name}")),
+    match ConfigResourceType(resource_type) {
+        ConfigResourceType::TOPIC => pending.change(&key, "alter", kind::TOPIC, name),
+        ConfigResourceType::GROUP => pending.change(&key, "alter", kind::GROUP, name),
+        ConfigResourceType::BROKER if name.is_empty() => {
+            pending.change(&key, "alter", kind::CLUSTER, "broker defaults")
+        }
+        ConfigResourceType::BROKER => pending.change(&key, "alter", kind::BROKER, name),
+        ConfigResourceType::BROKER_LOGGER => pending.change(&key, "set-log-levels", kind::BROKER, name),
+        ConfigResourceType::CLIENT_METRICS => {
+            pending.change(&key, "alter", kind::CLUSTER, &format!("client metrics {name}"))
+        }
         _ => None,
     }
 }
@@ -61,14 +65,14 @@ impl Administrative for IncrementalAlterConfigsRequest {
         for asked in self.resources.iter().filter(|_| !self.validate_only) {
             let Some(change) = change_of(pending, asked.resource_type, &asked.resource_name) else { continue };
             let resource =
-                ConfigResource { kind: ResourceType(asked.resource_type), name: asked.resource_name.clone() };
+                ConfigResource { kind: ConfigResourceType(asked.resource_type), name: asked.resource_name.clone() };
 
             for config in &asked.configs {
                 let Some(operation) = ConfigOperation::from_code(config.config_operation) else { continue };
                 let before = image.config(&resource, &config.name).map(Str::as_str);
                 let after = operation.applied(before.unwrap_or_default(), config.value.as_deref().unwrap_or_default());
 
-                if resource.kind == ResourceType::BROKER_LOGGER {
+                if resource.kind == ConfigResourceType::BROKER_LOGGER {
                     let levels = levels.get_or_insert_with(|| context.node.loggers.levels());
                     change.set(&config.name, levels.get(config.name.as_str()).map(|it| it.name().to_owned()), after);
                 } else {
@@ -98,7 +102,7 @@ impl Administrative for AlterConfigsRequest {
         for asked in self.resources.iter().filter(|_| !self.validate_only) {
             let Some(change) = change_of(pending, asked.resource_type, &asked.resource_name) else { continue };
             let resource =
-                ConfigResource { kind: ResourceType(asked.resource_type), name: asked.resource_name.clone() };
+                ConfigResource { kind: ConfigResourceType(asked.resource_type), name: asked.resource_name.clone() };
 
             let mut wanted: BTreeMap<&str, Option<&str>> = BTreeMap::new();
             for key in image.configs_of(&resource).into_iter().flat_map(|configs| configs.keys()) {

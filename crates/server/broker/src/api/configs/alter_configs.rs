@@ -2,7 +2,7 @@
 //! IncrementalAlterConfigs supersedes it. Authorization: AlterConfigs on the topic, the group or the cluster.
 
 use metadata::controller::{AlterConfigs, ResourceConfigs};
-use metadata::image::ResourceType;
+use metadata::image::ConfigResourceType;
 use metadata::{Answer, Command, ConfigResource};
 use request_path::request::Context;
 use security::Operation;
@@ -22,7 +22,7 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
     let mut tried = None;
     for resource in request.resources {
         let copy = forwards.then(|| resource.clone());
-        let (kind, name) = (ResourceType(resource.resource_type), resource.resource_name);
+        let (kind, name) = (ConfigResourceType(resource.resource_type), resource.resource_name);
         let configs = resource.configs.into_iter().map(|config| (config.name, config.value)).collect();
         let whole = ResourceConfigs { resource: ConfigResource { kind, name: name.clone() }, configs };
         let mut allowed = authorize(&context, Operation::AlterConfigs, kind, &name)
@@ -74,15 +74,15 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
         }
         let rejection = match results.next().map(|result| result.result) {
             Some(Ok(())) => None,
-            Some(Err(refusal)) => Some(as_broker_error(&context, ResourceType(response.resource_type), refusal)),
+            Some(Err(refusal)) => Some(as_broker_error(&context, ConfigResourceType(response.resource_type), refusal)),
             None => Some((failure, "the controller did not respond".into())),
         };
-        to_response(ResourceType(response.resource_type), &response.resource_name, rejection)
+        to_response(ConfigResourceType(response.resource_type), &response.resource_name, rejection)
     });
     AlterConfigsResponse { responses: responses.collect(), ..AlterConfigsResponse::default() }
 }
 
-fn to_response(kind: ResourceType, name: &types::Str, rejection: Option<Refused>) -> Response {
+fn to_response(kind: ConfigResourceType, name: &types::Str, rejection: Option<Refused>) -> Response {
     let (code, message) = rejection.map_or((ErrorCode::None, None), |(code, message)| (code, Some(message)));
     Response {
         error_code: code.code(),

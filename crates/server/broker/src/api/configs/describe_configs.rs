@@ -10,7 +10,7 @@ use broker_state::telemetry::Subscription;
 use config::{Resolved, Scope, Settings};
 use controller_client::live_config::{LiveConfig, set_for};
 use metadata::ConfigResource;
-use metadata::image::ResourceType;
+use metadata::image::ConfigResourceType;
 use metadata::state::lineage::Lineage;
 use replica_manager::memory::ELEMENT_BYTES;
 use request_path::request::Context;
@@ -71,9 +71,9 @@ fn describe(
     unset_groups: &mut usize,
     lineage: &Lineage,
 ) -> Result<Vec<Config>, Refused> {
-    let kind = ResourceType(asked.resource_type);
+    let kind = ConfigResourceType(asked.resource_type);
     authorize(context, Operation::DescribeConfigs, kind, &asked.resource_name)?;
-    if kind == ResourceType::BROKER_LOGGER {
+    if kind == ConfigResourceType::BROKER_LOGGER {
         return loggers::describe(context, asked);
     }
     let node = &context.node;
@@ -93,7 +93,7 @@ fn describe(
             .filter(|name| wanted(name))
     };
     let resolved: Vec<Resolved> = match kind {
-        ResourceType::TOPIC => {
+        ConfigResourceType::TOPIC => {
             if types::validate_topic_name(&asked.resource_name).is_err() {
                 return Err((ErrorCode::InvalidTopicException, "invalid topic name".into()));
             }
@@ -109,11 +109,11 @@ fn describe(
                 .chain(lineage.into_iter().filter(|(name, _)| wanted(name)).map(read_only))
                 .collect()
         }
-        ResourceType::BROKER if asked.resource_name.is_empty() => {
+        ConfigResourceType::BROKER if asked.resource_name.is_empty() => {
             let set = live.for_all().keys().filter(|name| wanted(name));
             set.filter_map(|name| config::resolve_broker(name, &layers)).map(as_set_for_all).collect()
         }
-        ResourceType::BROKER => {
+        ConfigResourceType::BROKER => {
             // Reject `+1` and `01`. Otherwise many different names would each get the same long response.
             if asked.resource_name.as_str() != node.id.to_string() {
                 let message = format!("this is broker {}; send the request to broker {}", node.id, asked.resource_name);
@@ -124,7 +124,7 @@ fn describe(
             let resolved = resolved.chain(of_listeners.filter_map(|name| config::resolve_broker(name, &layers)));
             resolved.map(|resolved| as_in_force(resolved, &node.settings)).collect()
         }
-        ResourceType::GROUP => {
+        ConfigResourceType::GROUP => {
             let set = set_for(&image, &resource);
             *unset_groups += usize::from(set.is_empty());
             if *unset_groups > MAX_UNCONFIGURED_GROUPS {
@@ -132,10 +132,10 @@ fn describe(
             }
             names(Scope::Group).filter_map(|name| config::resolve_group(name, &set, &layers)).collect()
         }
-        ResourceType::CLIENT_METRICS if asked.resource_name.is_empty() => {
+        ConfigResourceType::CLIENT_METRICS if asked.resource_name.is_empty() => {
             return Err((ErrorCode::InvalidRequest, "a client metrics subscription needs a name".into()));
         }
-        ResourceType::CLIENT_METRICS => {
+        ConfigResourceType::CLIENT_METRICS => {
             Subscription::describe(&set_for(&image, &resource)).into_iter().filter(|it| wanted(&it.name)).collect()
         }
         _ => return Err((ErrorCode::InvalidRequest, "this config resource type is not supported".into())),

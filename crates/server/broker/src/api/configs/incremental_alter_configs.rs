@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 
 use metadata::controller::{ConfigChange, ConfigOperation, IncrementalAlterConfigs, ResourceChanges};
-use metadata::image::ResourceType;
+use metadata::image::ConfigResourceType;
 use metadata::{Answer, Command, ConfigResource};
 use request_path::request::Context;
 use security::Operation;
@@ -38,7 +38,7 @@ pub(crate) async fn handle(
         let twice = count[&(kind, name.clone())] > 1;
         let result = if twice {
             Err((ErrorCode::InvalidRequest, "the resource appears more than once in the request".into()))
-        } else if kind == ResourceType::BROKER_LOGGER.0 {
+        } else if kind == ConfigResourceType::BROKER_LOGGER.0 {
             loggers::alter(&context, &resource, request.validate_only).map(|()| None)
         } else {
             changes(&context, resource).await.map(Some)
@@ -80,7 +80,7 @@ pub(crate) async fn handle(
         }
         let rejection = match results.next().map(|result| result.result) {
             Some(Ok(())) => None,
-            Some(Err(refusal)) => Some(as_broker_error(&context, ResourceType(response.resource_type), refusal)),
+            Some(Err(refusal)) => Some(as_broker_error(&context, ConfigResourceType(response.resource_type), refusal)),
             None => Some((failure, "the controller did not respond".into())),
         };
         to_response(response.resource_type, &response.resource_name, rejection)
@@ -89,7 +89,7 @@ pub(crate) async fn handle(
 }
 
 async fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Refused> {
-    let kind = ResourceType(asked.resource_type);
+    let kind = ConfigResourceType(asked.resource_type);
     authorize(context, Operation::AlterConfigs, kind, &asked.resource_name)?;
     check_alterable(kind)?;
     check_node(context, kind, &asked.resource_name)?;

@@ -3,29 +3,29 @@
 //! Version notes: 0 lists subscriptions to clients' metrics only (its name was ListClientMetricsResources); 1 names the
 //! types, none meaning all. Authorization: DescribeConfigs on the cluster.
 
-use metadata::image::ResourceType;
+use metadata::image::ConfigResourceType;
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{ErrorCode, Str};
 use wire::list_config_resources_response::ConfigResource as Listed;
 use wire::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
-const TYPES: [ResourceType; 5] = [
-    ResourceType::TOPIC,
-    ResourceType::BROKER,
-    ResourceType::BROKER_LOGGER,
-    ResourceType::CLIENT_METRICS,
-    ResourceType::GROUP,
+const TYPES: [ConfigResourceType; 5] = [
+    ConfigResourceType::TOPIC,
+    ConfigResourceType::BROKER,
+    ConfigResourceType::BROKER_LOGGER,
+    ConfigResourceType::CLIENT_METRICS,
+    ConfigResourceType::GROUP,
 ];
 
 pub(crate) async fn handle(context: Context, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse {
     if !context.allows(Operation::DescribeConfigs, Resource::CLUSTER) {
         return rejected(ErrorCode::ClusterAuthorizationFailed);
     }
-    let types: Vec<ResourceType> = match (context.version(), request.resource_types.as_slice()) {
-        (0, _) => vec![ResourceType::CLIENT_METRICS],
+    let types: Vec<ConfigResourceType> = match (context.version(), request.resource_types.as_slice()) {
+        (0, _) => vec![ConfigResourceType::CLIENT_METRICS],
         (_, []) => TYPES.to_vec(),
-        (_, asked) if asked.iter().any(|&code| !TYPES.contains(&ResourceType(code))) => {
+        (_, asked) if asked.iter().any(|&code| !TYPES.contains(&ConfigResourceType(code))) => {
             return rejected(ErrorCode::UnsupportedVersion);
         }
         // List each type once, even if the request repeats it.
@@ -35,8 +35,8 @@ pub(crate) async fn handle(context: Context, request: ListConfigResourcesRequest
     let mut resources = Vec::new();
     for kind in types {
         let names: Vec<Str> = match kind {
-            ResourceType::TOPIC => image.topic_names().cloned().collect(),
-            ResourceType::BROKER | ResourceType::BROKER_LOGGER => {
+            ConfigResourceType::TOPIC => image.topic_names().cloned().collect(),
+            ConfigResourceType::BROKER | ConfigResourceType::BROKER_LOGGER => {
                 image.brokers().keys().map(|id| Str::from(id.to_string())).collect()
             }
             _ => image.configs().keys().filter(|it| it.kind == kind).map(|it| it.name.clone()).collect(),

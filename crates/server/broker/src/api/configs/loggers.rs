@@ -15,7 +15,7 @@ use wire::incremental_alter_configs_request::Resource as Altered;
 
 use super::refusal::{Refused, authorize};
 use metadata::controller::ConfigOperation;
-use metadata::image::ResourceType;
+use metadata::image::ConfigResourceType;
 use request_path::request::Context;
 
 /// The config source of a level in responses: a dynamic broker logger config.
@@ -40,7 +40,7 @@ pub(super) fn describe(context: &Context, asked: &Described) -> Result<Vec<Confi
 
 /// Changes log levels. If any change is invalid, none is applied.
 pub(super) fn alter(context: &Context, asked: &Altered, validate_only: bool) -> Result<(), Refused> {
-    authorize(context, Operation::AlterConfigs, ResourceType::BROKER_LOGGER, &asked.resource_name)?;
+    authorize(context, Operation::AlterConfigs, ConfigResourceType::BROKER_LOGGER, &asked.resource_name)?;
     check_is_this_node(context, &asked.resource_name)?;
     let mut changes: BTreeMap<&str, Option<Level>> = BTreeMap::new();
     for config in &asked.configs {

@@ -1,7 +1,7 @@
 //! Authorization and validation that the config APIs share.
 
 use coordinators::share_partitions::check_dead_letter_topic;
-use metadata::image::ResourceType;
+use metadata::image::ConfigResourceType;
 use metadata::{ConfigResource, Refusal};
 use remote_storage::topic_rules::{AtStake, ends_tiering};
 use replica_manager::peers::SOFTWARE_NAME;
@@ -16,27 +16,27 @@ pub(super) type Refused = (ErrorCode, Str);
 pub(super) fn authorize(
     context: &Context,
     operation: Operation,
-    kind: ResourceType,
+    kind: ConfigResourceType,
     name: &str,
 ) -> Result<(), Refused> {
     let (resource, code) = match kind {
-        ResourceType::TOPIC => (Resource::topic(name), ErrorCode::TopicAuthorizationFailed),
-        ResourceType::GROUP => (Resource::group(name), ErrorCode::GroupAuthorizationFailed),
-        ResourceType::BROKER | ResourceType::BROKER_LOGGER | ResourceType::CLIENT_METRICS => {
+        ConfigResourceType::TOPIC => (Resource::topic(name), ErrorCode::TopicAuthorizationFailed),
+        ConfigResourceType::GROUP => (Resource::group(name), ErrorCode::GroupAuthorizationFailed),
+        ConfigResourceType::BROKER | ConfigResourceType::BROKER_LOGGER | ConfigResourceType::CLIENT_METRICS => {
             (Resource::CLUSTER, ErrorCode::ClusterAuthorizationFailed)
         }
         _ => return Err((ErrorCode::InvalidRequest, "unknown config resource type".into())),
     };
-    let alters_topic = kind == ResourceType::TOPIC && operation == Operation::AlterConfigs;
+    let alters_topic = kind == ConfigResourceType::TOPIC && operation == Operation::AlterConfigs;
     let is_allowed = context.allows(operation, resource) && (!alters_topic || context.may_administer_topic(name));
     if is_allowed { Ok(()) } else { Err((code, Str::EMPTY)) }
 }
 
 /// A broker accepts changes of its own configs and of the cluster-wide defaults. A controller accepts those of any
 /// node.
-pub(super) fn check_node(context: &Context, kind: ResourceType, name: &str) -> Result<(), Refused> {
+pub(super) fn check_node(context: &Context, kind: ConfigResourceType, name: &str) -> Result<(), Refused> {
     let is_here = name.is_empty() || name.parse() == Ok(context.node.id) || context.session.is_for_controllers();
-    if kind != ResourceType::BROKER || is_here {
+    if kind != ConfigResourceType::BROKER || is_here {
         return Ok(());
     }
     let message = format!("this is broker {}; send the request to broker {name}", context.node.id);
@@ -51,7 +51,7 @@ pub(super) fn check_group_value(
     key: &str,
     value: Option<&Str>,
 ) -> Result<(), Refused> {
-    let is_checked = resource.kind == ResourceType::GROUP && key == "errors.deadletterqueue.topic.name";
+    let is_checked = resource.kind == ConfigResourceType::GROUP && key == "errors.deadletterqueue.topic.name";
     let Some(value) = value.filter(|it| is_checked && context.node.broker.is_some() && !it.trim().is_empty()) else {
         return Ok(());
     };
@@ -65,8 +65,9 @@ pub(super) fn check_group_value(
 }
 
 /// Converts the controller's error into the one that a broker returns: an invalid node config is an invalid request.
-pub(super) fn as_broker_error(context: &Context, kind: ResourceType, refusal: Refusal) -> Refused {
-    let is_of_node = kind == ResourceType::BROKER && (context.is_forwarded() || !context.session.is_for_controllers());
+pub(super) fn as_broker_error(context: &Context, kind: ConfigResourceType, refusal: Refusal) -> Refused {
+    let is_of_node =
+        kind == ConfigResourceType::BROKER && (context.is_forwarded() || !context.session.is_for_controllers());
     match refusal.code {
         ErrorCode::InvalidConfig if is_of_node => (ErrorCode::InvalidRequest, refusal.message),
         code => (code, refusal.message),
@@ -81,7 +82,7 @@ pub(super) async fn check_tiering(
     change: impl FnOnce(&mut std::collections::BTreeMap<String, String>),
 ) -> Result<(), Refused> {
     let node = &context.node;
-    if resource.kind != ResourceType::TOPIC || was_checked_by_sender(context) {
+    if resource.kind != ConfigResourceType::TOPIC || was_checked_by_sender(context) {
         return Ok(());
     }
     let at_stake = ends_tiering(&node.cluster.announced().1, (node.id, &node.settings), &resource.name, change);
@@ -108,10 +109,13 @@ fn was_checked_by_sender(context: &Context) -> bool {
 }
 
 /// Checks that this type of configuration can be changed through the controller.
-pub(super) fn check_alterable(kind: ResourceType) -> Result<(), Refused> {
+pub(super) fn check_alterable(kind: ConfigResourceType) -> Result<(), Refused> {
     match kind {
-        ResourceType::TOPIC | ResourceType::BROKER | ResourceType::GROUP | ResourceType::CLIENT_METRICS => Ok(()),
-        ResourceType::BROKER_LOGGER => Err((
+        ConfigResourceType::TOPIC
+        | ConfigResourceType::BROKER
+        | ConfigResourceType::GROUP
+        | ConfigResourceType::CLIENT_METRICS => Ok(()),
+        ConfigResourceType::BROKER_LOGGER => Err((
             ErrorCode::InvalidRequest,
             "AlterConfigs cannot change log levels: use IncrementalAlterConfigs".into(),
         )),

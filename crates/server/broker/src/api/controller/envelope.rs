@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use net::{Answer, Reply, Segment};
+use net::{Answer, Reply, ResponsePart};
 use request_path::request::{Context, Forwarded};
 use types::ErrorCode;
 use wire::frame::{self, LENGTH_SIZE};
@@ -75,7 +75,7 @@ fn inner_response(answer: Answer) -> Option<Bytes> {
         Answer::Send(segments) => {
             let mut frame = BytesMut::new();
             for segment in segments {
-                let Segment::Bytes(bytes) = segment else { return None };
+                let ResponsePart::Bytes(bytes) = segment else { return None };
                 frame.extend_from_slice(&bytes);
             }
             Some(frame.freeze().slice(LENGTH_SIZE..))

@@ -15,7 +15,7 @@ use broker_state::node::Node;
 use bytes::Bytes;
 use metadata::ClusterImage;
 use metadata::image::ScramKey;
-use net::{Answer, Reply, Segment};
+use net::{Answer, Reply, ResponsePart};
 use observe::RateLimitedLog;
 use request_path::request::Session;
 use request_path::request::{Context, NodeRef, Outcome};
@@ -79,7 +79,7 @@ pub(crate) fn bare_token(node: NodeRef, session: Arc<Session>, token: Bytes, now
                 let mut frame = Vec::with_capacity(4 + token.len());
                 frame.extend_from_slice(&(token.len() as u32).to_be_bytes());
                 frame.extend_from_slice(&token);
-                Answer::Send([Segment::Bytes(frame.into())].into())
+                Answer::Send([ResponsePart::Bytes(frame.into())].into())
             }
             Heard::Refused { .. } | Heard::Retry { .. } => {
                 tasks::sleep(session.security().failure_delay).await;

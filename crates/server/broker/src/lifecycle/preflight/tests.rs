@@ -8,7 +8,7 @@ use bytes::Bytes;
 use config::Settings;
 use internal_records::MetadataRecord;
 use metadata::image::feature_record;
-use metadata_files::checkpoint::Checkpoint;
+use metadata_files::checkpoint::MetadataSnapshot;
 use metadata_files::format::Format;
 use quorum::SnapshotId;
 use runtime::{Clock, Disk, Random};
@@ -79,7 +79,8 @@ fn append_level(disk: &Disk, name: &str, level: i16) {
 }
 
 fn write_future_snapshot(disk: &Disk, path: &str) {
-    let checkpoint = Checkpoint { records: vec![feature_record(&"metadata.version".into(), 99)], ..Default::default() };
+    let checkpoint =
+        MetadataSnapshot { records: vec![feature_record(&"metadata.version".into(), 99)], ..Default::default() };
     write(disk, path, &checkpoint.encode(0, 30, 0).unwrap());
 }
 
@@ -162,8 +163,8 @@ async fn formatted_levels_are_logged_once_and_never_raised() {
     for has_layout_of_kafka_4_4 in [false, true] {
         let disk = formatted();
         if has_layout_of_kafka_4_4 {
-            let mut snapshot = Checkpoint::read(&disk, Path::new(INITIAL_SNAPSHOT)).unwrap();
-            snapshot.records = Checkpoint::read(&disk, Path::new(BOOTSTRAP)).unwrap().records;
+            let mut snapshot = MetadataSnapshot::read(&disk, Path::new(INITIAL_SNAPSHOT)).unwrap();
+            snapshot.records = MetadataSnapshot::read(&disk, Path::new(BOOTSTRAP)).unwrap().records;
             write(&disk, INITIAL_SNAPSHOT, &snapshot.encode(SnapshotId::BOOTSTRAP.epoch, 30, 0).unwrap());
             disk.remove_file(Path::new(BOOTSTRAP)).unwrap();
         }

@@ -25,10 +25,10 @@ async fn directory_move_of_the_balancer_is_throttled_listed_and_cancelled_when_i
 
     let mut request = DescribeActivityRequest::default();
     request.set_traffic_query(
-        serde_json::to_vec(&activity_reports::Query { balancer: true, ..Default::default() }).unwrap(),
+        serde_json::to_vec(&activity_reports::ActivityQuery { balancer: true, ..Default::default() }).unwrap(),
     );
     let response = ask(&mut client, 0, &request).await;
-    let report: activity_reports::Report = serde_json::from_str(response.traffic_report().unwrap()).unwrap();
+    let report: activity_reports::ActivityReport = serde_json::from_str(response.traffic_report().unwrap()).unwrap();
     let status = report.balancer.unwrap();
     let listed = Vec::from_iter(status.directory_moves.iter().map(|it| (it.topic.as_str(), it.from.as_str())));
     assert_eq!((status.state(), listed), ("moving", vec![("t", ["/a", "/b"][source])]));

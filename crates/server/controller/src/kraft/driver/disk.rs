@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use metadata_files::checkpoint::Checkpoint;
+use metadata_files::checkpoint::MetadataSnapshot;
 use quorum::{ControlRecord, EpochEnd, Input, LogIdentity, QuorumState, SnapshotInfo};
 use types::{LeaderEpoch, Offset};
 
@@ -216,7 +216,7 @@ impl Driver {
         self.since_snapshot = 0;
         let (now, log, image) = (self.now(), self.log.clone(), self.committed.published().clone());
         self.disk.snapshots.start(now.monotonic, move || {
-            let checkpoint = Checkpoint { quorum, records: Vec::new(), last_contained_ms: now.wall_ms };
+            let checkpoint = MetadataSnapshot { quorum, records: Vec::new(), last_contained_ms: now.wall_ms };
             log.sync()?;
             log.write_snapshot(
                 point.id,

@@ -14,10 +14,10 @@ use conditions::{Condition, MAX_PER_NAME};
 use groups::{GroupCoordinator, ShareCommand, StateChange, StateFailures, StateOrder};
 use metadata::ClusterImage;
 use parking_lot::Mutex;
-use replica_manager::cluster::Cluster;
+use replica_manager::cluster::MetadataCache;
 use replica_manager::peers::BrokerClient;
 use shares::coordinator::{Answer, Command, Operation, OrderId, PartitionView, ShareKey, ShareState};
-use tasks::Group;
+use tasks::TaskGroup;
 use tokio::time::Instant;
 use types::{Backoff, ErrorCode, LeaderEpoch, NO_EPOCH, NodeId, Offset, SHARE_GROUP_STATE};
 
@@ -43,9 +43,9 @@ pub struct Persister {
     /// The coordinators on this broker.
     pub coordinators: Arc<ShareCoordinators>,
     node: NodeId,
-    cluster: Cluster,
+    cluster: MetadataCache,
     brokers: BrokerClient,
-    background: Group,
+    background: TaskGroup,
     /// The kinds of operation whose last attempt has failed in a share partition; at most `MAX_PER_NAME`.
     failing: Mutex<BTreeMap<(ShareKey, &'static str), Failing>>,
 }
@@ -55,9 +55,9 @@ impl Persister {
     pub fn new(
         coordinators: ShareCoordinators,
         node: NodeId,
-        cluster: Cluster,
+        cluster: MetadataCache,
         brokers: BrokerClient,
-        background: Group,
+        background: TaskGroup,
     ) -> Arc<Persister> {
         let persister = Arc::new(Persister {
             coordinators: Arc::new(coordinators),

@@ -20,9 +20,9 @@ use std::sync::atomic::Ordering;
 use conditions::table::store::REBUILD_STALLED;
 use config::Settings;
 use metadata::ClusterImage;
-use metadata::image::{LeaderRecoveryState, Partition as Registration};
+use metadata::image::{LeaderRecoveryState, PartitionRegistration};
 use parking_lot::Mutex;
-use replica_manager::directories::Place;
+use replica_manager::directories::LogPlacement;
 use replica_manager::partition::{Durability, Partition};
 use runtime::Disk;
 use tiering::wal::Key;
@@ -112,7 +112,7 @@ impl Rebuilds {
 
 /// Is this elected replica empty, while its records may be in the bucket? A broker without the store must not lead it,
 /// because it would give out their offsets again.
-pub fn needs_rebuild(partition: &Partition, registration: &Registration, image: &ClusterImage) -> bool {
+pub fn needs_rebuild(partition: &Partition, registration: &PartitionRegistration, image: &ClusterImage) -> bool {
     partition.log_end() == 0 && may_be_lost(partition, image) && !is_complete(partition, registration)
 }
 
@@ -121,14 +121,14 @@ fn may_be_lost(partition: &Partition, image: &ClusterImage) -> bool {
     (partition.log().is_tiered() || has_restored_offsets) && !partition.is_confirmed()
 }
 
-fn is_complete(partition: &Partition, registration: &Registration) -> bool {
+fn is_complete(partition: &Partition, registration: &PartitionRegistration) -> bool {
     partition.is_leader() || registration.leader_epoch == 0 || registration.isr.len() > 1
 }
 
 impl Wal {
     /// The only replica is outdated if its old disk is mounted again after a rebuild on another one. Once the
     /// controller has assigned it to this disk, only the file shows that.
-    pub fn note_opened(&self, partition: &Partition, place: Place) {
+    pub fn note_opened(&self, partition: &Partition, place: LogPlacement) {
         if partition.log().is_tiered()
             && !(place.has_other_replicas || place.is_new || place.assigned.is_reserved())
             && !self.logs.directories.ids_where(false).contains(&place.assigned)
@@ -147,7 +147,7 @@ impl Wal {
     pub fn lead_after_rebuild(
         &self,
         partition: &Arc<Partition>,
-        registration: &Registration,
+        registration: &PartitionRegistration,
         image: &ClusterImage,
         lead: Lead,
     ) {

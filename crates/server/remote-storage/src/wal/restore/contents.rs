@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bucket_client::{ErrorKind, Store, StoreError};
 use groups::GroupRecord;
 use metadata::ClusterImage;
-use metadata_files::checkpoint::Checkpoint;
+use metadata_files::checkpoint::MetadataSnapshot;
 use replica_manager::fetchers::Downloads;
 use tiering::PartitionId;
 use tiering::wal::Key;
@@ -61,13 +61,13 @@ async fn newest_snapshot(
     store: &Store,
     latest_incarnation: u64,
     corrupt: &mut Vec<String>,
-) -> Result<(u64, Offset, Checkpoint), RestoreError> {
+) -> Result<(u64, Offset, MetadataSnapshot), RestoreError> {
     let mut failure = RestoreError::NoBackup(store.url().to_owned());
     for incarnation in (0..=latest_incarnation).rev() {
         let directory = objects::metadata(incarnation);
         for object in objects::retried(|| store.list(&directory)).await?.into_iter().rev() {
             let offset = object.name.rsplit('/').next().and_then(|it| it.parse().ok()).unwrap_or(0);
-            match objects::read(store, &object.name, MAX_BACKUP_BYTES, Checkpoint::decode).await {
+            match objects::read(store, &object.name, MAX_BACKUP_BYTES, MetadataSnapshot::decode).await {
                 Err(error) if error.kind() == ErrorKind::Corrupt => {
                     corrupt.push(object.name);
                     failure = error.into();

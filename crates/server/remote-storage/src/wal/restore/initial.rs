@@ -6,7 +6,7 @@ use bucket_client::{ErrorKind, Store};
 use internal_records::{MetadataRecord, PartitionRecord, ProducerIdsRecord};
 use metadata::controller::{BALANCER_DRAIN, RESTORED_EPOCH_STEP};
 use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
-use metadata_files::checkpoint::Checkpoint;
+use metadata_files::checkpoint::MetadataSnapshot;
 use metadata_files::format::Format;
 use tiering::wal::Receipt;
 use types::{NO_NODE, NodeId, TimestampMs, Uuid};
@@ -37,7 +37,7 @@ impl Restore {
         let mut records = self.initial_records(backup);
         store.put(&objects::epochs(incarnation), diverged::encode_first_epochs(&records)).await?;
         records.push(claim_of(store, &self.format.cluster_id, incarnation).to_record());
-        let checkpoint = Checkpoint { quorum: Vec::new(), records, last_contained_ms: backup.report.metadata_ms };
+        let checkpoint = MetadataSnapshot { quorum: Vec::new(), records, last_contained_ms: backup.report.metadata_ms };
         let content =
             checkpoint.encode(0, backup.image.metadata_version().level(), now_ms).map_err(RestoreError::Invalid)?;
         match store.create(&objects::version(&objects::metadata(incarnation), 0), content).await {

@@ -16,7 +16,7 @@ pub use report::{RestoreError, Restored, RestoredPartition};
 use bucket_client::Store;
 use config::Settings;
 use metadata::image::StoreClaim;
-use metadata_files::checkpoint::Checkpoint;
+use metadata_files::checkpoint::MetadataSnapshot;
 use metadata_files::format::{Format, FormatError, directories};
 use runtime::{Clock, Disk};
 use storage::DirectoryError;
@@ -122,7 +122,7 @@ impl Restore {
             }
             self.write_initial(store, &backup, incarnation, now_ms).await?;
         }
-        let records = objects::read(store, &initial, MAX_BACKUP_BYTES, Checkpoint::decode).await?.records;
+        let records = objects::read(store, &initial, MAX_BACKUP_BYTES, MetadataSnapshot::decode).await?.records;
         let format = self.format_with(&backup, records.clone());
         Ok(Some((report_with(backup, &records), Some(format))))
     }

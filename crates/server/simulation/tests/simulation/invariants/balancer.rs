@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use metadata::controller::{BALANCER_DRAIN, BALANCER_ENABLE, drained_ids};
-use metadata::image::Partition;
+use metadata::image::PartitionRegistration;
 use metadata::{ClusterImage, ConfigResource};
 use types::NodeId;
 
@@ -34,7 +34,7 @@ fn without(replicas: &[NodeId], others: &[NodeId]) -> BTreeSet<NodeId> {
     replicas.iter().copied().filter(|id| !others.contains(id)).collect()
 }
 
-fn broken_by_end(old: &Partition, new: &Partition) -> Option<&'static str> {
+fn broken_by_end(old: &PartitionRegistration, new: &PartitionRegistration) -> Option<&'static str> {
     let has_ended = old.balancer_reason.is_some() && !new.is_reassigning();
     let is_complete = new.replicas.iter().all(|id| new.isr.contains(id));
     let is_cancelled = without(&new.replicas, &[]) == without(&old.replicas, &old.adding_replicas);
@@ -42,7 +42,11 @@ fn broken_by_end(old: &Partition, new: &Partition) -> Option<&'static str> {
 }
 
 /// Other records lie between the images, so a fact about a broker or a key counts only if both have it.
-fn broken_by_start(images: [&ClusterImage; 2], old: &Partition, new: &Partition) -> Option<&'static str> {
+fn broken_by_start(
+    images: [&ClusterImage; 2],
+    old: &PartitionRegistration,
+    new: &PartitionRegistration,
+) -> Option<&'static str> {
     let reason = new.balancer_reason?;
     let from = without(&old.replicas, &old.removing_replicas);
     let to = without(&new.replicas, &new.removing_replicas);

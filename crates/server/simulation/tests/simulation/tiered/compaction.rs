@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bucket_client::Faults;
 use replica_manager::partition::Tiered;
 use runtime::Random;
-use tiering::{Event, Segment};
+use tiering::{Event, RemoteSegment};
 use types::{NO_EPOCH, Uuid};
 
 use super::scenarios::{committed, drain, put, start, transact};
@@ -90,7 +90,8 @@ fn tombstone_stays_while_an_older_segment_may_be_in_the_store() {
     put(&mut world, "key", None);
     // The copy of a deposed leader, which reaches further than the finished segments.
     let epochs = Box::new([(world.registration().leader_epoch, 0)]);
-    let segment = Arc::new(Segment { id: Uuid::from_bytes([9; 16]), end: 100, epochs, ..Segment::default() });
+    let segment =
+        Arc::new(RemoteSegment { id: Uuid::from_bytes([9; 16]), end: 100, epochs, ..RemoteSegment::default() });
     for (event, has_tombstone) in [(Event::CopyStarted, true), (Event::DeleteStarted, false)] {
         let remote = world.machine(A).node().unwrap().broker().remote.clone().unwrap();
         let (id, events) = (Tiered::of(&world.replica(A).unwrap()).id(), [(segment.clone(), event)]);

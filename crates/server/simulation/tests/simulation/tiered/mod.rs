@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use bucket_client::Faults;
 use bytes::Bytes;
-use tiering::{Chain, INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, Manifest, PartitionKey, Segment};
+use tiering::{Chain, INDEXES_SUFFIX, LOG_SUFFIX, MANIFEST_SUFFIX, Manifest, PartitionKey, RemoteSegment};
 
 use super::clients::operator;
 use super::script::COMPACTED;
@@ -63,7 +63,7 @@ fn segment_objects(world: &World) -> BTreeMap<String, Bytes> {
 #[derive(Default)]
 struct Auditor {
     objects: BTreeMap<String, Bytes>,
-    segments: BTreeMap<String, (PartitionKey, Arc<Segment>)>,
+    segments: BTreeMap<String, (PartitionKey, Arc<RemoteSegment>)>,
 }
 
 impl Auditor {

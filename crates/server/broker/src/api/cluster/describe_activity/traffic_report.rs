@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use activity_reports::{ClientRate, GraphQuery, GroupLag, Query, Report, Selection, Subject, Values};
+use activity_reports::{ActivityQuery, ActivityReport, ClientRate, GraphQuery, GroupLag, Selection, Subject, Values};
 use broker_state::node::Node;
 use metadata::ClusterImage;
 use request_path::request::Context;
@@ -44,12 +44,12 @@ pub(super) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
         + backlogs
 }
 
-pub(super) fn query(request: &DescribeActivityRequest) -> Option<Query> {
+pub(super) fn query(request: &DescribeActivityRequest) -> Option<ActivityQuery> {
     let json = request.traffic_query()?;
     serde_json::from_str(Some(json).filter(|json| json.len() <= MAX_QUERY_BYTES)?).ok()
 }
 
-pub(super) async fn report(context: &Context, query: &Query) -> Report {
+pub(super) async fn report(context: &Context, query: &ActivityQuery) -> ActivityReport {
     if query.lags.is_some() || query.graphs.iter().any(|it| matches!(it.subject, Subject::Group(_))) {
         context.node.activity.lags.refresh(context.node.clock.now_ms()).await;
     }
@@ -84,7 +84,7 @@ pub(super) async fn report(context: &Context, query: &Query) -> Report {
     let load = query.load.as_ref().and_then(|it| load::report(context, it));
 
     let is_truncated = builder.is_truncated || lines.len() < query.graphs.len() || omits_clients == Some(true);
-    Report { is_truncated, lines, lags, clients, client_list, usage, changes, backlogs, load, balancer, tokens }
+    ActivityReport { is_truncated, lines, lags, clients, client_list, usage, changes, backlogs, load, balancer, tokens }
 }
 
 struct Builder<'a> {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use activity_reports::Values;
-use activity_reports::usage::{Ledger, TopicUse, UsageHandover, UsageQuery, UsageReport, User};
+use activity_reports::usage::{TopicUse, UsageHandover, UsageQuery, UsageReport, UsageTracker, User};
 use broker_state::activity::replica_bytes;
 use metadata::image::Topic;
 use request_path::request::Context;
@@ -72,7 +72,7 @@ pub(super) fn take_over(context: &Context, handover: &UsageHandover) -> Result<(
     if is_taken { Ok(()) } else { Err(ErrorCode::UnknownTopicId) }
 }
 
-fn add_local_state(context: &Context, ledger: &Ledger, topic: &Topic, used: &mut TopicUse) {
+fn add_local_state(context: &Context, ledger: &UsageTracker, topic: &Topic, used: &mut TopicUse) {
     let node = &*context.node;
     let mut bytes_of_replicas = 0;
     if let Some(local) = node.broker().partitions.topic_by_id(topic.id) {
