@@ -265,6 +265,7 @@ mod tests {
             ("replicas", "replica_manager::partition"),
             ("store", "bucket_client"),
             ("tables", "iceberg_tables::writer"),
+            ("vltava_change_capture", "vltava_connectors::mysql::stream"),
             ("vltava_http", "http_server::server"),
         ] {
             assert!(applies(logger, target), "{logger} and {target}");
@@ -272,6 +273,7 @@ mod tests {
         assert!(!applies("vltava_http", "http_server::access::login"));
         assert!(!applies("iceberg", "iceberg_tables::writer"));
         assert!(!applies("controller", "controller_client::isr"));
+        assert!(!applies("metadata", "controller_client::isr"));
     }
 
     #[test]

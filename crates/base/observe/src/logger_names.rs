@@ -59,11 +59,18 @@ pub(crate) fn renamed_modules() -> impl Iterator<Item = &'static str> {
 
 /// The prefixes of the targets that a logger's level applies to. A logger's name is a prefix too.
 pub(crate) fn targets_of(logger: &str) -> impl Iterator<Item = String> {
-    let in_modules = LOGGERS.iter().chain(ALIASES).filter_map(move |(module, name)| match logger.strip_prefix(name) {
-        Some(path) => Some(format!("{module}{path}")),
-        None => name.starts_with(logger).then(|| (*module).to_owned()),
+    let below_names = LOGGERS.iter().chain(ALIASES).filter_map(move |(module, name)| {
+        let path = logger.strip_prefix(name)?;
+        Some(format!("{module}{path}"))
     });
-    in_modules.chain([logger.to_owned()])
+
+    // Only a whole crate name includes an alias. Otherwise `metadata` would override `broker` for `metadata_link`.
+    let is_parent_of = move |alias: &str| alias.strip_prefix(logger).is_some_and(|path| path.starts_with("::"));
+    let included_loggers = LOGGERS.iter().filter(move |(_, name)| *name != logger && name.starts_with(logger));
+    let included_aliases = ALIASES.iter().filter(move |(_, alias)| is_parent_of(alias));
+    let whole_modules = included_loggers.chain(included_aliases).map(|(module, _)| (*module).to_owned());
+
+    below_names.chain(whole_modules).chain([logger.to_owned()])
 }
 
 /// The default line format, with the logger's name in place of the target.
