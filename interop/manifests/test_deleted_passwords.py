@@ -161,7 +161,7 @@ def test_failback_waits_for_a_user_that_was_deleted_on_the_standby(start):
     blocked = primary.run("mirrors", "promote", "standby", "--dry-run", code=None)
     output = blocked.stdout + blocked.stderr
     assert "user leaked has a password only here" in output and "user kept" not in output, output
-    run_remedy(primary, output, "users delete 'leaked")
+    run_remedy(primary, output, "users delete leaked")
     run_remedy(primary, output, "mirrors alter [^`]*User:local")
     primary.run("mirrors", "promote", "standby", "--idle=0")
     primary.run("mirrors", "delete", "standby")

@@ -1,4 +1,4 @@
-//! Who uses a cluster, and who has changed it: the client's side of the reports in the crate `traffic`.
+//! Who uses a cluster, and who has changed it: the client's side of the reports in the crate `activity-reports`.
 //!
 //! Each function asks the brokers with the caller's credentials, and combines their reports. A broker that is down or
 //! runs Apache Kafka fails no call. The result then has a note that says what is unknown.

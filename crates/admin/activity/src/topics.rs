@@ -123,7 +123,7 @@ impl TopicUsage {
         match self.cause {
             Cause::Start => format!("the brokers have recorded uses only for {known}"),
             Cause::Absent(id) => format!("broker {id} served clients until {known} ago, and does not report them"),
-            Cause::NewLedger(id) => format!("broker {id} has a complete record of its clients only for {known}"),
+            Cause::NewTracker(id) => format!("broker {id} has a complete record of its clients only for {known}"),
             Cause::Crash(id) => {
                 format!("broker {id} restarted after a crash {known} ago, and may have lost the uses just before it")
             }

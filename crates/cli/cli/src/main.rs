@@ -1,4 +1,4 @@
-//! The `vltava` binary: selects a command of the crates `commands`, `node` or `kafka-tools`.
+//! The `vltava` binary: selects a command of the crates `client-commands`, `server-commands` or `kafka-tools`.
 
 mod dev;
 mod help;

@@ -270,7 +270,8 @@ fn with_lone_leader(min_in_sync: &str) -> Cluster {
 
 /// Broker 1 has two directories, so the controller has assigned none.
 fn assign_first_directory(cluster: &mut Cluster) {
-    let topics = vec![TopicAssignment { topic_id: cluster.image().topic_id("t").unwrap(), partitions: vec![0] }];
+    let topics =
+        vec![TopicAssignment { topic_id: cluster.image().topic_id("t").expect("the topic"), partitions: vec![0] }];
     let directories = vec![DirectoryAssignment { directory: directory(1, 0), topics }];
     let assignment = AssignReplicasToDirs { broker_id: 1, broker_epoch: cluster.epoch(1), directories };
     cluster.ask(Command::AssignReplicasToDirs(assignment));

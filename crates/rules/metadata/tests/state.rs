@@ -25,7 +25,7 @@ fn every_metadata_record_has_a_row() {
 
 #[test]
 fn every_internal_topic_has_a_row() {
-    let mut paths = vec![path("crates/server"), path("crates/protocol/types")];
+    let mut paths = vec![path("crates/server"), path("crates/rules"), path("crates/protocol/types")];
     let mut found = BTreeSet::new();
     while let Some(path) = paths.pop() {
         paths.extend(std::fs::read_dir(&path).into_iter().flatten().map(|entry| entry.expect("an entry").path()));

@@ -2,7 +2,7 @@
 //!
 //! - Stopping to stopped: every leader has sealed its log, and no group is beyond the mirrored records.
 //! - Rewinding to mirroring: every replica has truncated, and no group is beyond the common records. A tiered topic has
-//!   a step in the object store before and after that (`object_storage::tier::rewind`).
+//!   a step in the object store before and after that (`remote_storage::tier::rewind`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use types::{NodeId, TimestampMs, Uuid};
 
-use super::ledger::{Placement, Stored, UsageTracker};
+use super::tracker::{Placement, Stored, UsageTracker};
 use super::{LastUse, Span, User};
 
 const FORMAT: u32 = 1;
@@ -20,7 +20,7 @@ const MIN_REPLACED_BYTES: usize = 1 << 20;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Line {
-    /// The format and the ledger's start.
+    /// The format and the tracker's start.
     Header(u32, TimestampMs),
     /// The last start after a crash. It precedes the runs, so a truncated file that lacks it has no known predecessor.
     Crash(TimestampMs),
@@ -34,7 +34,7 @@ enum Line {
     Sizes(TimestampMs, Vec<(String, u64)>),
 }
 
-/// What the owner of a ledger must do with its file. If that fails, it calls [`UsageTracker::save_failed`].
+/// What the owner of a tracker must do with its file. If that fails, it calls [`UsageTracker::save_failed`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Save {
     /// Write these bytes at this position, which is the file's end.
@@ -44,24 +44,24 @@ pub enum Save {
 }
 
 impl UsageTracker {
-    /// The ledger in a file. If lines are corrupt, it keeps the others, but claims to be complete only from `now_ms` on.
+    /// The tracker in a file. If lines are corrupt, it keeps the others, but claims to be complete only from `now_ms` on.
     pub fn load(content: &[u8], now_ms: TimestampMs) -> UsageTracker {
-        let mut ledger = UsageTracker::new(now_ms);
+        let mut tracker = UsageTracker::new(now_ms);
         let mut lines = content.split_inclusive(|byte| *byte == b'\n');
-        let Some(Ok(Line::Header(FORMAT, since_ms))) = lines.next().map(serde_json::from_slice) else { return ledger };
+        let Some(Ok(Line::Header(FORMAT, since_ms))) = lines.next().map(serde_json::from_slice) else { return tracker };
 
         let mut is_whole = true;
         // A crash can tear the last line.
         for line in lines.filter(|line| line.ends_with(b"\n")) {
-            is_whole &= serde_json::from_slice(line).ok().and_then(|line| ledger.apply(line)).is_some();
+            is_whole &= serde_json::from_slice(line).ok().and_then(|line| tracker.apply(line)).is_some();
         }
         if is_whole {
-            ledger.since_ms = since_ms.min(now_ms);
+            tracker.since_ms = since_ms.min(now_ms);
         } else {
             // A corrupt line may have had a use that another broker has handed over.
-            ledger.brokers.values_mut().for_each(|span| span.now.handed_over = None);
+            tracker.brokers.values_mut().for_each(|span| span.now.handed_over = None);
         }
-        ledger
+        tracker
     }
 
     fn apply(&mut self, line: Line) -> Option<()> {
@@ -107,7 +107,7 @@ impl UsageTracker {
         (!content.is_empty()).then_some(Save::Append(length as u64, content))
     }
 
-    /// The whole ledger with its exact times.
+    /// The whole tracker with its exact times.
     pub fn save_all(&mut self) -> Save {
         let mut content = Vec::new();
         write_line(&Line::Header(FORMAT, self.since_ms), &mut content);

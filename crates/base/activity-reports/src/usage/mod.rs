@@ -5,12 +5,12 @@
 //! [`known_since`] and [`Crashes`] say from when their reports together are complete.
 
 mod file;
-mod ledger;
 #[cfg(test)]
 mod tests;
+mod tracker;
 
 pub use file::Save;
-pub use ledger::{USER_RETENTION_MS, UsageTracker};
+pub use tracker::{USER_RETENTION_MS, UsageTracker};
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use types::{NodeId, TimestampMs};
 
 use crate::Values;
 
-/// A new broker starts its ledger within this time after the others have seen it.
+/// A new broker starts its tracker within this time after the others have seen it.
 const START_SLACK_MS: TimestampMs = 60_000;
 
 /// Selects topics.
@@ -40,9 +40,9 @@ pub struct UsageQuery {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UsageReport {
-    /// From when the ledger is complete: its start, or the broker's last start after a crash.
+    /// From when the tracker is complete: its start, or the broker's last start after a crash.
     pub since_ms: TimestampMs,
-    /// The ledger's start, if the broker has crashed since. A crash loses only the uses that were not saved yet.
+    /// The tracker's start, if the broker has crashed since. A crash loses only the uses that were not saved yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub started_ms: Option<TimestampMs>,
     /// When it has seen each other broker serve, also one that has been removed.
@@ -78,12 +78,12 @@ pub struct UsageHandover {
     pub complete: Option<HandedOver>,
 }
 
-/// A ledger has all last uses of another broker.
+/// A tracker has all last uses of another broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct HandedOver {
     /// The epoch with which that broker stopped.
     pub epoch: i64,
-    /// From when that broker's ledger was complete.
+    /// From when that broker's tracker was complete.
     pub since_ms: TimestampMs,
 }
 
@@ -133,7 +133,7 @@ pub struct Span {
 }
 
 impl Span {
-    /// Adds what another ledger knows about the same broker.
+    /// Adds what another tracker knows about the same broker.
     pub fn add(&mut self, other: Span) {
         self.first_ms = self.first_ms.min(other.first_ms);
         self.last_ms = self.last_ms.max(other.last_ms);
@@ -194,7 +194,7 @@ impl User {
 pub struct TopicUse {
     /// The topic's name.
     pub topic: String,
-    /// When the ledger first had the topic.
+    /// When the tracker first had the topic.
     pub first_seen_ms: TimestampMs,
     /// The broker's crashes after this time have lost no use of the topic, because it had no replica. Absent if the
     /// last one may have.
@@ -215,7 +215,7 @@ pub struct TopicUse {
     pub rates: Values,
     /// The size of the partitions that the broker leads.
     pub bytes: u64,
-    /// How much its replicas grow in a day, divided by the replication factor. Absent while its ledger is too young.
+    /// How much its replicas grow in a day, divided by the replication factor. Absent while its tracker is too young.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub growth_per_day: Option<i64>,
 }
@@ -228,8 +228,8 @@ pub enum Cause {
     Start,
     /// This broker served clients until then, and does not report them.
     Absent(NodeId),
-    /// This broker served clients before its ledger starts.
-    NewLedger(NodeId),
+    /// This broker served clients before its tracker starts.
+    NewTracker(NodeId),
     /// This broker started then after a crash.
     Crash(NodeId),
 }
@@ -238,7 +238,7 @@ pub enum Cause {
 /// it crashed (see [`Crashes`]). `None` without a report.
 ///
 /// A broker without a report may have served clients until the others last saw it, unless it has handed over its uses.
-/// One whose ledger is younger than the others' memory of it has lost its disk, or has run another version.
+/// One whose tracker is younger than the others' memory of it has lost its disk, or has run another version.
 pub fn known_since(reports: &BTreeMap<NodeId, UsageReport>) -> Option<(TimestampMs, Cause)> {
     let mut spans: BTreeMap<NodeId, Span> = BTreeMap::new();
     for (broker, span) in reports.values().flat_map(|report| &report.brokers) {
@@ -249,11 +249,11 @@ pub fn known_since(reports: &BTreeMap<NodeId, UsageReport>) -> Option<(Timestamp
     let mut since = (reports.values().map(start_of).min()?, Cause::Start);
     for (broker, span) in spans {
         let handed_over = span.handed_over.filter(|it| it.epoch >= span.epoch);
-        let ledger_since_ms = reports.get(&broker).map(start_of).or(handed_over.map(|it| it.since_ms));
-        match ledger_since_ms {
+        let tracker_since_ms = reports.get(&broker).map(start_of).or(handed_over.map(|it| it.since_ms));
+        match tracker_since_ms {
             None => since = since.max((span.last_ms, Cause::Absent(broker))),
             Some(start_ms) if start_ms > span.first_ms + START_SLACK_MS => {
-                since = since.max((start_ms, Cause::NewLedger(broker)));
+                since = since.max((start_ms, Cause::NewTracker(broker)));
             }
             Some(_) => {}
         }

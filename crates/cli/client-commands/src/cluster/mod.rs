@@ -9,7 +9,7 @@
 //! | The checks | `health.rs`, `conditions.rs`, `safe_to_stop.rs`, `migration/` |
 //! | Who changed what | `history.rs`, and the crate `activity` |
 //! | Choosing the moves, without I/O | the crate `balancing` |
-//! | Running, resuming and cancelling moves | `moving.rs`, and the crate `planner` |
+//! | Running, resuming and cancelling moves | `moving.rs`, and the crate `reassignment` |
 
 mod balancer;
 mod conditions;

@@ -1,4 +1,4 @@
-//! `vltava sql`: a query over topics, once or after each step of time. The crate `query` runs it.
+//! `vltava sql`: a query over topics, once or after each step of time. The crate `topic-sql` runs it.
 
 mod into;
 mod output;

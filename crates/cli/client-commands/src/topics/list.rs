@@ -194,7 +194,7 @@ fn keep_unused(topics: &mut Vec<Listed>, usage: &Usage, duration_ms: i64, keeps_
 fn short_history(topic: &TopicUsage, duration_ms: i64, now_ms: i64) -> String {
     let end = match topic.cause {
         Cause::Absent(_) => "when that broker reports again, or ",
-        Cause::Start | Cause::NewLedger(_) | Cause::Crash(_) => "",
+        Cause::Start | Cause::NewTracker(_) | Cause::Crash(_) => "",
     };
     let wait = format_duration(duration_ms - (now_ms - topic.known_since_ms));
     format!("{}; this ends {end}in {wait}", topic.history_limit(now_ms))

@@ -115,24 +115,24 @@ impl RecentActivity {
 
     fn sample_clients(&self, interval: &rates::Interval, cluster: &MetadataCache) {
         let now_ms = interval.end_ms;
-        let mut ledger = self.topic_users.current(cluster, now_ms);
+        let mut tracker = self.topic_users.current(cluster, now_ms);
         let mut user_bytes = self.user_bytes.lock();
         user_bytes.expire(now_ms);
 
         self.client_rates.sample(interval.seconds, now_ms, &mut |client, topic, counts| {
-            note_user(&mut ledger, client, topic, counts, self.now());
+            note_user(&mut tracker, client, topic, counts, self.now());
             user_bytes.add(&client.principal, [counts.produced_bytes, counts.fetched_bytes], now_ms);
         });
-        self.note_uncounted_uses(&mut ledger, now_ms);
+        self.note_uncounted_uses(&mut tracker, now_ms);
     }
 
     /// Stores new users without waiting for the sample, so that a crash hides almost no use. Waits for the disk.
     pub fn save_users(&self, partitions: &Partitions, cluster: &MetadataCache, now_ms: TimestampMs) {
-        let mut ledger = self.topic_users.current(cluster, now_ms);
+        let mut tracker = self.topic_users.current(cluster, now_ms);
         let has_new = self.client_rates.for_each_new(&mut |client, topic, counts| {
-            note_user(&mut ledger, client, topic, counts, self.now());
+            note_user(&mut tracker, client, topic, counts, self.now());
         });
-        drop(ledger);
+        drop(tracker);
 
         let is_due = self.topic_users.take_due(now_ms);
         if is_due {
@@ -145,29 +145,29 @@ impl RecentActivity {
 
     /// The users of the topics, including those since the last sample.
     pub fn current_users(&self, cluster: &MetadataCache, now_ms: TimestampMs) -> MutexGuard<'_, UsageTracker> {
-        let mut ledger = self.topic_users.current(cluster, now_ms);
+        let mut tracker = self.topic_users.current(cluster, now_ms);
         self.client_rates.for_each_unsampled(&mut |client, topic, counts| {
-            note_user(&mut ledger, client, topic, counts, self.now());
+            note_user(&mut tracker, client, topic, counts, self.now());
         });
-        self.note_uncounted_uses(&mut ledger, now_ms);
-        ledger
+        self.note_uncounted_uses(&mut tracker, now_ms);
+        tracker
     }
 
-    fn note_uncounted_uses(&self, ledger: &mut UsageTracker, now_ms: TimestampMs) {
+    fn note_uncounted_uses(&self, tracker: &mut UsageTracker, now_ms: TimestampMs) {
         for (topic, is_fetch) in self.client_rates.take_uncounted() {
             let (written_ms, read_ms) = if is_fetch { (None, Some(now_ms)) } else { (Some(now_ms), None) };
-            ledger.note_use(topic, LastUse { written_ms, read_ms });
+            tracker.note_use(topic, LastUse { written_ms, read_ms });
         }
     }
 }
 
-fn note_user(ledger: &mut UsageTracker, client: &Identity, topic: Uuid, counts: Counts, now: Now) {
+fn note_user(tracker: &mut UsageTracker, client: &Identity, topic: Uuid, counts: Counts, now: Now) {
     let at_ms = now.ms - now.monotonic.saturating_sub(counts.last_at).as_millis() as TimestampMs;
 
     // Only a rejected Produce request leaves counts without bytes and without a fetch.
     let written_ms = (counts.produced_bytes > 0 || !counts.has_fetched).then_some(at_ms);
     let read_ms = counts.has_fetched.then_some(at_ms);
-    ledger.note_user(topic, [&client.principal, &client.client_id, &client.host], LastUse { written_ms, read_ms });
+    tracker.note_user(topic, [&client.principal, &client.client_id, &client.host], LastUse { written_ms, read_ms });
 }
 
 /// One moment on both clocks.

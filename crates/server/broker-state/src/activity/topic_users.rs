@@ -1,4 +1,4 @@
-//! This broker's usage *ledger*: the record of which clients have used each topic, and when. It is stored in the file
+//! This broker's usage *tracker*: the record of which clients have used each topic, and when. It is stored in the file
 //! `vltava-usage` in the metadata log's directory.
 //!
 //! The file is fsynced only at a shutdown, and an error only delays it: no request waits for it.
@@ -23,7 +23,7 @@ use super::SAMPLE_INTERVAL_MS;
 const FILE: &str = "vltava-usage";
 /// The file's name after a save has failed. It then lacks uses.
 const STALE_FILE: &str = "vltava-usage.stale";
-/// Several times the size of the largest ledger.
+/// Several times the size of the largest tracker.
 const MAX_FILE_BYTES: usize = 256 << 20;
 
 #[derive(Debug)]
@@ -31,45 +31,45 @@ pub struct TopicUsers {
     node: NodeId,
     disk: Disk,
     path: PathBuf,
-    ledger: Mutex<UsageTracker>,
-    /// The image whose topics the ledger has.
+    tracker: Mutex<UsageTracker>,
+    /// The image whose topics the tracker has.
     followed: Mutex<Weak<ClusterImage>>,
     /// Keeps the saves in order.
     writing: Mutex<()>,
-    /// The number of the sample interval in which the ledger was last maintained.
+    /// The number of the sample interval in which the tracker was last maintained.
     interval: AtomicI64,
 }
 
 impl TopicUsers {
-    /// Reads the file. Without one, the ledger starts now.
+    /// Reads the file. Without one, the tracker starts now.
     pub fn open(node: NodeId, directory: &LogDirectory, now_ms: TimestampMs) -> TopicUsers {
         let disk = directory.disk().clone();
         let path = directory.path().join(FILE);
-        let ledger = Mutex::new(match disk.read_bounded(&path, MAX_FILE_BYTES) {
+        let tracker = Mutex::new(match disk.read_bounded(&path, MAX_FILE_BYTES) {
             Ok(content) => UsageTracker::load(&content, now_ms),
             Err(_) => {
                 let stale = disk.read_bounded(&path.with_file_name(STALE_FILE), MAX_FILE_BYTES).unwrap_or_default();
-                let mut ledger = UsageTracker::load(&stale, now_ms);
-                ledger.claim_only_since(now_ms);
-                ledger
+                let mut tracker = UsageTracker::load(&stale, now_ms);
+                tracker.claim_only_since(now_ms);
+                tracker
             }
         });
         TopicUsers {
             node,
             disk,
             path,
-            ledger,
+            tracker,
             followed: Mutex::default(),
             writing: Mutex::default(),
             interval: AtomicI64::new(0),
         }
     }
 
-    /// Stores that this process keeps the ledger. Waits for the disk.
+    /// Stores that this process keeps the tracker. Waits for the disk.
     pub fn begin_run(&self, incarnation: Uuid) {
-        self.write(false, |ledger| {
-            ledger.note_run(incarnation);
-            ledger.save()
+        self.write(false, |tracker| {
+            tracker.note_run(incarnation);
+            tracker.save()
         });
     }
 
@@ -82,17 +82,17 @@ impl TopicUsers {
         cluster: &MetadataCache,
         now_ms: TimestampMs,
     ) {
-        // The topics that exist already are then known to be older than a new ledger.
-        let mut ledger = if incarnation.is_some() { self.current(cluster, now_ms) } else { self.ledger.lock() };
+        // The topics that exist already are then known to be older than a new tracker.
+        let mut tracker = if incarnation.is_some() { self.current(cluster, now_ms) } else { self.tracker.lock() };
         if !was_clean {
-            ledger.note_crash(now_ms);
+            tracker.note_crash(now_ms);
         }
-        ledger.check_predecessor(incarnation, now_ms);
+        tracker.check_predecessor(incarnation, now_ms);
     }
 
-    /// Notes the topics without a replica on this broker, whose uses a crash cannot lose. The ledger must have all
+    /// Notes the topics without a replica on this broker, whose uses a crash cannot lose. The tracker must have all
     /// uses.
-    pub(super) fn note_placements(&self, ledger: &mut UsageTracker, cluster: &MetadataCache) {
+    pub(super) fn note_placements(&self, tracker: &mut UsageTracker, cluster: &MetadataCache) {
         let image = cluster.image();
         // An older image may lack a replica that the previous process had.
         if image.broker(self.node).is_none_or(|it| it.epoch != cluster.broker_epoch()) {
@@ -104,25 +104,25 @@ impl TopicUsers {
             let epochs = topic.partitions.values().try_fold(0, |sum: i64, partition| {
                 (!partition.replicas.contains(&self.node)).then(|| sum + 1 + i64::from(partition.partition_epoch))
             });
-            ledger.note_placement(topic.id, epochs);
+            tracker.note_placement(topic.id, epochs);
         }
     }
 
-    /// The ledger, with the topics and the active brokers of the present image.
+    /// The tracker, with the topics and the active brokers of the present image.
     pub(super) fn current(&self, cluster: &MetadataCache, now_ms: TimestampMs) -> MutexGuard<'_, UsageTracker> {
-        let mut ledger = self.ledger.lock();
-        // Loaded under the lock, because an older image would make the ledger forget a new topic.
+        let mut tracker = self.tracker.lock();
+        // Loaded under the lock, because an older image would make the tracker forget a new topic.
         let image = cluster.image();
 
         let mut followed = self.followed.lock();
         if followed.as_ptr() != Arc::as_ptr(&image) {
-            ledger.set_topics(&mut image.topics().map(|topic| topic.id), now_ms);
+            tracker.set_topics(&mut image.topics().map(|topic| topic.id), now_ms);
             *followed = Arc::downgrade(&image);
         }
         for broker in image.brokers().values().filter(|broker| !broker.fenced && broker.id != self.node) {
-            ledger.note_broker(broker.id, broker.epoch, now_ms);
+            tracker.note_broker(broker.id, broker.epoch, now_ms);
         }
-        ledger
+        tracker
     }
 
     /// True once in each sample interval.
@@ -133,29 +133,29 @@ impl TopicUsers {
 
     /// Expires users, notes the topics' sizes when they are due, and writes what has changed. Waits for the disk.
     pub(super) fn maintain(&self, partitions: &Partitions, now_ms: TimestampMs) {
-        if self.ledger.lock().needs_sizes(now_ms) {
+        if self.tracker.lock().needs_sizes(now_ms) {
             let mut sizes = BTreeMap::new();
             for topic in partitions.topics() {
                 sizes.insert(topic.id(), replica_bytes(&topic));
             }
-            self.ledger.lock().note_sizes(sizes, now_ms);
+            self.tracker.lock().note_sizes(sizes, now_ms);
         }
-        self.write(false, |ledger| {
-            ledger.expire(now_ms);
-            ledger.save()
+        self.write(false, |tracker| {
+            tracker.expire(now_ms);
+            tracker.save()
         });
     }
 
     /// Writes the exact times, before the node stops. The next start trusts the file, also after a power failure.
     pub fn close(&self) {
-        self.write(true, |ledger| Some(ledger.save_all()));
+        self.write(true, |tracker| Some(tracker.save_all()));
     }
 
     fn write(&self, is_durable: bool, prepare: impl FnOnce(&mut UsageTracker) -> Option<Save>) {
         let _writing = self.writing.lock();
-        let Some(save) = prepare(&mut self.ledger.lock()) else { return };
+        let Some(save) = prepare(&mut self.tracker.lock()) else { return };
         if let Err(error) = self.perform(save, is_durable) {
-            self.ledger.lock().save_failed();
+            self.tracker.lock().save_failed();
             // Even a full disk allows this, and the next start must not trust the file.
             let _ = self.disk.rename(&self.path, &self.path.with_file_name(STALE_FILE));
             // A disk that is full or has failed has its own condition.

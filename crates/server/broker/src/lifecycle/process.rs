@@ -189,7 +189,7 @@ async fn hand_over(node: &Node, broker: &Broker) {
 
 fn close_logs(node: &Node, broker_epoch: i64) -> Result<(), String> {
     history::close(node);
-    // A broker that never registered has no current metadata, and its usage ledger would forget topics.
+    // A broker that never registered has no current metadata, and its usage tracker would forget topics.
     if node.cluster.broker_epoch() >= 0 {
         drop(node.activity.current_users(&node.cluster, node.clock.now_ms()));
         node.activity.topic_users.close();

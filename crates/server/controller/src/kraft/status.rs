@@ -10,7 +10,7 @@ use quorum::{Quorum, RoleName, SnapshotInfo};
 use state_machine::Now;
 use types::{LeaderEpoch, NodeId, Offset, TimestampMs};
 
-use super::history::RecentEvents;
+use super::recent_events::RecentEvents;
 
 /// The driver's state and metrics, which other threads read.
 #[derive(Debug, Default)]

@@ -1,4 +1,4 @@
-//! A fetch session's watch on a partition. The waiters themselves are in the crate `handover`.
+//! A fetch session's watch on a partition. The waiters themselves are in the crate `thread-handover`.
 
 use std::sync::{Arc, Weak};
 

@@ -2,7 +2,7 @@
 //!
 //! | question | file |
 //! |---|---|
-//! | What does a URL select? | `query.rs`, `cursor.rs`; the crate `selection` has filters and columns |
+//! | What does a URL select? | `query.rs`, `cursor.rs`; the crate `record-filter` has filters and columns |
 //! | How are records read? | `source.rs` finds the offsets, `reader.rs` fetches them |
 //! | How is a page of records found? | `scan.rs`, then `results.rs` |
 //! | How many scans run, and where? | `slots.rs` |

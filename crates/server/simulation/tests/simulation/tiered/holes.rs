@@ -181,11 +181,11 @@ impl Run {
 
 fn run(seed: u64) {
     let random = Random::seeded(seed);
-    let configs = if random.next_u64() % 2 == 0 { TIERED } else { DISKLESS };
+    let configs = if random.next_u64().is_multiple_of(2) { TIERED } else { DISKLESS };
     let mut run = Run {
         world: start(seed, &BROKERS, configs),
         keeper: BROKERS[random.next_u64() as usize % 3],
-        uploads_holes: random.next_u64() % 2 == 0,
+        uploads_holes: random.next_u64().is_multiple_of(2),
         acknowledged: BTreeMap::new(),
         written: 0,
         auditor: Auditor::default(),

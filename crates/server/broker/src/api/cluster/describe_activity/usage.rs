@@ -32,17 +32,17 @@ pub(super) fn report(context: &Context, query: &UsageQuery, mut dependents: Foun
     let only_principal = only_principal(context);
     let is_listed = |user: &User| query.with_users && only_principal.as_ref().is_none_or(|own| *own == user.principal);
     let now_ms = node.clock.now_ms();
-    let ledger = node.activity.current_users(&node.cluster, now_ms);
+    let tracker = node.activity.current_users(&node.cluster, now_ms);
 
-    let mut report = ledger.report();
+    let mut report = tracker.report();
     report.hides_users = query.with_users && only_principal.is_some();
     report.has_dependents = dependents.is_complete;
     report.needs_tracking = dependents.needs_tracking;
     report.leader_epochs = dependents.leader_epochs;
     report.status_topics = std::mem::take(&mut dependents.status_topics);
     for topic in topics {
-        let Some(mut used) = ledger.topic(topic.id, &is_listed) else { continue };
-        add_local_state(context, &ledger, topic, &mut used);
+        let Some(mut used) = tracker.topic(topic.id, &is_listed) else { continue };
+        add_local_state(context, &tracker, topic, &mut used);
         if query.with_dependents {
             let found = dependents.of_topics.remove(topic.name.as_str()).unwrap_or_default();
             used.dependents = dependents::visible(context, &image, &topic.name, found);
@@ -72,7 +72,7 @@ pub(super) fn take_over(context: &Context, handover: &UsageHandover) -> Result<(
     if is_taken { Ok(()) } else { Err(ErrorCode::UnknownTopicId) }
 }
 
-fn add_local_state(context: &Context, ledger: &UsageTracker, topic: &Topic, used: &mut TopicUse) {
+fn add_local_state(context: &Context, tracker: &UsageTracker, topic: &Topic, used: &mut TopicUse) {
     let node = &*context.node;
     let mut bytes_of_replicas = 0;
     if let Some(local) = node.broker().partitions.topic_by_id(topic.id) {
@@ -81,6 +81,6 @@ fn add_local_state(context: &Context, ledger: &UsageTracker, topic: &Topic, used
         bytes_of_replicas = replica_bytes(&local);
     }
 
-    let growth = ledger.growth_per_day(topic.id, bytes_of_replicas, node.clock.now_ms());
+    let growth = tracker.growth_per_day(topic.id, bytes_of_replicas, node.clock.now_ms());
     used.growth_per_day = growth.map(|growth| growth / topic.replication_factor().max(1) as i64);
 }

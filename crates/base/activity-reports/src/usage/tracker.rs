@@ -14,7 +14,7 @@ pub const USER_RETENTION_MS: TimestampMs = 30 * DAY_MS;
 /// displaces only its own.
 pub(super) const MAX_IDS: usize = 8;
 pub(super) const MAX_USERS_PER_TOPIC: usize = 64;
-/// The memory of all users. Beyond it, the ledger forgets the quarter that was seen longest ago.
+/// The memory of all users. Beyond it, the tracker forgets the quarter that was seen longest ago.
 pub(super) const MAX_USER_BYTES: usize = 8 << 20;
 /// About the memory of a user without its names.
 const USER_BYTES: usize = 160;
@@ -26,7 +26,7 @@ const MIN_GROWTH_WINDOW_MS: TimestampMs = 600_000;
 /// The topics in one request of a handover, which must fit into a query.
 const HANDOVER_TOPICS: usize = 10_000;
 
-/// The processes that the ledger remembers. Those that fail before they register add up.
+/// The processes that the tracker remembers. Those that fail before they register add up.
 const MAX_RUNS: usize = 100;
 
 /// A value, and the one that the file has.
@@ -53,7 +53,7 @@ pub(super) struct Topic {
 /// What shows that a crash has lost no use of a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Placement {
-    /// The topic's epochs at a time at which this broker had no replica, and the ledger had all earlier uses. While they
+    /// The topic's epochs at a time at which this broker had no replica, and the tracker had all earlier uses. While they
     /// stay the same, the broker has served no further use.
     pub(super) epochs: Option<i64>,
     /// See [`TopicUse::spared_since_ms`].
@@ -74,7 +74,7 @@ pub struct UsageTracker {
     pub(super) since_ms: TimestampMs,
     /// The last start after a crash.
     pub(super) crashed_ms: Option<TimestampMs>,
-    /// The incarnation ids of the last processes that have kept this ledger, the oldest first.
+    /// The incarnation ids of the last processes that have kept this tracker, the oldest first.
     pub(super) runs: Vec<Uuid>,
     pub(super) brokers: BTreeMap<NodeId, Stored<Span>>,
     pub(super) topics: BTreeMap<Uuid, Topic>,
@@ -86,7 +86,7 @@ pub struct UsageTracker {
 }
 
 impl UsageTracker {
-    /// A ledger that knows nothing before this time.
+    /// A tracker that knows nothing before this time.
     pub fn new(since_ms: TimestampMs) -> UsageTracker {
         UsageTracker {
             since_ms,
@@ -100,14 +100,14 @@ impl UsageTracker {
         }
     }
 
-    /// Notes a process that keeps this ledger. It must be saved before that process registers.
+    /// Notes a process that keeps this tracker. It must be saved before that process registers.
     pub fn note_run(&mut self, incarnation: Uuid) {
         self.runs.drain(..self.runs.len().saturating_sub(MAX_RUNS - 1));
         self.runs.push(incarnation);
         self.file_bytes = None;
     }
 
-    /// Takes the process that was registered as this broker before. If it did not keep this ledger, as after a time on
+    /// Takes the process that was registered as this broker before. If it did not keep this tracker, as after a time on
     /// Apache Kafka or with a restored directory, its clients are unknown.
     pub fn check_predecessor(&mut self, incarnation: Option<Uuid>, now_ms: TimestampMs) {
         if incarnation.is_none_or(|id| !self.runs.contains(&id)) {
@@ -115,7 +115,7 @@ impl UsageTracker {
         }
     }
 
-    /// Keeps what the ledger has, but no longer claims that it is complete before this time.
+    /// Keeps what the tracker has, but no longer claims that it is complete before this time.
     pub fn claim_only_since(&mut self, now_ms: TimestampMs) {
         self.since_ms = now_ms;
         self.crashed_ms = None;
@@ -134,7 +134,7 @@ impl UsageTracker {
     }
 
     /// Notes where a topic is. `epochs` grows with each change of its partitions, and is `None` if this broker has a
-    /// replica. The metadata must be newer than this process's registration, and the ledger must have all uses so far.
+    /// replica. The metadata must be newer than this process's registration, and the tracker must have all uses so far.
     pub fn note_placement(&mut self, topic: Uuid, epochs: Option<i64>) {
         let Some(topic) = self.topics.get_mut(&topic) else { return };
         let placement = &mut topic.placement.now;
@@ -179,7 +179,7 @@ impl UsageTracker {
         requests
     }
 
-    /// Adds what another broker has handed over to the broker `own_id`. Returns false if the ledger lacks one of the
+    /// Adds what another broker has handed over to the broker `own_id`. Returns false if the tracker lacks one of the
     /// topics, whose use is then lost; the other broker must not send the rest.
     pub fn take_over(&mut self, own_id: NodeId, handover: &UsageHandover, now_ms: TimestampMs) -> bool {
         // The next save writes the uses together with the claim to have them.
