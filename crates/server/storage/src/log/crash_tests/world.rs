@@ -18,7 +18,7 @@ use super::script::{Step, script};
 use crate::error::{DirectoryError, StorageError};
 use crate::options::LogOptions;
 use crate::producers::ActiveProducer;
-use crate::{JournalFlush, LogDirectory, epochs::EpochStart, resolve_duplicates, sync_through_journal};
+use crate::{JournalFlush, LoadedLogs, LogDirectory, epochs::EpochStart, resolve_duplicates, sync_through_journal};
 
 const ROOTS: [&str; 2] = ["/logs", "/others"];
 
@@ -63,6 +63,21 @@ impl fmt::Debug for Found {
         let batches = summarize(&self.batches);
         write!(formatter, "{start} to {end}: {batches:?} {producers:?} {epochs:?} {aborted:?}")
     }
+}
+
+/// An interrupted move can leave the source without its topic id and segments. A broker removes that log when it opens
+/// the replica, because the other one has the id.
+fn remove_empty_namesake(loaded: &mut [(Arc<LogDirectory>, LoadedLogs)]) -> Result<(), StorageError> {
+    if loaded.iter().any(|(_, found)| found.logs.is_empty()) {
+        return Ok(());
+    }
+    for (directory, found) in loaded {
+        let Some(log) = found.logs.pop_if(|log| log.topic_id().is_zero()) else { continue };
+        assert_eq!(log.segment_count(), 0, "a segment has survived without its topic id");
+        log.delete()?.map_or(Ok(()), |removal| removal.run())?;
+        directory.remove_checkpoints(&[partition()])?;
+    }
+    Ok(())
 }
 
 fn startup_error(error: &StorageError) -> DirectoryError {
@@ -147,6 +162,7 @@ impl World {
             loaded.push((Arc::new(directory), found));
         }
         resolve_duplicates(&mut loaded).map_err(|error| startup_error(&error))?;
+        remove_empty_namesake(&mut loaded).map_err(|error| startup_error(&error))?;
         for (directory, _) in &loaded {
             // A broker does this in the background.
             let leftovers = directory.leftovers()?;
