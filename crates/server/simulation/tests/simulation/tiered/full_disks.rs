@@ -293,7 +293,7 @@ fn full_disk_advises_deleting_records_only_without_the_store() {
     load.fill();
     load.world.run_for(10_000);
     let condition = full_disk(&load);
-    assert!(condition.cause.contains("0 B are evictable, 3 MiB await their upload"), "{}", condition.cause);
+    assert!(condition.cause.contains("0 B are evictable, 2.7 MiB await their upload"), "{}", condition.cause);
     assert!(condition.remedy.starts_with("the object store works"), "{}", condition.remedy);
 
     load.world.bucket.set_available(false);
