@@ -26,6 +26,7 @@ pub(crate) fn failure(subject: impl Display, message: impl Display) -> Error {
 }
 
 /// Stops the task, or warns once for each subject.
+#[cfg(feature = "mongodb")]
 pub(crate) fn report(config: &Config, subject: &str, message: impl Display) -> Result<()> {
     if stops(config) { Err(failure(subject, message)) } else { report_risk(config, subject, message) }
 }
