@@ -35,6 +35,9 @@ use super::world::World;
 const TIERED: &[(&str, &str)] =
     &[("remote.storage.enable", "true"), ("local.retention.ms", "500"), ("segment.ms", "1000")];
 
+/// Time for a few rounds of uploads, because the store still fails some requests.
+const UPLOAD_MS: u64 = 10_000;
+
 fn with_store(mut shape: Shape) -> Shape {
     shape.settings.extend([
         ("vltava.store.url", "file:///simulated"),
@@ -120,13 +123,23 @@ fn run(shape: Shape) {
     shape.nodes().for_each(|id| world.bucket.set_reachable(id, true));
     // The final checks read everything, by then mostly from the store, which keeps its other faults.
     world.make_peace();
+    // Their last dead letter can roll a segment, which only the next round of uploads copies.
+    world.run_until(UPLOAD_MS, |world| unfinished_copy(world).is_none());
     auditor.check(&world);
+    assert_eq!(unfinished_copy(&world), None);
+}
+
+/// Describes a leader that has not uploaded all its closed segments.
+fn unfinished_copy(world: &World) -> Option<String> {
     for node in world.nodes() {
         for replica in node.all_partitions().iter().filter(|it| it.log().is_tiered() && it.is_leader()) {
             let end = node.broker().remote.as_ref().unwrap().tiered_end(replica);
-            assert!(end >= Some(replica.log().closed_end()), "the copy of {replica} stays at {end:?}");
+            if end < Some(replica.log().closed_end()) {
+                return Some(format!("the copy of {replica} stays at {end:?}"));
+            }
         }
     }
+    None
 }
 
 #[test]
