@@ -265,7 +265,6 @@ mod tests {
             ("replicas", "replica_manager::partition"),
             ("store", "bucket_client"),
             ("tables", "iceberg_tables::writer"),
-            ("vltava_change_capture", "vltava_connectors::mysql::stream"),
             ("vltava_http", "http_server::server"),
         ] {
             assert!(applies(logger, target), "{logger} and {target}");

@@ -30,6 +30,8 @@ const LOGGERS: &[(&str, &str)] = &[
     ("schema_registry", "registry"),
     ("server_commands", "node"),
     ("tasks", "broker::tasks"),
+    ("vltava_change_capture", "vltava_connectors"),
+    ("vltava_connector_support", "vltava_connectors"),
 ];
 
 /// Further names that set the level of a module. No line shows them, but a `--log` option may use them.
@@ -38,10 +40,6 @@ const ALIASES: &[(&str, &str)] = &[
     ("metadata_files", "metadata_link"),
     ("remote_storage", "object_storage"),
     ("replica_manager", "replicas"),
-    ("vltava_connectors::debezium", "vltava_change_capture::debezium"),
-    ("vltava_connectors::incremental", "vltava_change_capture::incremental"),
-    ("vltava_connectors::mysql", "vltava_change_capture::mysql"),
-    ("vltava_connectors::postgres", "vltava_change_capture::postgres"),
 ];
 
 /// The logger of an event's target, if it has another name.
@@ -64,11 +62,9 @@ pub(crate) fn targets_of(logger: &str) -> impl Iterator<Item = String> {
         Some(format!("{module}{path}"))
     });
 
-    // Only a whole crate name includes an alias. Otherwise `metadata` would override `broker` for `metadata_link`.
-    let is_parent_of = move |alias: &str| alias.strip_prefix(logger).is_some_and(|path| path.starts_with("::"));
-    let included_loggers = LOGGERS.iter().filter(move |(_, name)| *name != logger && name.starts_with(logger));
-    let included_aliases = ALIASES.iter().filter(move |(_, alias)| is_parent_of(alias));
-    let whole_modules = included_loggers.chain(included_aliases).map(|(module, _)| (*module).to_owned());
+    // A shorter name includes no alias. Otherwise `metadata` would override `broker` for `metadata_link`.
+    let included = LOGGERS.iter().filter(move |(_, name)| *name != logger && name.starts_with(logger));
+    let whole_modules = included.map(|(module, _)| (*module).to_owned());
 
     below_names.chain(whole_modules).chain([logger.to_owned()])
 }

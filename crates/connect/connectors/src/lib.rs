@@ -1,33 +1,26 @@
-//! The built-in connectors. They use the worker only through `connect-api`, as a custom connector would.
-//!
-//! Most modules hold the connectors for one system. `postgres` and `mysql` capture changes, and share Debezium's record
-//! format (`debezium`) and the reads of tables beside the stream (`incremental`). `support` has what any of them may use.
+//! The built-in connectors. Each module uses only `connect-api`, as a custom connector would.
 
-mod debezium;
 mod features;
 mod file;
 mod http;
-mod incremental;
 mod mirror;
 #[cfg(feature = "mongodb")]
 mod mongo;
 mod mqtt;
-mod mysql;
-mod postgres;
 #[cfg(feature = "query")]
 mod query;
 #[cfg(feature = "s3")]
 mod s3;
 mod search;
 mod sql;
-mod support;
 
 use std::sync::Arc;
 
+use change_capture::{mysql, postgres};
 use connect_api::Connector;
 
+pub use change_capture::{replaced_topics, snapshot_outcome};
 pub use features::{LeftOut, left_out};
-pub use incremental::{replaced_topics, snapshot_outcome};
 pub use mirror::{MirrorWorker, mirror_workers};
 
 /// All connectors of this build.

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use crate::support::net::{self, ConfiguredFile, TlsFiles, Verify};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use connect_api::{Bytes, Config, ConfigError, ConnectorContext, Error, Record, Result, Value};
+use connector_support::net::{self, ConfiguredFile, TlsFiles, Verify};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::{Client, Method, Response, StatusCode, Url};

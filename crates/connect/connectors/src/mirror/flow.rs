@@ -221,7 +221,7 @@ impl Flow {
                 format!("this key is required. Set it to the brokers of the {side} cluster."),
             ));
         }
-        crate::support::net::check_client_files(&format!("{side}.cluster."), &mut properties, &*self.context.files)?;
+        connector_support::net::check_client_files(&format!("{side}.cluster."), &mut properties, &*self.context.files)?;
         Ok(properties)
     }
 }

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use crate::support::net::login_files;
 use connect_api::{ConfigError, Properties};
+use connector_support::net::login_files;
 
 const CONNECTORS: [&str; 3] = ["MirrorSourceConnector", "MirrorCheckpointConnector", "MirrorHeartbeatConnector"];
 const BYTES: &str = "org.apache.kafka.connect.converters.ByteArrayConverter";

@@ -6,9 +6,9 @@ use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::support::net::{self, ConfiguredFile, TlsFiles};
 use base64::Engine;
 use connect_api::{Config, ConfigError, ConnectorContext, Error, ErrorKind, Key, KeyType, Result};
+use connector_support::net::{self, ConfiguredFile, TlsFiles};
 use futures_util::future::BoxFuture;
 use mongodb::bson::{Document, RawDocument, RawDocumentBuf, doc};
 use mongodb::error::ErrorKind as Cause;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::net::{self, ConfiguredFile, TlsFiles, Verify};
 use bytes::BytesMut;
 use connect_api::{ConfigError, ConnectorContext, Error, Result};
+use connector_support::net::{self, ConfiguredFile, TlsFiles, Verify};
 use reqwest::Url;
 use rumqttc::{
     Connect, ConnectReturnCode, Login, Packet, PubAck, Publish, QoS, Subscribe, SubscribeFilter, SubscribeReasonCode,

@@ -155,7 +155,7 @@ fn rotation_keys() -> Vec<Key> {
         Key::new("buffer.memory.bytes", Long, "The memory budget that the connector's tasks on one worker share.")
             .within(1..=MAX_BUDGET_BYTES)
             .default("67108864"),
-        crate::support::reused_offsets::key(),
+        connector_support::reused_offsets::key(),
     ]
 }
 

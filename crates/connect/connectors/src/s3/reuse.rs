@@ -4,8 +4,8 @@
 //! because compaction or retention may have removed some of its records from the topic since. A task that may not read
 //! writes with `If-None-Match` instead, which needs only `s3:PutObject`.
 
-use crate::support::reused_offsets;
 use connect_api::{Config, Error, Result, Warnings};
+use connector_support::reused_offsets;
 
 use super::store::{Existing, Object, Store};
 

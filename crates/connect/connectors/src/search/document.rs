@@ -95,7 +95,7 @@ impl Encoder {
             config: config.clone(),
             is_stream: keys::is_data_stream(config),
             generates_ids,
-            keeps_positions: !generates_ids && !crate::support::reused_offsets::overwrites(config),
+            keeps_positions: !generates_ids && !connector_support::reused_offsets::overwrites(config),
             is_compact: config.flag("compact.map.entries"),
             overwrites: config.text(CONFLICTS) == "overwrite",
             upserts,

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::support::{inexact, reused_offsets};
 use connect_api::{CommittedOffset, Result, SinkOffsets, SinkRecord, TopicPartition};
+use connector_support::{inexact, reused_offsets};
 use reqwest::Method;
 use serde_json::{Value, json};
 

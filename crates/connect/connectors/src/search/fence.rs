@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 
-use crate::support::hex::hex;
-use crate::support::inexact;
 use connect_api::{Config, Error, Result, SinkOffsets, Text, TopicPartition};
+use connector_support::hex::hex;
+use connector_support::inexact;
 use md5::{Digest, Md5};
 use reqwest::Method;
 use serde_json::json;

@@ -87,8 +87,8 @@ pub(super) fn keys() -> Vec<Key> {
             "The kind of existing resources to write to.",
         ),
         list(RESOURCES, "The resource for each topic, as `TOPIC:RESOURCE`."),
-        crate::support::inexact::key(super::SHORT_NAMES),
-        crate::support::reused_offsets::key(),
+        connector_support::inexact::key(super::SHORT_NAMES),
+        connector_support::reused_offsets::key(),
     ];
     for (names, reason) in IGNORED {
         keys.extend(names.split(' ').map(|name| text(name, "Accepted for compatibility.").ignored(reason)));

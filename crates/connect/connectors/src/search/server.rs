@@ -4,8 +4,8 @@ use std::io::Write;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::support::net::{self, ConfiguredFile, TlsFiles, Verify};
 use connect_api::{Bytes, Config, ConfigError, ConnectorContext, Error, Result};
+use connector_support::net::{self, ConfiguredFile, TlsFiles, Verify};
 use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use reqwest::{Client, Method, Proxy, Url};
 use runtime::Random;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use crate::support::inexact;
-use crate::support::stamps::Stamps;
 use connect_api::{Config, Result, Text, TopicPartition};
+use connector_support::inexact;
+use connector_support::stamps::Stamps;
 use reqwest::Method;
 
 use super::document::Operation;

@@ -1,7 +1,7 @@
 //! The limits of column types that the database enforces by rounding or truncating, without an error.
 
-use crate::support::digits;
 use connect_api::Value;
+use connector_support::digits;
 
 /// A limit that the column's [`Kind`](super::database::Kind) does not describe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

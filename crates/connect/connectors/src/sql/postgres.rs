@@ -3,10 +3,10 @@
 use std::fmt::Write;
 use std::pin::pin;
 
-use crate::postgres::connection::{Endpoint, Tls, describe};
-use crate::support::net::{ConfiguredFile, TlsFiles};
 use bytes::BytesMut;
+use change_capture::postgres::connection::{Endpoint, Tls, describe};
 use connect_api::{Error, FileAccess, Result, Value, async_trait};
+use connector_support::net::{ConfiguredFile, TlsFiles};
 use futures_util::TryStreamExt;
 use tokio::sync::mpsc;
 use tokio_postgres::error::SqlState;

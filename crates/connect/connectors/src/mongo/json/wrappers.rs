@@ -1,8 +1,8 @@
 //! The objects and the shell's constructors that stand for BSON types, such as `{"$oid": "…"}` and `ObjectId("…")`.
 
-use crate::support::hex::unhex;
 use base64::Engine;
 use connect_api::{Error, Loss, Result, json};
+use connector_support::hex::unhex;
 use mongodb::bson::{Binary, Bson, DateTime, Document, JavaScriptCodeWithScope, RawDocument, Regex, Timestamp};
 
 /// The value that an object stands for. Other objects, such as the operators of queries, stay documents.

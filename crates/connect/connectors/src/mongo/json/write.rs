@@ -151,7 +151,7 @@ impl Writer {
 
     fn object_id(&mut self, id: &[u8]) -> &mut Writer {
         let [open, close] = if self.style == Style::Simplified { ["\"", "\""] } else { [r#"{"$oid": ""#, "\"}"] };
-        self.raw(open).raw(&crate::support::hex::hex(id)).raw(close)
+        self.raw(open).raw(&connector_support::hex::hex(id)).raw(close)
     }
 
     fn binary(&mut self, binary: RawBinaryRef<'_>) -> &mut Writer {

@@ -94,7 +94,7 @@ fn deltas(config: &Config, key: Document, mut description: Document) -> Result<V
     let (mut writes, mut removed) = (Vec::new(), Document::new());
     let check = |path: &str| {
         if !is_disambiguated && path.contains('.') {
-            crate::support::inexact::report_risk(config, HANDLER, AMBIGUOUS)?;
+            connector_support::inexact::report_risk(config, HANDLER, AMBIGUOUS)?;
         }
         Ok::<_, Error>(())
     };

@@ -54,7 +54,7 @@ pub(super) fn keys() -> Vec<Key> {
         count("max.batch.size", "The most writes in a command. 0 means 1000."),
         count(DUPLICATE_TIMEOUT, "How long a write waits for a unique value that another document has.")
             .default("30000"),
-        crate::support::reused_offsets::key(),
+        connector_support::reused_offsets::key(),
         flag("bulk.write.ordered", "Not used.")
             .default("true")
             .ignored("writes keep their order, and continue after a tolerated error"),
@@ -70,7 +70,7 @@ pub(super) fn keys() -> Vec<Key> {
             .one_of(&["", "en", "en-US"]),
         text(TOLERANCE, "Overrides `errors.tolerance` for invalid documents.").one_of(&["none", "all", "data"]),
         flag("mongo.errors.log.enable", "Not used.").default("true").ignored("skipped records are always logged"),
-        crate::support::inexact::key(&crate::features::MONGO_SINK_NAMES[1..]),
+        connector_support::inexact::key(&crate::features::MONGO_SINK_NAMES[1..]),
     ];
     for side in ["key", "value"] {
         for part in ["database", "collection"] {

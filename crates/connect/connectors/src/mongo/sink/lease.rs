@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::stamps::Stamps;
 use connect_api::{CommittedOffset, Config, Error, ErrorKind, Result, SinkOffsets, SinkRecord, TaskContext, TaskHost};
+use connector_support::stamps::Stamps;
 use mongodb::bson::{DateTime, Document, doc};
 use tokio::time::Instant;
 

@@ -22,7 +22,7 @@ pub(super) async fn wait(client: &Client, config: &Config, comment: &str) -> Res
         let Some(response) = client.if_allowed("admin", command).await? else {
             let message = "the server rejects `$currentOp`, so a stalled write of an earlier task could replace a newer \
                 document; check `server.api.strict`";
-            return crate::support::inexact::report_risk(config, &format!("{URI} ($currentOp)"), message);
+            return connector_support::inexact::report_risk(config, &format!("{URI} ($currentOp)"), message);
         };
         let batch = response.get_document("cursor").and_then(|it| it.get_array("firstBatch")).map_err(Error::failed)?;
         let Ok(running) = batch.get_document(0) else { return Ok(()) };

@@ -1,7 +1,7 @@
 //! The write model strategies, for records that are documents.
 
-use crate::support::{inexact, reused_offsets};
 use connect_api::{Config, ConfigError, Error, Result};
+use connector_support::{inexact, reused_offsets};
 use mongodb::bson::{Bson, DateTime, Document, doc};
 
 use super::documents::{Documents, Side};

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::hex::hex;
-use crate::support::reused_offsets;
 use connect_api::{
     CommittedOffset, Error, ErrorKind, Result, SinkOffsets, SinkRecord, SinkTask, TaskContext, TaskHost,
     TopicPartition, async_trait,
 };
+use connector_support::hex::hex;
+use connector_support::reused_offsets;
 use mongodb::bson::{Document, doc};
 
 use super::blocked::{Blocked, Rejected, Round};

@@ -86,7 +86,7 @@ pub(super) fn keys() -> Vec<Key> {
             .one_of(&["none", "all"]),
         text(QUEUE, "The topic for those events. The default is the worker's dead letter queue."),
         flag("mongo.errors.log.enable", "Not used.").default("true").ignored("skipped events are always logged"),
-        crate::support::inexact::key(&crate::features::MONGO_SOURCE_NAMES[1..]),
+        connector_support::inexact::key(&crate::features::MONGO_SOURCE_NAMES[1..]),
     ]
 }
 

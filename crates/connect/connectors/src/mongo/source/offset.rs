@@ -50,7 +50,7 @@ pub(super) fn selection(config: &Config) -> Option<String> {
     // Other whitespace in a pipeline selects the same documents.
     let compact = |text: &str| text.parse::<serde_json::Value>().map_or_else(|_| text.to_owned(), |it| it.to_string());
     let texts = ["database", "collection", "pipeline", COPY_PIPELINE, COPY_REGEX].map(|key| compact(config.text(key)));
-    keys::copies(config).then(|| crate::support::hex::hex(&Md5::digest(texts.join("\0"))[..4]))
+    keys::copies(config).then(|| connector_support::hex::hex(&Md5::digest(texts.join("\0"))[..4]))
 }
 
 /// The cluster time with which a token starts.

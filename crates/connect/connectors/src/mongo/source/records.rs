@@ -54,7 +54,7 @@ impl Output {
     fn report_changes(&mut self, config: &Config) -> Result<()> {
         self.converter.writer.changes.0.drain(..).try_for_each(|(kind, message)| {
             let subject = format!("output.format.{} ({kind})", self.side);
-            crate::support::inexact::report(config, &subject, format_args!("{message}; use `bson`"))
+            connector_support::inexact::report(config, &subject, format_args!("{message}; use `bson`"))
         })
     }
 
@@ -191,5 +191,5 @@ impl Records {
 
 /// JSON, or hexadecimal BSON if the document has invalid UTF-8.
 pub(super) fn readable(document: &RawDocument) -> String {
-    to_text(document, Style::Relaxed).unwrap_or_else(|_| crate::support::hex::hex(document.as_bytes()))
+    to_text(document, Style::Relaxed).unwrap_or_else(|_| connector_support::hex::hex(document.as_bytes()))
 }

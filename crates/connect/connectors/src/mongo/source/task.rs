@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::support::inexact;
 use connect_api::{
     Config, Error, Record, Result, SourceBatch, SourcePartition, SourceTask, TaskContext, TaskHost, async_trait,
 };
+use connector_support::inexact;
 use futures_util::TryStreamExt;
 use mongodb::bson::{RawDocument, RawDocumentBuf, Timestamp};
 use mongodb::raw_batch_cursor::{RawBatch, RawBatchCursor};

@@ -367,7 +367,7 @@ impl Unavailable {
         let hstore = serde_json::json!({text: text}).to_string();
         Unavailable {
             text: text.to_owned(),
-            variants: [BASE64_STANDARD.encode(text), crate::support::hex::hex(text.as_bytes()), hstore, uuid],
+            variants: [BASE64_STANDARD.encode(text), connector_support::hex::hex(text.as_bytes()), hstore, uuid],
         }
     }
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::support::reused_offsets;
 use connect_api::KeyType::{Boolean, Int, List, String as Text};
 use connect_api::{Config, ConfigError, Key, Pattern, Warnings};
+use connector_support::reused_offsets;
 use jiff::tz::TimeZone;
 
 use super::DEBEZIUM_CLASS;

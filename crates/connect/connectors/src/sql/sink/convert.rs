@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::cell::Cell;
 use std::ops::RangeInclusive;
 
-use crate::support::digits;
-use crate::support::hex::{hex, unhex};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, Engine};
 use connect_api::{Bytes, Decimal, Error, Logical, Result, Schema, Text, Type, Value, json};
+use connector_support::digits;
+use connector_support::hex::{hex, unhex};
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::support::hex::hex;
 use connect_api::read::Part;
 use connect_api::{Error, ErrorKind, Result, Value};
+use connector_support::hex::hex;
 use md5::{Digest, Md5};
 
 use super::change::{Change, Field, json_header};

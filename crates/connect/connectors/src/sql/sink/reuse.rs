@@ -4,8 +4,8 @@
 
 use std::collections::HashMap;
 
-use crate::support::reused_offsets;
 use connect_api::{ErrorKind, Result, SinkRecord, TopicPartition};
+use connector_support::reused_offsets;
 
 use super::config::Action;
 use super::statement::{self, Operation};

@@ -4,9 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::support::hex::hex;
 use connect_api::read::Part;
 use connect_api::{Error, ErrorKind, Result, Text};
+use connector_support::hex::hex;
 
 use super::change::{Change, Field, is_uniform, shared_table};
 use super::config::{Action, Deletes, Settings};

@@ -1,7 +1,7 @@
 //! Turns rows into structs with the types that Confluent's JDBC source gives them.
 
-use crate::support::digits;
 use connect_api::{Data, Decimal, Error, Field, Logical, Result, Schema, Struct, Type, Value};
+use connector_support::digits;
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 

@@ -100,7 +100,7 @@ pub(super) async fn report_unmatched(database: &mut dyn Database, settings: &Set
 pub(super) fn topic(table: Option<&TableName>, settings: &Settings) -> String {
     let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
     let suffix = table.map(|table| match settings.escapes_topics {
-        true => crate::support::hex::escape_unicode(&table.name, |letter| letter != '_' && is_legal(letter)),
+        true => connector_support::hex::escape_unicode(&table.name, |letter| letter != '_' && is_legal(letter)),
         false => table.name.replace(|letter| !is_legal(letter), "_"),
     });
     format!("{}{}", settings.topic_prefix, suffix.unwrap_or_default())

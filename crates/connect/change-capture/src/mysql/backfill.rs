@@ -1,0 +1,438 @@
+//! Runs incremental snapshots between the stream's transactions, by the rules in [`crate::incremental`].
+//!
+//! A change in the binlog has the whole row, so it replaces the chunk's row of that key.
+//!
+//! A table without a key is read by one query, in one view. The position of that view lies between the ends of the binlog
+//! before and after its start. So the read starts again if the table has a change in between, which the view may or may not
+//! have. If that keeps happening, a short lock of the table keeps its commits out of that time.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use connect_api::{Error, ErrorKind, Result};
+use connector_support::hex::hex;
+use runtime::Clock;
+use tokio::time::{Instant, sleep};
+
+use super::altered::{BuildTimes, build_times};
+use super::capture::Capture;
+use super::catalog::{Definition, Name, SqlType};
+use super::input::{Input, text};
+use super::offset::{Offset, Position};
+use super::rows::Cell;
+use super::select::{Order, Select};
+use super::server::gtids;
+use super::table::Table;
+use super::view::{self, WAITS_MS};
+use super::wire::{Wire, code, identifier};
+use crate::debezium::column_ids::absent_fields;
+use crate::debezium::envelopes::INCREMENTAL;
+use crate::incremental::{CHUNK_SIZE, DELAY_DETAIL, GONE, Job, Progress, Queue, RowKey, Signal, Window, check_size};
+
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_XA_COMMITS: usize = 1024;
+/// How often the read of a table without a key may start again.
+const MAX_RESTARTS: u32 = 60;
+const MAX_RESTARTS_WITHOUT_LOCK: u32 = 3;
+
+struct Chunk {
+    window: Window<(Vec<Cell>, usize)>,
+    /// At this position, the stream has passed every change that the chunk contains.
+    end: Position,
+    /// The progress after it.
+    progress: Progress,
+}
+
+/// The connection for one definition of one table. DDL that changes the definition is in the binlog before the end of
+/// the next chunk, so that chunk is never emitted.
+struct Reader {
+    wire: Wire,
+    table: Table,
+    /// It is empty if the table has no key.
+    key: Vec<usize>,
+    /// The query for such a table, once it runs.
+    scan: Option<Select>,
+    /// The end of the binlog before that query's view began. The view has all earlier transactions.
+    view: Option<Offset>,
+    filter: String,
+    built: BuildTimes,
+    /// The rows to request next, which are fewer if they are large.
+    limit: usize,
+    chunk: Option<Chunk>,
+}
+
+pub(super) struct Backfill {
+    /// The end of the last streamed transaction. At the start, it is the end of the binlog.
+    pub streamed: Position,
+    /// The position of a view in MariaDB can include an XA commit that is not yet visible.
+    xa_commits: VecDeque<String>,
+    reader: Option<Reader>,
+    next_attempt: Instant,
+    /// The end of the binlog at some time. Reads that were requested before that time begin when the stream reaches it.
+    start: Option<(i64, Position)>,
+    restarts: u32,
+    /// Whether [`Backfill::view`] has the transaction that is being streamed.
+    pub is_seen: bool,
+}
+
+impl Backfill {
+    pub(super) fn new(streamed: Position) -> Backfill {
+        Backfill {
+            streamed,
+            xa_commits: VecDeque::new(),
+            reader: None,
+            next_attempt: Instant::now(),
+            start: None,
+            restarts: 0,
+            is_seen: false,
+        }
+    }
+
+    /// The position up to which the open read of a table without a key has all transactions.
+    pub(super) fn view(&self) -> Option<&Offset> {
+        self.reader.as_ref()?.view.as_ref()
+    }
+
+    /// Whether that read has the table's rows of the transaction that is being streamed.
+    #[inline]
+    pub(super) fn has_read(&self, table: &Table) -> bool {
+        self.is_seen && self.reader.as_ref().is_some_and(|reader| reader.table.id == table.id)
+    }
+
+    pub(super) fn note_xa_commit(&mut self, xid: String) {
+        self.xa_commits.push_front(xid);
+        self.xa_commits.truncate(MAX_XA_COMMITS);
+    }
+
+    pub(super) async fn signal(&mut self, capture: &mut Capture, signal: Result<Signal>) -> Result<()> {
+        let Capture { catalog, queue, settings, host, .. } = capture;
+        let captured = async { Ok(catalog.tables().await?.iter().map(Name::to_string).collect()) };
+        if queue.obey(signal, captured, &settings.config).await? {
+            self.reader = None;
+            host.set_detail(DELAY_DETAIL, serde_json::Value::Null);
+        }
+        Ok(())
+    }
+
+    /// Drops the chunk after DDL on its table or database. After a rename, the table starts again.
+    pub(super) fn invalidate(&mut self, queue: &mut Queue, name: &Name, is_rename: bool) {
+        self.reader.take_if(|reader| name.table.is_empty() || reader.table.definition.name == *name);
+        if is_rename && queue.current().is_some_and(|job| job.table == name.to_string()) {
+            queue.progress = Progress::default();
+        }
+    }
+
+    /// Drops the chunk's rows that have the keys of a change.
+    pub(super) fn supersede(&mut self, table: &Table, rows: [&[Cell]; 2]) {
+        // Only the first chunk of a table without a key waits for the stream.
+        let is_unclear =
+            |it: &mut Reader| it.key.is_empty() && it.chunk.as_ref().is_some_and(|it| it.end != Position::default());
+        if self.has_read(table) {
+            return;
+        } else if self.reader.take_if(|it| it.table.id == table.id && is_unclear(it)).is_some() {
+            self.restarts += 1;
+            self.next_attempt = Instant::now() + RETRY_BACKOFF;
+        }
+        if let Some(chunk) = self.reader.as_mut().filter(|it| it.table.id == table.id).and_then(|it| it.chunk.as_mut())
+        {
+            let position = |name: &String| table.definition.columns.iter().position(|column| column.name == *name);
+            let key = Vec::from_iter(chunk.progress.columns.iter().filter_map(position));
+            chunk.window.take(Some(&rows.map(|cells| identity(&key, cells))));
+        }
+    }
+
+    /// Emits the chunk if the stream has passed it, or reads the next. Returns whether it did either.
+    pub(super) async fn step(&mut self, capture: &mut Capture, position: &Position) -> Result<bool> {
+        let outcome = match self.reader.as_ref().and_then(|reader| reader.chunk.as_ref()) {
+            Some(chunk) if chunk.end.order() <= position.order() => self.emit(capture).await,
+            None if !capture.queue.is_paused && Instant::now() >= self.next_attempt => {
+                if !self.may_begin(capture, position).await? {
+                    return Ok(false);
+                }
+                self.read(capture).await
+            }
+            _ => return Ok(false),
+        };
+        let mut delay = None;
+        if let Err(error) = outcome {
+            let is_stale = self.reader.take().is_some();
+            match (code(&error), error.kind) {
+                (None, ErrorKind::Failed) | (Some(1053 | 1317 | 1927), _) => return Err(error),
+                // Too many connections, a lock, or a new definition.
+                (None, ErrorKind::Retriable) | (Some(1040 | 1203 | 1205 | 1213 | 1226 | 1412 | 1615), _) => {
+                    delay = Some(error.message)
+                }
+                (Some(1054 | 1146), _) if is_stale => delay = Some(error.message),
+                (number, _) => {
+                    let hint = if matches!(number, Some(1969 | 3024)) {
+                        "; add an index for the filter and the key"
+                    } else {
+                        ""
+                    };
+                    let error = format!("{error}{hint}");
+                    if let Some(job) = capture.queue.current().filter(|job| job.cause.is_none()) {
+                        capture.settings.warn(&job.table, "incomplete snapshot", &error);
+                    }
+                    capture.queue.finish(Some(&error), &capture.settings.config);
+                    self.restarts = 0;
+                }
+            }
+            self.next_attempt = Instant::now() + RETRY_BACKOFF;
+        }
+        capture.host.set_detail(DELAY_DETAIL, delay.into());
+        Ok(true)
+    }
+
+    async fn may_begin(&mut self, capture: &mut Capture, position: &Position) -> Result<bool> {
+        let Some(job) = capture.queue.current().filter(|job| job.replaces && self.reader.is_none()) else {
+            return Ok(true);
+        };
+        let requested_ms = job.requested_ms;
+        let (_, end) = match &mut self.start {
+            Some(start) if Some(start.0) > requested_ms => start,
+            outdated => {
+                outdated.insert((Clock::system().now_ms(), capture.server.end(&mut capture.catalog.wire).await?))
+            }
+        };
+        Ok(position.order() >= end.order())
+    }
+
+    async fn read(&mut self, capture: &mut Capture) -> Result<()> {
+        let Some(job) = capture.queue.current().cloned() else { return Ok(()) };
+        if self.restarts > MAX_RESTARTS {
+            return Err(Error::data(
+                "the table changes too often to be read without a key; give it a unique NOT NULL key, or give the user \
+                 the privilege LOCK TABLES with a `snapshot.locking.mode` other than `none`",
+            ));
+        }
+        capture.flush().await?;
+        let reader = match &mut self.reader {
+            Some(reader) => reader,
+            none => none.insert(Reader::open(capture, &job).await?),
+        };
+        if reader.scan.is_some() {
+            return reader.fetch(capture, Position::default()).await;
+        }
+        let server = capture.server.clone();
+        let may_lock = capture.settings.config.text("snapshot.locking.mode") != "none";
+        let mut lock = None;
+        if reader.key.is_empty() && may_lock && self.restarts > MAX_RESTARTS_WITHOUT_LOCK {
+            // The lock ends with its connection.
+            lock = view::lock(&server, std::slice::from_ref(&reader.table.definition.name), false).await?;
+        }
+        for wait in WAITS_MS {
+            if reader.key.is_empty() {
+                let before = server.end(&mut reader.wire).await?;
+                let view = server.offset_at(&mut reader.wire, before).await?;
+                if begin(capture, &mut reader.wire, &view.position, &mut self.xa_commits).await? {
+                    let end = server.end(&mut reader.wire).await?;
+                    drop(lock);
+                    reader.view = Some(view);
+                    return reader.fetch(capture, end).await;
+                }
+            } else if begin(capture, &mut reader.wire, &self.streamed, &mut self.xa_commits).await? {
+                return reader.read(capture).await;
+            }
+            sleep(Duration::from_millis(wait)).await;
+        }
+        Err(Error::retriable("a streamed commit is not yet visible"))
+    }
+
+    async fn emit(&mut self, capture: &mut Capture) -> Result<()> {
+        let Some(Reader { chunk, table, key, .. }) = &mut self.reader else { return Ok(()) };
+        let Some(Chunk { mut window, progress, .. }) = chunk.take() else { return Ok(()) };
+        let mut source = capture.snapshot_source(INCREMENTAL);
+        let earlier = &capture.queue.progress;
+        let earlier_rows = if earlier.order == progress.order { earlier.rows } else { 0 };
+        if capture.is_full() {
+            capture.flush().await?;
+        }
+        for ((cells, bytes), rows) in window.take(None).into_iter().zip(earlier_rows + 1..) {
+            capture.batch_bytes += bytes;
+            source.part = capture.queue.count_row();
+            capture.events.row("r", table, &cells, &source)?;
+            if capture.is_full() {
+                let last = Order { table, key }.literals(&cells);
+                capture.queue.progress = Progress { last, rows, is_at_end: false, ..progress.clone() };
+                capture.flush().await?;
+            }
+        }
+        capture.queue.progress = progress;
+        if capture.queue.progress.is_at_end {
+            let name = &table.definition.name;
+            let ids = capture.columns.get(&capture.server.stored_name(name.clone()));
+            let known = capture.known.get(name).into_iter().flatten().map(|column| &column.name);
+            let absent = absent_fields(ids, known, table.row_schema(), &capture.settings.config);
+            let source = [("db", &*table.database), ("table", &*table.name), ("absent", &*absent)];
+            capture.events.envelopes.records.extend(capture.queue.complete(&capture.settings.config, &source));
+            self.reader = None;
+            self.restarts = 0;
+        }
+        capture.flush().await
+    }
+}
+
+/// Starts a transaction, and returns whether it sees all that has been streamed.
+async fn begin(capture: &Capture, wire: &mut Wire, streamed: &Position, xa: &mut VecDeque<String>) -> Result<bool> {
+    let server = &capture.server;
+    let is_visible = match &capture.offset.gtids {
+        _ if server.is_mariadb => {
+            let waiting = if xa.is_empty() { Vec::new() } else { wire.query("XA RECOVER").await? };
+            let waiting = Vec::from_iter(waiting.iter().filter_map(|row| xid(Input(row))));
+            xa.retain(|xid| waiting.contains(xid));
+            xa.is_empty()
+        }
+        Some(own) => gtids(wire, "@@global.gtid_executed").await?.contains(own),
+        None if view::commits_have_ended(server, wire).await? => true,
+        None => return Err(Error::retriable("a commit is waiting")),
+    };
+    Ok(is_visible && view::begin(server, wire).await?.is_none_or(|view| view.order() >= streamed.order()))
+}
+
+/// A row of XA RECOVER in the form that the binlog has.
+fn xid(mut row: Input<'_>) -> Option<String> {
+    let (format, length, _, data) = (text(row.string()?), text(row.string()?), row.string()?, row.string()?);
+    data.split_at_checked(length.parse().ok()?)
+        .map(|(global, branch)| format!("x'{}',x'{}',{format}", hex(global), hex(branch)))
+}
+
+fn identity(key: &[usize], cells: &[Cell]) -> RowKey {
+    key.iter().map(|index| format!("{:?}", cells.get(*index))).collect()
+}
+
+/// The columns in whose order a job reads its table.
+pub(super) fn key(definition: &Definition, job: &Job) -> Result<Vec<usize>> {
+    let name = job.surrogate_key.as_deref().unwrap_or_default().trim_matches(['`', '"']);
+    match definition.columns.iter().position(|it| it.name.eq_ignore_ascii_case(name) && it.sql != SqlType::Json) {
+        _ if !definition.key.is_empty() => Ok(definition.key.clone()),
+        Some(index) => Ok(vec![index]),
+        None => Err(Error::data("the table needs a unique NOT NULL key, or one of its columns as `surrogate-key`")),
+    }
+}
+
+impl Reader {
+    async fn open(capture: &mut Capture, job: &Job) -> Result<Reader> {
+        let gone = || Error::data(GONE);
+        let name =
+            capture.catalog.tables().await?.into_iter().find(|it| it.to_string() == job.table).ok_or_else(gone)?;
+        // The stream waits while a chunk is read.
+        let limit = if capture.server.is_mariadb { "max_statement_time = 60" } else { "max_execution_time = 60000" };
+        let mut wire = capture.server.connect().await?;
+        wire.query(&format!("SET lock_wait_timeout = 1, {limit}")).await?;
+        // A text that parses without the parentheses cannot close them.
+        let filter = job.filter.as_deref().unwrap_or("TRUE");
+        if let Err(error) = Select::prepare(&mut wire, &format!("SELECT 1 FROM {} WHERE {filter}", name.sql())).await {
+            // The table may have been dropped just now.
+            return Err(if capture.catalog.tables().await?.contains(&name) { error } else { gone() });
+        }
+        let definition = capture.describe(&name).await?.ok_or_else(gone)?;
+        let filter = format!("({filter}\n)");
+        let table = capture.table(definition)?;
+        let definition = &table.definition;
+        // In a table without a key, copies can distinguish new rows from old ones only at the end of a read.
+        let key = if job.replaces && !table.has_key() { Vec::new() } else { key(definition, job)? };
+        if job.cause.is_some() {
+            let sql = format!("SELECT data_length FROM information_schema.tables WHERE {}", name.condition());
+            let [bytes] = wire.row(&sql).await?;
+            check_size(&capture.settings.config, job, bytes.parse().unwrap_or(0))?;
+        }
+        if job.replaces {
+            let columns = Vec::from_iter(definition.columns.iter().map(|it| (&it.name, &it.declared)));
+            capture.queue.begin_read(&format!("{key:?} {columns:?}"), table.has_key())?;
+        }
+
+        if key.is_empty() {
+            // A query that waits for Kafka must not keep its table from DDL for long.
+            let limit = if capture.server.is_mariadb { "max_statement_time" } else { "max_execution_time" };
+            wire.query(&format!("SET {limit} = 0, net_write_timeout = 10")).await?;
+        } else if definition.key.is_empty() {
+            let column = identifier(&definition.columns[key[0]].name);
+            let sql = format!("SELECT COUNT(*) = COUNT(DISTINCT {column}) FROM {} WHERE {filter}", name.sql());
+            wire.query("START TRANSACTION READ ONLY").await?;
+            if wire.row(&sql).await? != ["1"] {
+                return Err(Error::data("the `surrogate-key` has nulls or equal values; choose a unique column"));
+            }
+        }
+        Ok(Reader {
+            built: build_times(&capture.server, &mut capture.catalog.wire, Some(&name)).await?,
+            wire,
+            table,
+            key,
+            scan: None,
+            view: None,
+            filter,
+            limit: capture.settings.config.count(CHUNK_SIZE),
+            chunk: None,
+        })
+    }
+
+    /// Reads the next rows of a table without a key. They wait until the stream is at `end`.
+    async fn fetch(&mut self, capture: &Capture, end: Position) -> Result<()> {
+        let select = match &mut self.scan {
+            Some(select) => select,
+            none => {
+                let sql = Order { table: &self.table, key: &[] }.query("TRUE", "");
+                none.insert(Select::start(&mut self.wire, &sql, &self.table, false).await?)
+            }
+        };
+
+        let estimated_rows = self.table.definition.estimated_rows;
+        let mut progress = Progress { estimated_rows, ..capture.queue.progress.clone() };
+        let (mut window, mut cells) = (Window::new(), Vec::new());
+        for number in 0..self.limit {
+            // The server ends a query that has waited for too long.
+            let row = select.next(&mut self.wire, &mut cells).await;
+            let Some(row) =
+                row.map_err(|error| if code(&error).is_none() { Error::retriable(error) } else { error })?
+            else {
+                progress.is_at_end = true;
+                break;
+            };
+            let bytes = row.len() + size_of_val(&cells[..]);
+            window.push(vec![number.to_string()], (std::mem::take(&mut cells), bytes), bytes);
+            progress.rows += 1;
+            if window.is_full() {
+                break;
+            }
+        }
+        self.chunk = Some(Chunk { window, end, progress });
+        Ok(())
+    }
+
+    async fn read(&mut self, capture: &Capture) -> Result<()> {
+        let (wire, table, filter) = (&mut self.wire, &self.table, &self.filter);
+        let (order, mut progress, mut cells) =
+            (Order { table, key: &self.key }, capture.queue.progress.clone(), Vec::new());
+        if progress.order != order.signature() {
+            let columns = self.key.iter().map(|index| table.definition.columns[*index].name.clone()).collect();
+            let estimated_rows = table.definition.estimated_rows;
+            progress = Progress { columns, order: order.signature(), estimated_rows, ..Progress::default() };
+            let select = Select::start(wire, &(order.query("TRUE", "DESC") + " LIMIT 1"), table, false).await?;
+            while select.next(wire, &mut cells).await?.is_some() {
+                progress.maximum = order.literals(&cells);
+            }
+        }
+        let (from, to) = (order.bound(">", progress.last.as_ref()), order.bound("<=", progress.maximum.as_ref()));
+        let sql = format!("{} LIMIT {}", order.query(&format!("{from} AND {to} AND {filter}"), ""), self.limit);
+        let (select, mut window, mut kept) = (Select::start(wire, &sql, table, false).await?, Window::new(), 0);
+        while let Some(row) = select.next(wire, &mut cells).await? {
+            if !window.is_full() {
+                let bytes = row.len() + size_of_val(&cells[..]);
+                (progress.last, kept) = (order.literals(&cells), kept + 1);
+                window.push(identity(&self.key, &cells), (std::mem::take(&mut cells), bytes), bytes);
+            }
+        }
+        wire.query("COMMIT").await?;
+        if !self.built.is_empty()
+            && self.built != build_times(&capture.server, wire, Some(&table.definition.name)).await?
+        {
+            return Err(Error::retriable("a partition was rebuilt"));
+        }
+        progress.is_at_end = kept < self.limit && !window.is_full();
+        progress.rows += kept as u64;
+        self.limit =
+            if window.is_full() { kept } else { capture.settings.config.count(CHUNK_SIZE).min(self.limit * 2) };
+        self.chunk = Some(Chunk { window, end: capture.server.end(wire).await?, progress });
+        Ok(())
+    }
+}

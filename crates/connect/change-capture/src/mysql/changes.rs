@@ -1,0 +1,514 @@
+//! Turns the events of a committed transaction into records. An error of the kind `Data` is a change that it cannot read.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use connect_api::read::Part;
+use connect_api::{Bytes, Error, ErrorKind, Result, Text};
+
+use super::backfill::Backfill;
+use super::binlog::{Event, Kind};
+use super::capture::{Capture, MAX_CACHED};
+use super::catalog::{Definition, Name};
+use super::config::{ACCEPTED_DDL, FAILURE_MODE, is_system};
+use super::ddl::Parsed;
+use super::events::Source;
+use super::input::{Input, malformed, text};
+use super::offset::{Cursor, Position};
+use super::rows::{self, Layout};
+use super::statement::{Ddl, Query, Statement, altered_defaults};
+use super::table::Table;
+use super::table_map::{self, TableMap};
+use super::{history, schema_changes, signals, unlogged};
+use crate::debezium::envelopes::SKIPPED_TRUNCATE;
+use crate::debezium::selection::is_work_table;
+use crate::debezium::time::SECOND_US;
+use crate::incremental::{Cause, Effect, KEY_DEFAULT};
+
+const PARTIAL_UPDATE_ROWS: u8 = 39;
+const USE_ROWS: &str = "give all sessions binlog_format = ROW";
+const CHANGED_ROWS: &str = "DDL may have changed or removed rows without records";
+const UNSURE_KEY: &str = "an index of this table without a primary key has changed, which is harmless unless the events \
+    now have another key; then take a snapshot with --replace";
+const EXCLUDED: &str = "`gtid.source.includes` or `.excludes` leaves it out";
+
+/// A table whose rows the stream reads.
+struct Mapped {
+    name: Name,
+    layouts: Vec<Layout>,
+    /// An error counts only if a row needs it. Debezium's offset can point at rows that it has already written.
+    table: Result<Table>,
+    is_captured: bool,
+    has_signals: bool,
+}
+
+pub(super) struct Changes<'a> {
+    pub capture: &'a mut Capture,
+    pub backfill: Backfill,
+    pub source: Source,
+    /// The position after the transaction.
+    pub end: Position,
+    /// The last TABLE_MAP event of each table id.
+    maps: HashMap<u64, (Vec<u8>, Option<Arc<Mapped>>)>,
+    is_source_excluded: bool,
+    /// Of the transaction's rows so far.
+    crc: flate2::Crc,
+    checksum: u64,
+}
+
+impl<'a> Changes<'a> {
+    pub(super) fn new(capture: &'a mut Capture, backfill: Backfill) -> Changes<'a> {
+        Changes {
+            capture,
+            backfill,
+            source: Source::default(),
+            end: Position::default(),
+            maps: HashMap::new(),
+            is_source_excluded: false,
+            crc: flate2::Crc::new(),
+            checksum: 0,
+        }
+    }
+
+    pub(super) fn begin(&mut self, is_explicit: bool) -> Result<()> {
+        let (capture, source) = (&mut *self.capture, &self.source);
+        if self.maps.len() >= MAX_CACHED {
+            self.maps.clear();
+        }
+        self.crc.reset();
+        self.is_source_excluded = false;
+        if let Some((filter, gtid)) = capture.settings.gtid_sources.as_ref().zip(source.gtid.as_ref()) {
+            let origin = gtid.split_once(':').or(gtid.rsplit_once('-')).unwrap_or_default().0;
+            self.is_source_excluded =
+                capture.settings.config.flag("gtid.source.filter.dml.events") && !filter.allows(origin)?;
+        }
+        let count = capture.record_count();
+        if is_explicit {
+            capture.events.envelopes.begin(|| source.transaction_id(), source.time_us);
+        }
+        if capture.offset.processed > (1, 0) {
+            capture.events.envelopes.records.truncate(count);
+        }
+        Ok(())
+    }
+
+    /// Stops the task at a change that cannot be read, or skips and reports it, as configured.
+    pub(super) async fn reject(&mut self, error: Error) -> Result<()> {
+        let (settings, place) = (self.capture.settings.clone(), format!("{}:{}", self.source.file, self.source.pos));
+        if error.kind != ErrorKind::Data {
+            return Err(error);
+        } else if settings.config.text(FAILURE_MODE) == "fail" {
+            self.capture.flush().await?;
+            let remedy = format!("To continue without this change, set `{FAILURE_MODE}=warn`, and take a snapshot");
+            return Err(Error::fatal(format!("cannot capture the change at {place}: {error}. {remedy}")));
+        }
+        settings.config.warnings().copy_differs(
+            FAILURE_MODE,
+            None,
+            format_args!("skipped the change at {place}: {error}"),
+        );
+        self.capture.events.skip("the event", &self.source, &error.message);
+        Ok(())
+    }
+
+    /// `number` counts the events from BEGIN on.
+    pub(super) async fn apply(&mut self, event: &Event, number: u64) -> Result<()> {
+        let id = Input(&event.body).le(6).unwrap_or(0);
+        let is_repeated = number < self.capture.offset.processed.0;
+        if matches!(event.kind, Kind::Rows(_)) {
+            self.checksum = event.add_rows_to(&mut self.crc);
+        }
+        match event.kind {
+            Kind::TableMap if self.maps.get(&id).is_none_or(|known| known.0 != event.body) => {
+                let mapped = Box::pin(self.map(&event.body)).await?;
+                self.maps.insert(id, (event.body.to_vec(), mapped.map(Arc::new)));
+            }
+            Kind::RowsQuery if self.capture.settings.includes_query => {
+                self.source.query = event.body.get(usize::from(event.code == 29)..).map(|sql| text(sql).into());
+            }
+            Kind::Rows(op) if !is_repeated || self.capture.events.envelopes.counts_events() => {
+                let unknown = || Error::fatal("the offset's `pos` is inside a transaction; set it to the start of one");
+                if let Some(mapped) = self.maps.get(&id).ok_or_else(unknown)?.1.clone() {
+                    self.rows(&mapped, event, op, number).await.map_err(|error| error.context(&mapped.name))?;
+                }
+            }
+            _ if is_repeated => {}
+            Kind::Query if !event.body.ends_with(b"\0BEGIN") => Box::pin(self.statement(event)).await?,
+            Kind::Incident => return Err(Error::data("the server reports that its binlog lacks changes")),
+            Kind::Unknown => return Err(Error::data(format!("the event type {} is not supported", event.code))),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    async fn map(&mut self, body: &Bytes) -> Result<Option<Mapped>> {
+        let (settings, is_mariadb) = (self.capture.settings.clone(), self.capture.server.is_mariadb);
+        let (capture, name) =
+            (&mut *self.capture, table_map::name(&mut Input(body)).ok_or_else(|| malformed("a table map"))?);
+        if !settings.reads(&name) {
+            return Ok(None);
+        }
+        let current = capture.describe(&name).await?;
+        if current.as_ref().is_some_and(|it| it.is_sequence) {
+            return Ok(None);
+        }
+        let (is_captured, has_signals) = (settings.captures(&name)?, settings.signal_table.as_ref() == Some(&name));
+        // The rows of a restored table may have other types, so they must announce its read.
+        if let Some(table) = current.as_ref().filter(|it| is_captured && it.created < self.source.time_us / SECOND_US) {
+            unlogged::examine(capture, &name, table.created).await?;
+        }
+        let Some(mut map) = TableMap::parse(body, is_mariadb) else {
+            let message =
+                "a column has an unknown type, or the time format from before MySQL 5.6; run ALTER TABLE … FORCE";
+            return Ok(Some(Mapped {
+                name,
+                layouts: Vec::new(),
+                table: Err(Error::data(message)),
+                is_captured,
+                has_signals,
+            }));
+        };
+        let definition = match history::name_columns(capture, &mut map, &name, current.as_ref(), &self.source).await {
+            Ok(()) => map.define(&mut capture.catalog, capture.known.get(&name).map_or(&[], Vec::as_slice)).await,
+            Err(error) if error.kind == ErrorKind::Data => Err(error),
+            Err(error) => return Err(error),
+        };
+        for (column, layout) in definition.iter().flat_map(|it| &it.columns).zip(&map.layouts) {
+            if is_mariadb && column.declared.is_empty() && layout.may_be_plugin_type() {
+                let message = "the column has changed since this point of the binlog; if it was a UUID or an address, \
+                    its older values arrive as bytes";
+                settings.warn(format_args!("{name}.{}", column.name), "type", message);
+            }
+        }
+        let table = definition.and_then(|definition| capture.table(definition));
+        Ok(Some(Mapped { name, layouts: map.layouts, table, is_captured, has_signals }))
+    }
+
+    async fn rows(&mut self, mapped: &Mapped, event: &Event, op: &'static str, number: u64) -> Result<()> {
+        let (capture, corrupt) = (&mut *self.capture, || Error::data(malformed("a row")));
+        if self.is_source_excluded {
+            capture.events.skip("the event", &self.source, EXCLUDED);
+            return Ok(());
+        }
+        let (images, is_full) = rows::images(event, op, mapped.layouts.len()).ok_or_else(corrupt)?;
+        if event.code == PARTIAL_UPDATE_ROWS {
+            return Err(Error::data(
+                "a session has logged a partial JSON update; give all sessions binlog_row_value_options = ''",
+            ));
+        } else if !is_full || mapped.layouts.is_empty() {
+            mapped.table.as_ref().map_err(Error::clone)?;
+            return Err(Error::data(
+                "a session has logged only some columns; give all sessions binlog_row_image = FULL",
+            ));
+        }
+        let (mut input, mut first, mut second) = (Input(&images), Vec::new(), Vec::new());
+        for row in 0.. {
+            if input.0.is_empty() {
+                break;
+            } else if capture.is_full() {
+                capture.flush().await?;
+            }
+            let left = input.0.len();
+            rows::read(&mapped.layouts, &mut input, &images, &mut first).ok_or_else(corrupt)?;
+            if op == "u" {
+                rows::read(&mapped.layouts, &mut input, &images, &mut second).ok_or_else(corrupt)?;
+            }
+            capture.batch_bytes += left - input.0.len();
+            let (is_repeated, count) = ((number, row) < capture.offset.processed, capture.record_count());
+            let table = match &mapped.table {
+                Err(_) if is_repeated => continue,
+                table => table.as_ref().map_err(Error::clone)?,
+            };
+            self.source.row = row;
+            let may_repeat = !table.has_key() && self.end.order() <= capture.repeats_until.order();
+            if may_repeat && mapped.is_captured && capture.queue.part_of(&table.id).is_none() {
+                capture.repairs.report_repeats(&mut capture.queue, &table.id);
+            }
+            let has_read = self.backfill.has_read(table);
+            self.source.part = capture.queue.part_of(&table.id).map(|part| if has_read { Part::Due } else { part });
+            match op {
+                _ if !mapped.is_captured => {}
+                "u" => capture.events.update(table, &first, &second, &self.source)?,
+                _ => capture.events.row(op, table, &first, &self.source)?,
+            }
+            if is_repeated {
+                // The row only counts for the transaction's metadata.
+                capture.events.envelopes.records.truncate(count);
+                continue;
+            } else if capture.record_count() > count {
+                self.backfill.supersede(table, [&first, &second]);
+            }
+            if capture.offset.processed.0 != number {
+                capture.offset.partial = self.source.gtid.clone().map(|gtid| (gtid, self.checksum));
+            }
+            capture.offset.processed = (number, row + 1);
+            if mapped.has_signals && op == "c" {
+                Box::pin(self.backfill.signal(capture, signals::of_row(table, &first))).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn statement(&mut self, event: &Event) -> Result<()> {
+        let query = Query::parse(event).ok_or_else(|| malformed("a statement"))?;
+        let (server, settings) = (self.capture.server.clone(), self.capture.settings.clone());
+        let (sql, statement) = query.decode(&mut self.capture.catalog).await?;
+        let stored = |name| server.stored_name(name);
+        (self.source.row, self.source.time_us) = (0, self.source.time_us / 1000 * 1000);
+        if let Some(unlogged) = &mut self.capture.unlogged {
+            let names = match &statement {
+                Statement::Ddl(Ddl { names, .. }) | Statement::Rebuild(names) => &names[..],
+                Statement::Truncate(name) => std::slice::from_ref(name),
+                _ => &[],
+            };
+            // Both times are rounded down. On a replica, the duration includes the lag.
+            let end = i64::from(event.seconds) + i64::from(query.duration.cast_signed()).max(0) + 1;
+            for name in names.iter().cloned().map(stored) {
+                if settings.captures(&name)? {
+                    unlogged.note(&name, end);
+                }
+            }
+        }
+        match statement {
+            Statement::Change(_) if self.is_source_excluded => {
+                self.capture.events.skip("the event", &self.source, EXCLUDED);
+                Ok(())
+            }
+            Statement::Rebuild(_) | Statement::Other => Ok(()),
+            Statement::Temporary(name) => {
+                let name = stored(name);
+                // A TRUNCATE of the temporary table would look like one of the captured table.
+                if !self.capture.events.envelopes.skips("t")
+                    && settings.captures(&name)?
+                    && self.capture.catalog.describe(&name).await?.is_some()
+                {
+                    return Err(Error::data(format!(
+                        "a temporary table hides {name} in a session that logs statements; {USE_ROWS}"
+                    )));
+                }
+                Ok(())
+            }
+            Statement::Change(name) => self.refuse(name.map(stored)).await,
+            Statement::Ddl(ddl) => {
+                let ddl = Ddl { names: ddl.names.into_iter().map(stored).collect(), ..ddl };
+                self.ddl(&ddl, &sql).await?;
+                history::apply(self.capture, &ddl, &sql, &query.database, &self.source, &self.end).await
+            }
+            Statement::Truncate(name) => {
+                let name = stored(name);
+                if settings.captures(&name)? {
+                    if self.capture.events.envelopes.skips("t") {
+                        self.report_ddl(&name, "truncate", SKIPPED_TRUNCATE, &sql, Effect::Differs).await?;
+                    }
+                    self.backfill.invalidate(&mut self.capture.queue, &name, false);
+                    let mut mapped = self.maps.values().filter_map(|(_, mapped)| mapped.as_ref()?.table.as_ref().ok());
+                    if let Some(table) = mapped.find(|table| table.definition.name == name) {
+                        self.capture.events.truncate(table, &self.source);
+                        return Ok(());
+                    }
+                    let definition =
+                        self.capture.describe(&name).await?.unwrap_or(Definition { name, ..Definition::default() });
+                    let table = self.capture.table(definition)?;
+                    self.capture.events.truncate(&table, &self.source);
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Fails at a change in statement format, unless it is to a table that is not captured. Messages omit the statement,
+    /// because it contains values.
+    async fn refuse(&mut self, name: Option<Name>) -> Result<()> {
+        let capture = &mut *self.capture;
+        match name {
+            Some(name) if is_system(&name) => Ok(()),
+            Some(name) if !capture.settings.reads(&name) && !capture.catalog.is_view_or_has_trigger(&name).await? => {
+                let message = "a statement has changed this table, which is not captured. The binlog does not show \
+                    whether its triggers or functions have changed others";
+                capture.settings.warn(&name, "statement", format_args!("{message}; {USE_ROWS}"));
+                capture.events.skip(&name.to_string(), &self.source, message);
+                Ok(())
+            }
+            _ => Err(Error::data(format!("a session has logged a statement in place of its rows; {USE_ROWS}"))),
+        }
+    }
+
+    /// Fails or warns at a statement that changes rows without records. The task stops before the statement.
+    async fn report_ddl(&mut self, name: &Name, kind: &str, problem: &str, sql: &str, effect: Effect) -> Result<()> {
+        let (settings, position) = (self.capture.settings.clone(), format!("{}:{}", self.source.file, self.source.pos));
+        let (accepted, line) = (&settings.accepted_ddl, Vec::from_iter(sql.split_whitespace()).join(" "));
+        let is_strict = effect != Effect::Unsure && connector_support::inexact::is_strict(&settings.config);
+        if is_strict && !accepted.matches(&position)? && accepted.matches(&line) != Ok(true) {
+            self.capture.flush().await?;
+            return Err(Error::fatal(format!("{name}: {problem}. To continue, add `{position}` to `{ACCEPTED_DDL}`")));
+        }
+        // The status keeps only the first warning of a table.
+        if effect == Effect::Differs && !self.capture.repairs.is_automatic() {
+            tracing::warn!(prefix = settings.config.text("topic.prefix"), table = %name, position, "{problem}");
+        }
+        let message = format!("{problem} (first at {position})");
+        // A name without a table stands for a whole database. `auto.repair` reads its tables when they return.
+        if name.table.is_empty() && !self.capture.repairs.is_automatic() {
+            settings.copy_differs(name, kind, None, message);
+            return Ok(());
+        }
+        Box::pin(self.capture.report(name, Cause::new(effect, name, kind, message))).await
+    }
+
+    /// Applies a statement's renames and drops to the ids of a table's columns.
+    fn follow_columns(&mut self, name: &Name, sql: &str) {
+        let Capture { server, history, known, columns, .. } = &mut *self.capture;
+        // With this setting, MariaDB logs an ALTER twice, and the second swap would undo the first.
+        if server.variable("binlog_alter_two_phase") == "ON" {
+            return columns.replace(name, &Parsed::new(sql, server.is_mariadb).moved_names(), self.source.time_us);
+        }
+
+        // The statement need not spell a name as the events do. The best source comes first. The catalog may be ahead of the stream.
+        let is_same = |other: &Name| server.stored_name(other.clone()) == *name;
+        let tables = self.maps.values().filter_map(|(_, mapped)| mapped.as_ref()?.table.as_ref().ok());
+        let mapped = tables.filter(|it| is_same(&it.definition.name)).flat_map(|it| &it.definition.columns);
+        let shape = history.known(name).unwrap_or_default();
+        let described = known.iter().filter(|(other, _)| is_same(other)).flat_map(|(_, columns)| columns);
+        let mut spellings = Vec::from_iter(mapped.map(|column| column.name.as_str()));
+        spellings.extend(shape.columns.iter().map(|column| column.name.as_str()));
+        let is_exact = !spellings.is_empty();
+        if !is_exact {
+            spellings.extend(described.map(|column| column.name.as_str()));
+        }
+
+        let exists = |column: &str| {
+            let is_listed = spellings.iter().any(|it| it.to_lowercase() == column.to_lowercase());
+            is_listed && (is_exact || !columns.get(name).is_some_and(|ids| ids.is_vacated(column)))
+        };
+        let changes = Parsed::new(sql, server.is_mariadb).column_changes(exists);
+        columns.alter(name, changes, &spellings, self.source.time_us);
+    }
+
+    /// Finds a table that takes a captured name after its columns were renamed, as in an online schema change.
+    fn follow_tables(&mut self, ddl: &Ddl, sql: &str) -> Result<()> {
+        let Capture { server, settings, columns, .. } = &mut *self.capture;
+        let time_us = self.source.time_us;
+        let Some(first) = ddl.names.first() else { return Ok(()) };
+        if ddl.action == "DROP" {
+            for name in &ddl.names {
+                columns.take_moved_names(name);
+            }
+        } else if settings.captures_database(first)? {
+            columns.note_moved_names(first, Parsed::new(sql, server.is_mariadb).moved_names(), time_us);
+        }
+
+        if ddl.renames {
+            for (from, to) in ddl.names.iter().zip(&ddl.names[1..]).step_by(2) {
+                let has_copies = settings.captures(to)? && !is_work_table(&to.database, &to.table);
+                if settings.selection.has_rules() {
+                    columns.inherit(from, to, time_us);
+                }
+                columns.rename_table(from, to, has_copies, time_us);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether DDL on its indexes has given a table's events another key. `None` if the stream has not shown the old one.
+    async fn changes_key(&mut self, name: &Name) -> Result<Option<bool>> {
+        let Capture { server, settings, catalog, history, .. } = &mut *self.capture;
+        if !settings.captures(name)? || settings.selection.has_key_columns(&name.to_string())? {
+            return Ok(Some(false));
+        }
+        let current = catalog.describe(name).await?;
+        let Some(current) = current.filter(|it| !it.ddl.contains("\n  PRIMARY KEY ")) else { return Ok(Some(false)) };
+
+        let key_of = |table: &Definition| Vec::from_iter(table.key.iter().map(|it| table.columns[*it].name.clone()));
+        let mut tables = self.maps.values().filter_map(|(_, mapped)| mapped.as_ref()?.table.as_ref().ok());
+        let mapped = tables.find(|it| server.stored_name(it.definition.name.clone()) == *name);
+        let old = mapped.map(|it| key_of(&it.definition)).or_else(|| Some(history.known(name)?.key));
+        Ok(old.map(|old| old != key_of(&current)))
+    }
+
+    async fn ddl(&mut self, ddl: &Ddl, sql: &Text) -> Result<()> {
+        let (server, settings) = (self.capture.server.clone(), self.capture.settings.clone());
+        let has_ids = server.variable("binlog_alter_two_phase") != "ON";
+        let is_followed = has_ids && Parsed::new(sql, server.is_mariadb).only_renames_columns();
+        let first = ddl.names.first().filter(|_| ddl.action == "ALTER");
+        let mut changes_rows =
+            ddl.changes_rows || first.is_some_and(|name| self.capture.columns.reuses_name(name, sql));
+        if let Some(name) = first.filter(|_| ddl.changes_index && !changes_rows) {
+            match self.changes_key(name).await? {
+                Some(true) if !self.capture.repairs.is_automatic() => {
+                    self.capture.queue.note_new_key(&name.to_string());
+                    changes_rows = true;
+                }
+                Some(changes_key) => changes_rows = changes_key,
+                None => self.report_ddl(name, "key", UNSURE_KEY, sql, Effect::Unsure).await?,
+            }
+        }
+        let defaults = first.filter(|_| !changes_rows).map(|name| (name, altered_defaults(sql)));
+        if let Some((name, defaults)) = defaults.filter(|(_, defaults)| !defaults.is_empty())
+            && settings.captures(name)?
+            && let Some(table) = self.capture.catalog.describe(name).await?
+            && table.key.iter().any(|index| defaults.contains(&table.columns[*index].name.to_lowercase()))
+        {
+            self.report_ddl(name, "key", KEY_DEFAULT, sql, Effect::Unsure).await?;
+        }
+        for name in ddl.names.iter().filter(|_| changes_rows) {
+            let has_copies = match name.table.is_empty() {
+                true => settings.captures_database(name)? && settings.may_list_tables_of(&name.database),
+                false => settings.captures(name)?,
+            };
+            if has_copies {
+                self.report_ddl(
+                    name,
+                    "DDL",
+                    CHANGED_ROWS,
+                    sql,
+                    if is_followed { Effect::Followed } else { Effect::Differs },
+                )
+                .await?;
+            }
+        }
+        if let Some(name) = ddl.names.first()
+            && settings.captures(name)?
+        {
+            self.follow_columns(name, sql);
+        }
+        self.follow_tables(ddl, sql)?;
+        let capture = &mut *self.capture;
+        let has_all_tables = !settings.config.flag("schema.history.internal.store.only.captured.tables.ddl");
+        for name in &ddl.names {
+            let is_in_database = settings.captures_database(name)?;
+            let is_captured = is_in_database && (name.table.is_empty() || settings.captures(name)?);
+            if settings.config.flag("include.schema.changes") && (is_captured || (is_in_database && has_all_tables)) {
+                let is_dropped = ddl.action == "DROP" && !name.table.is_empty();
+                let definition = match is_captured && !is_dropped && !name.table.is_empty() {
+                    true => schema_changes::definition_after(capture, name, &self.source).await?,
+                    false => None,
+                };
+                let sql = if is_dropped { format!("DROP TABLE {}", name.sql()) } else { sql.to_string() };
+                capture.events.schema_change(ddl.action, name, definition.as_ref(), &sql, &self.source);
+            }
+            // A table map does not show a new default, and may lack the names of the columns.
+            let is_other = |it: &Arc<Mapped>| capture.server.stored_name(it.name.clone()) != *name;
+            self.maps.retain(|_, (_, mapped)| mapped.as_ref().is_none_or(is_other));
+            if !is_captured {
+                continue;
+            }
+            self.backfill.invalidate(&mut capture.queue, name, ddl.renames);
+            capture.repairs.note_ddl();
+            // A dropped database stays remembered, because each of its tables can return later.
+            if ddl.action == "CREATE" && !name.table.is_empty() {
+                capture.repairs.report_new(&mut capture.queue, &name.to_string());
+            }
+            capture.server.check_cascades(name, sql)?;
+            if ddl.has_boolean {
+                capture.warn_of_booleans(name);
+            }
+            // An unread table may now have a name that the snapshot has passed.
+            if let Some(cursor) =
+                capture.offset.snapshot.as_mut().filter(|it| ddl.renames && name.to_string() <= it.table)
+            {
+                *cursor = Cursor { table: name.to_string(), selection: cursor.selection, ..Cursor::default() };
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,154 @@
+//! MySQL and MariaDB change capture with Debezium's configuration, records and offsets.
+//!
+//! ```text
+//! select ───────────────────► snapshot, backfill ─┐
+//!                                                 ├─► table, types ─► events ─► capture ─► task ─► worker
+//! binlog ─► transaction ─► stream ─► changes ─────┘
+//! ```
+//!
+//! With `binlog_row_metadata=FULL`, the binlog describes each table where it changes it. Otherwise [`history`] does.
+
+mod altered;
+mod backfill;
+mod binlog;
+mod capture;
+mod catalog;
+mod changes;
+mod charset;
+mod column_ids;
+mod config;
+mod connection;
+mod coverage;
+mod ddl;
+mod events;
+mod gtid;
+mod history;
+mod input;
+mod json;
+mod offset;
+mod rows;
+mod schema_changes;
+mod select;
+mod server;
+mod shape;
+mod signals;
+mod snapshot;
+mod source_type;
+mod statement;
+mod stream;
+mod table;
+mod table_map;
+mod task;
+#[cfg(test)]
+mod tests;
+mod transaction;
+mod types;
+mod unlogged;
+mod view;
+mod wire;
+
+use connect_api::{
+    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, Result, SourceOffset,
+    SourcePartition, Task, TaskContext, async_trait,
+};
+
+use crate::incremental::{Queue, Signal};
+use catalog::Catalog;
+use config::Settings;
+use connection::INITIAL_STATEMENTS;
+use server::Server;
+
+const INEXACT_MODE: &str = "inexact.copy.handling.mode";
+
+pub const MYSQL: MySqlConnector = MySqlConnector { class: "io.debezium.connector.mysql.MySqlConnector", name: "mysql" };
+pub const MARIADB: MySqlConnector =
+    MySqlConnector { class: "io.debezium.connector.mariadb.MariaDbConnector", name: "mariadb" };
+
+/// The two connectors differ in the names in their records. Each reads both servers.
+#[derive(Clone, Copy)]
+pub struct MySqlConnector {
+    class: &'static str,
+    name: &'static str,
+}
+
+#[async_trait]
+impl Connector for MySqlConnector {
+    fn description(&self) -> Description {
+        Description::new(self.class, &[self.name], config::keys(*self)).also_reads(&config::other_keys())
+    }
+
+    fn connector_type(&self) -> ConnectorType {
+        ConnectorType::Source
+    }
+
+    async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        let checked = match Settings::load(*self, context).await {
+            Ok(settings) => check_server(settings).await,
+            Err(error) => return vec![error],
+        };
+        let key = |error: &Error| match wire::code(error) {
+            _ if error.message.contains(INITIAL_STATEMENTS) => INITIAL_STATEMENTS,
+            _ if error.message.contains(INEXACT_MODE) => INEXACT_MODE,
+            Some(1045) => "database.password",
+            _ => "database.hostname",
+        };
+        Vec::from_iter(checked.err().map(|error| ConfigError::new(key(&error), error)))
+    }
+
+    fn ineffective_keys(&self, config: &Config) -> Vec<ConfigError> {
+        config::ineffective(config)
+    }
+
+    fn supports_exactly_once(&self, _config: &Config) -> bool {
+        true
+    }
+
+    fn check_offset(&self, config: &Config, given: &SourcePartition, offset: Option<&SourceOffset>) -> Result<()> {
+        let (Some(offset), own) = (offset, partition(config)) else { return Ok(()) };
+        if history::table_of(given, config).is_some() {
+            return Ok(());
+        } else if *given != own {
+            return Err(Error::fatal(format!("the connector's only partition is {}", serde_json::Value::Object(own))));
+        }
+        offset::Offset::read(offset).and(Queue::read(offset)).map(drop)
+    }
+
+    async fn signal(&self, context: &ConnectorContext, id: &str, kind: &str, data: &serde_json::Value) -> Result<()> {
+        let signal = Signal { id: id.to_owned(), kind: kind.to_owned(), data: data.clone() };
+        signals::send(&Server::inspect(Settings::load(*self, context).await?).await?, &signal).await
+    }
+
+    fn exclusive_resource(&self, config: &Config) -> Option<(&'static str, String)> {
+        let (host, port) = (config.text("database.hostname").to_lowercase(), config.count("database.port"));
+        let id = format!("the replica id {} at {host}:{port}", config.count("database.server.id"));
+        (config.text("snapshot.mode") != "initial_only").then_some(("database.server.id", id))
+    }
+
+    async fn start(&self, context: TaskContext) -> Result<Task> {
+        let server = Server::inspect(Settings::load(*self, &context.connector).await?).await?;
+        Ok(Task::Source(Box::new(task::MySqlTask::start(server, context).await?)))
+    }
+}
+
+fn partition(config: &Config) -> SourcePartition {
+    SourcePartition::from_iter([("server".to_owned(), config.text("topic.prefix").into())])
+}
+
+/// Finds what would make the task fail at its start. It changes nothing.
+async fn check_server(settings: Settings) -> Result<()> {
+    let server = Server::inspect(settings).await?;
+    let mut catalog = Catalog::connect(&server).await?;
+    let tables = catalog.tables().await?;
+    let mut cascading = Vec::new();
+    for name in tables.iter().filter(|_| server.settings.is_exact || server.needs_history()) {
+        let definition = catalog.describe(name).await?.unwrap_or_default();
+        cascading.extend(server.misses_cascades(&definition.ddl).then(|| name.to_string()));
+        if server.needs_history() {
+            shape::check_labels(&definition)?;
+        }
+    }
+    if !cascading.is_empty() {
+        server.report_cascades(cascading.join(", "))?;
+    }
+    server.check(&mut catalog, &tables).await
+}

@@ -1,0 +1,161 @@
+//! PostgreSQL change capture with Debezium's configuration, records and offsets.
+//!
+//! ```text
+//! COPY ────────► snapshot ─┐
+//!                          ├─► table, types ─► events ─► capture ─► task ─► worker
+//! replication ─► stream ───┘                                          │
+//!      ▲                                                              │
+//!      └──────────────────── positions whose offsets are stored ──────┘
+//! ```
+
+mod attributes;
+mod backfill;
+mod backlog;
+mod capture;
+mod catalog;
+mod chunks;
+mod column_ids;
+mod config;
+pub mod connection;
+mod drift;
+mod events;
+mod fingerprint;
+mod guard;
+mod incarnation;
+mod offset;
+mod pgoutput;
+mod publication;
+mod replication;
+mod signals;
+mod slot;
+mod snapshot;
+mod stream;
+mod table;
+mod task;
+mod types;
+mod visibility;
+mod wire;
+
+use connect_api::{
+    Config, ConfigError, Connector, ConnectorContext, ConnectorType, Description, Error, Result, SourceOffset,
+    SourcePartition, Task, TaskContext, async_trait,
+};
+use tokio_postgres::error::SqlState;
+
+use crate::debezium::keys;
+use crate::debezium::topics::Topics;
+use crate::incremental::{Queue, Signal};
+use catalog::Catalog;
+use config::Settings;
+use connection::{ConnectError, identifier};
+use wire::{Purpose, Wire};
+
+const CLASS: &str = "io.debezium.connector.postgresql.PostgresConnector";
+/// The oldest supported `server_version_num`.
+const MIN_SERVER_VERSION: i32 = 130_000;
+
+pub struct PostgresConnector;
+
+#[async_trait]
+impl Connector for PostgresConnector {
+    fn description(&self) -> Description {
+        Description::new(CLASS, &["postgres"], config::keys()).also_reads(&keys::other_keys(config::UNSUPPORTED))
+    }
+
+    fn connector_type(&self) -> ConnectorType {
+        ConnectorType::Source
+    }
+
+    async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        let checked = match Settings::load(context).await {
+            Ok(settings) => check_server(&settings).await,
+            Err(error) => return vec![error],
+        };
+        checked.unwrap_or_else(|error| vec![ConfigError::new("database.hostname", error)])
+    }
+
+    fn ineffective_keys(&self, config: &Config) -> Vec<ConfigError> {
+        keys::ineffective(config)
+    }
+
+    fn supports_exactly_once(&self, _config: &Config) -> bool {
+        true
+    }
+
+    fn check_offset(&self, config: &Config, partition: &SourcePartition, offset: Option<&SourceOffset>) -> Result<()> {
+        let Some(offset) = offset else { return Ok(()) };
+        let own = offset::partition(config.text("topic.prefix"));
+        if *partition != own {
+            return Err(Error::fatal(format!("the connector's only partition is {}", serde_json::Value::Object(own))));
+        }
+        offset::Offset::read(offset).and(Queue::read(offset)).map(drop)
+    }
+
+    async fn signal(&self, context: &ConnectorContext, id: &str, kind: &str, data: &serde_json::Value) -> Result<()> {
+        let signal = Signal { id: id.to_owned(), kind: kind.to_owned(), data: data.clone() };
+        signals::send(&Settings::load(context).await?, &signal).await
+    }
+
+    fn exclusive_resource(&self, config: &Config) -> Option<(&'static str, String)> {
+        // The databases of a server share the names of slots.
+        let (host, port) = (config.text("database.hostname").to_lowercase(), config.count("database.port"));
+        let slot = format!("the replication slot {} at {host}:{port}", config.text("slot.name"));
+        (config.text("snapshot.mode") != "initial_only").then_some(("slot.name", slot))
+    }
+
+    fn leaves_behind(&self, config: &Config) -> Option<String> {
+        let (slot, publication) = (config.text("slot.name"), identifier(config.text("publication.name")));
+        (config.text("snapshot.mode") != "initial_only" && !config.flag("slot.drop.on.stop")).then(|| {
+            format!(
+                "The replication slot {slot} retains WAL until it is dropped, and can fill the database's disk. Unless \
+                 another connector uses them, run SELECT pg_drop_replication_slot('{slot}') and DROP PUBLICATION \
+                 {publication}, then DROP SCHEMA IF EXISTS {} CASCADE.",
+                guard::name(config.text("publication.name"))
+            )
+        })
+    }
+
+    async fn start(&self, context: TaskContext) -> Result<Task> {
+        Ok(Task::Source(Box::new(task::PostgresTask::start(context).await?)))
+    }
+}
+
+/// The key that a failed connection is most likely about.
+fn key_of(error: &ConnectError) -> &'static str {
+    match error.code {
+        Some(SqlState::INVALID_PASSWORD) => "database.password",
+        Some(SqlState::INVALID_AUTHORIZATION_SPECIFICATION | SqlState::INSUFFICIENT_PRIVILEGE) => "database.user",
+        Some(SqlState::INVALID_CATALOG_NAME) => "database.dbname",
+        _ => "database.hostname",
+    }
+}
+
+/// Finds what would make the task fail at its start. It changes nothing.
+async fn check_server(settings: &Settings) -> Result<Vec<ConfigError>> {
+    let catalog = match settings.endpoint.try_connect().await {
+        Ok(client) => Catalog::new(client).await?,
+        Err(error) => return Ok(vec![ConfigError::new(key_of(&error), error.message)]),
+    };
+    if catalog.version < MIN_SERVER_VERSION {
+        return Err(Error::fatal("change capture needs PostgreSQL 13 or later"));
+    }
+    let tables = publication::captured(&catalog.tables().await?, settings)?;
+    if let Err(error) = capture::add_topics(&mut Topics::default(), &tables, settings) {
+        return Ok(vec![error]);
+    }
+    if !settings.streams() {
+        return Ok(Vec::new());
+    }
+    if catalog.value::<String>("SELECT current_setting('wal_level')").await? != "logical" {
+        return Err(Error::fatal("run ALTER SYSTEM SET wal_level = logical, and restart PostgreSQL"));
+    }
+    let mut errors = Vec::new();
+    if let Err(error) = Wire::connect(&settings.endpoint, Purpose::Replication).await {
+        errors.push(ConfigError::new("database.user", format!("{error}; the user needs the REPLICATION attribute")));
+    }
+    let slot = slot::find(&catalog, settings.slot()).await?;
+    errors.extend(slot.and_then(|slot| slot.conflict(settings.slot())).map(|why| ConfigError::new("slot.name", why)));
+    errors.extend(slot::other_user(&catalog, settings).await?.map(|why| ConfigError::new("slot.name", why)));
+    errors.extend(publication::plan(&catalog, settings).await?.err());
+    Ok(errors)
+}

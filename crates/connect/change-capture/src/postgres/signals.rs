@@ -1,0 +1,108 @@
+//! Signals that travel through the WAL: rows of the signal table, or logical decoding messages if there is none.
+//!
+//! Every user of the database may write such a message, so the task obeys one only while a session of its own user
+//! has the message's digest as its `application_name`. The sender keeps that session until the signal is stored.
+
+use std::time::Duration;
+
+use aws_lc_rs::digest::{SHA256, digest};
+use connect_api::{Error, Result};
+use connector_support::hex::hex;
+use serde_json::json;
+
+use super::catalog::{Catalog, Listed};
+use super::config::Settings;
+use super::connection::identifier;
+use super::offset::Lsn;
+use super::pgoutput::Cell;
+use super::replication::MESSAGES_VERSION;
+use super::wire::literal;
+use super::{chunks, publication, slot};
+use crate::incremental::{Action, SIGNAL_TABLE, Signal, has_channel};
+
+/// The prefix of a message is this and the name of the slot.
+pub(super) const MESSAGE_PREFIX: &str = "vltava.signal.";
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(75);
+const DELIVERY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) fn of_row(cells: &[Cell]) -> Result<Signal> {
+    let [id, kind, data, ..] = cells else { return Err(Error::data("a signal needs the columns id, type and data")) };
+    let [id, kind] = [id, kind].map(|cell| cell.text().unwrap_or_default().to_owned());
+    Ok(Signal { id, kind, data: data.text().filter(|text| !text.is_empty()).into() })
+}
+
+fn session_name(settings: &Settings, content: &[u8]) -> String {
+    format!("Vltava signal {:.48}", hex(digest(&SHA256, &[settings.slot().as_bytes(), content].concat()).as_ref()))
+}
+
+/// The signal in a message, if [`send`] is waiting for it.
+pub(super) async fn of_message(catalog: &Catalog, settings: &Settings, content: &[u8]) -> Result<Option<Signal>> {
+    let sql = "SELECT FROM pg_stat_activity WHERE usename = session_user AND application_name = $1";
+    if catalog.query(sql, &[&session_name(settings, content)]).await?.is_empty() {
+        settings.warn("signal", "ignored", "a signal in a message has expired, or is not from this connector's user");
+        return Ok(None);
+    }
+    Ok(serde_json::from_slice(content).ok())
+}
+
+/// The signal table, if one is configured. An error of the kind `Data` says why its rows would not arrive.
+pub(super) async fn table(catalog: &Catalog, settings: &Settings) -> Result<Option<Listed>> {
+    let Some(name) = &settings.signal_table else { return Ok(None) };
+    let table = catalog.tables().await?.into_iter().find(|table| table.id().eq_ignore_ascii_case(name));
+    let remedy = format!("run CREATE TABLE {name} (id text PRIMARY KEY, type text NOT NULL, data text)");
+    let table = table.ok_or_else(|| Error::data(format!("the signal table does not exist; {remedy}")))?;
+    if publication::unpublished(catalog, settings, std::slice::from_ref(&table)).await?.is_some() {
+        let remedy = format!("run ALTER PUBLICATION {} ADD TABLE {name}", identifier(settings.publication()));
+        return Err(Error::data(format!("the signal table is not published; {remedy}")));
+    }
+    Ok(Some(table))
+}
+
+/// Checks a signal and writes it. The task gets it in order with the changes.
+pub(super) async fn send(settings: &Settings, signal: &Signal) -> Result<()> {
+    let (action, catalog) = (signal.action()?, Catalog::connect(&settings.endpoint).await?);
+    if !settings.streams() || slot::find(&catalog, settings.slot()).await?.is_none_or(|slot| slot.confirmed.is_none()) {
+        return Err(Error::data("the connector has no replication slot; send the signal when its task is streaming"));
+    }
+    if let Action::Execute(request) = action {
+        let tables = publication::streamed(&catalog, settings).await?;
+        let names: Vec<String> = tables.iter().map(Listed::id).collect();
+        for job in request.jobs(&settings.config, &names)? {
+            // A job that replaces rows can also read a table without a key.
+            if let Some(index) = names.iter().position(|name| *name == job.table).filter(|_| !job.replaces) {
+                chunks::order(&catalog, &tables[index], &job).await.map_err(|error| error.context(&job.table))?;
+            }
+        }
+    }
+    catalog.execute("SET synchronous_commit = local").await?;
+    let Some(table) = table(&catalog, settings).await? else { return send_message(&catalog, settings, signal).await };
+    let data = signal.data.as_str().map_or_else(|| signal.data.to_string(), str::to_owned);
+    let values = [&signal.id, &signal.kind, &data].map(|text| literal(text)).join(", ");
+    let insert = format!("INSERT INTO {}.{} VALUES ({values})", identifier(&table.schema), identifier(&table.name));
+    catalog.execute(&insert).await.map_err(|error| error.context("cannot write the signal"))
+}
+
+async fn send_message(catalog: &Catalog, settings: &Settings, signal: &Signal) -> Result<()> {
+    if !has_channel(&settings.config, "source") {
+        return Err(Error::data("add `source` to `signal.enabled.channels`"));
+    }
+    if catalog.version < MESSAGES_VERSION as i32 {
+        return Err(Error::data(format!("PostgreSQL 13 needs a signal table; set `{SIGNAL_TABLE}`")));
+    }
+    let (content, name) = (json!(signal).to_string(), settings.slot());
+    catalog.execute(&format!("SET application_name = '{}'", session_name(settings, content.as_bytes()))).await?;
+    // With a transaction id, the commit flushes the message.
+    let message = format!("pg_logical_emit_message(false, '{MESSAGE_PREFIX}{name}', {})", literal(&content));
+    let end: Lsn = catalog.value::<String>(&format!("SELECT {message}::text, txid_current()")).await?.parse()?;
+    let deadline = tokio::time::Instant::now() + DELIVERY_TIMEOUT;
+    while slot::find(catalog, name).await?.and_then(|slot| slot.confirmed) < Some(end) {
+        if tokio::time::Instant::now() >= deadline {
+            let remedy = format!("repeat it when the task has caught up, or set `{SIGNAL_TABLE}`");
+            return Err(Error::failed(format!(
+                "the task did not confirm the signal in {DELIVERY_TIMEOUT:?}; {remedy}"
+            )));
+        }
+        tokio::time::sleep(DELIVERY_POLL_INTERVAL).await;
+    }
+    Ok(())
+}
