@@ -69,6 +69,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.console.listener" Str = Is(""), Any, Medium, ReadOnly, Yes;
         "The `host:port` or URL of the web console inside this node. An empty value disables it. Other keys that \
          begin with `vltava.console.` are passed to the console without that prefix."
+    "vltava.identity.dir" Str = Is(""), Any, Medium, ReadOnly, Yes;
+        "The directory with a certificate for each service of this node. The services then connect to the listener \
+         `SERVICES`, serve HTTPS, and verify their callers at the listener `CLIENT`. An empty value disables this."
     "vltava.advertised.listeners.verify" Bool = Is("false"), Any, Medium, ReadOnly, Yes;
         "Whether the start fails if a name in `advertised.listeners` does not resolve. If the key is not set, such a \
         name gives a warning. An explicit `false` skips the lookup."

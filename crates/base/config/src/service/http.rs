@@ -16,6 +16,10 @@ const ROWS: &[Row] = rows! {
         "The prefix for `ssl.*` keys of the `https` listeners."
     "listener.name.https.ssl.*" = Unset;
         "Confluent's form of that prefix. Such a key overrides the other two forms."
+    "http.peer.ssl.*" = Derived("the keys of the `https` listeners");
+        "The stores with which an instance forwards requests to another."
+    "vltava.identity.dir" = Derived("in a node, the node's");
+        "The directory with the service's certificate: see [Identities](#identities)."
     "http.authentication" = Is("auto");
         "`required`, `none` or `auto`: see [Security](#security)."
     "authentication.method" = Unset;
