@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use terminal::connect::Connect;
 use terminal::exit::Failure;
 use terminal::output::{Report, Table};
+use terminal::roles::{self, Role, Scope, Service};
 use vltava_client::{
     Acl, AclFilter, AclOperation, AclPermission, AclResourceType, Admin, Granted, PatternFilter, PatternType,
 };
@@ -48,9 +49,12 @@ struct List {
     principal: Option<String>,
 }
 
-/// Add an ACL for each combination of principal, operation, host and resource.
+/// Add the ACLs of a role, or one for each combination of principal, operation, host and resource.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
+  vltava acls add --principal User:shop --role producer,consumer --topic orders --group shop
+  vltava acls add --service connectors --role consumer --topic orders
+  vltava acls add --service registry                              all that the service needs
   vltava acls add --principal User:alice --operation read,describe --topic orders
   vltava acls add --principal User:alice --operation read --group shop- --prefixed
   vltava acls add --principal 'User:*' --operation all --topic secrets --deny")]
@@ -88,10 +92,18 @@ struct Resources {
 #[derive(Debug, Args)]
 struct Entry {
     /// The principal, such as User:alice; may be repeated. User:* matches all users.
-    #[arg(long, required = true, value_name = "KIND:NAME", value_parser = principal)]
+    #[arg(long, required_unless_present = "service", value_name = "KIND:NAME", value_parser = principal)]
     principal: Vec<String>,
+    /// The principal of this service's certificate. Without --role and --operation, it gets the service's own role.
+    #[arg(long, value_enum, value_name = "NAME", value_delimiter = ',', hide_possible_values = true)]
+    service: Vec<Service>,
+    /// Allow what this job needs: producer, consumer, queue, streams, monitor or a service's name; may be repeated.
+    #[arg(long, value_enum, value_name = "NAME", value_delimiter = ',', hide_possible_values = true)]
+    #[arg(conflicts_with_all = ["operation", "deny", "cluster", "delegation_token", "user"])]
+    role: Vec<Role>,
     /// The operation, such as read, write, describe, alter-configs or all; may be repeated.
-    #[arg(long, required = true, value_name = "NAME", value_parser = operation, value_delimiter = ',')]
+    #[arg(long, value_name = "NAME", value_parser = operation, value_delimiter = ',')]
+    #[arg(required_unless_present_any = ["role", "service"])]
     operation: Vec<Granted>,
     /// Only from this IP address or CIDR range, such as 10.0.0.0/8; may be repeated.
     #[arg(long, value_name = "ADDRESS", default_value = "*")]
@@ -200,23 +212,49 @@ impl List {
 }
 
 impl Add {
-    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        let (about, entry) = (self.resources.some()?, &self.entry);
-        let mut acls = Vec::new();
-        for (kind, name) in about {
-            for principal in &entry.principal {
-                for &operation in &entry.operation {
-                    acls.extend(entry.host.iter().map(|host| Acl {
-                        kind,
-                        pattern: if entry.prefixed { PatternType::Prefixed } else { PatternType::Literal },
-                        name: name.into(),
-                        principal: principal.into(),
-                        host: host.into(),
-                        operation,
-                        permission: if entry.deny { AclPermission::Deny } else { AclPermission::Allow },
-                    }));
-                }
+    /// The ACLs for any host.
+    fn acls(&self) -> Result<Vec<Acl>, Failure> {
+        let Add { resources, entry } = self;
+        if entry.role.is_empty() && entry.operation.is_empty() {
+            if !resources.all().is_empty() || !entry.principal.is_empty() || entry.deny || entry.prefixed {
+                return Err(Failure::usage("say what to allow with --role or --operation"));
             }
+            return Ok(entry.service.iter().flat_map(|service| service.acls()).collect());
+        }
+
+        let scope = Scope {
+            topics: resources.topic.clone(),
+            groups: resources.group.clone(),
+            transactional_ids: resources.transactional_id.clone(),
+            is_prefixed: entry.prefixed,
+        };
+        let services = entry.service.iter().map(|service| service.principal());
+        let principals: Vec<String> = entry.principal.iter().cloned().chain(services).collect();
+        let mut acls = Vec::new();
+        for principal in &principals {
+            if !entry.role.is_empty() {
+                acls.extend(roles::acls(&entry.role, principal, &scope)?);
+                continue;
+            }
+            for (kind, name) in resources.some()? {
+                acls.extend(entry.operation.iter().map(|&operation| Acl {
+                    kind,
+                    pattern: if entry.prefixed { PatternType::Prefixed } else { PatternType::Literal },
+                    name: name.into(),
+                    principal: principal.into(),
+                    host: "*".into(),
+                    operation,
+                    permission: if entry.deny { AclPermission::Deny } else { AclPermission::Allow },
+                }));
+            }
+        }
+        Ok(acls)
+    }
+
+    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let mut acls = Vec::new();
+        for acl in self.acls()? {
+            acls.extend(self.entry.host.iter().map(|host| Acl { host: host.into(), ..acl.clone() }));
         }
         let (mut report, mut added) = (Report::new(), Vec::new());
         for (acl, outcome) in admin.create_acls(acls).await {

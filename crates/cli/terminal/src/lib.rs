@@ -15,6 +15,7 @@ pub mod parse;
 pub mod password;
 pub mod profiles;
 pub mod quick_build;
+pub mod roles;
 mod screen;
 pub mod stop;
 mod strimzi_options;

@@ -1,0 +1,345 @@
+//! Roles: one table expands the name of a job into the ordinary ACLs that the job needs. No role is stored, so the
+//! result is the same on Apache Kafka, and `vltava acls remove` undoes it.
+
+use std::collections::BTreeSet;
+
+use clap::ValueEnum;
+use security::Operation::{Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
+use security::ResourceType::{Cluster, Group, Topic, TransactionalId};
+use security::{Acl, CLUSTER_NAME, Granted, Operation, PatternType, Permission, ResourceType};
+
+use crate::exit::Failure;
+
+/// A job that needs ACLs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Role {
+    /// Writes each --topic, with transactions if it has a --transactional-id.
+    Producer,
+    /// Reads each --topic, as a member of each --group.
+    Consumer,
+    /// Works on each --topic in the share group --group, and redrives the dead letters in dlq.TOPIC.
+    Queue,
+    /// Runs the Streams application whose id is --group, and reads each --topic.
+    Streams,
+    /// Describes everything, and reads no record.
+    Monitor,
+    /// A Schema Registry that keeps its state in --topic.
+    Registry,
+    /// A table service in --group that reads each --topic; `*` leaves out the internal topics.
+    Tables,
+    /// A REST proxy that finds its peers in --group.
+    Proxy,
+    /// A Connect worker in --group that keeps its state in each --topic.
+    Connect,
+    /// The connectors of the workers in --group, whose offsets are in --topic. It includes no other data.
+    Connectors,
+    /// The Kubernetes operator, which manages topics, users and ACLs.
+    Operator,
+}
+
+/// A service that has an identity of its own, and needs ACLs for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Service {
+    /// The Schema Registry.
+    Registry,
+    /// The table service.
+    Tables,
+    /// The REST proxy.
+    Proxy,
+    /// The Connect workers.
+    Connect,
+    /// The tasks, converters and standing queries in the workers.
+    Connectors,
+}
+
+/// The names to which roles apply. `*` stands for all names.
+#[derive(Clone, Debug, Default)]
+pub struct Scope {
+    /// `--topic`.
+    pub topics: Vec<String>,
+    /// `--group`.
+    pub groups: Vec<String>,
+    /// `--transactional-id`.
+    pub transactional_ids: Vec<String>,
+    /// Whether the names are prefixes.
+    pub is_prefixed: bool,
+}
+
+/// Operations on the resources of a pattern. A placeholder stands for each name in the [`Scope`], and a final `*` for
+/// any text.
+type Grant = (ResourceType, &'static str, &'static [Operation]);
+
+/// A name or a prefix.
+type Pattern = (PatternType, String);
+
+/// A row of the table.
+struct Definition {
+    grants: &'static [Grant],
+    /// The placeholders without which the role would be useless.
+    required: &'static [&'static str],
+    /// The names that a placeholder has if the scope has none.
+    defaults: &'static [(&'static str, &'static str)],
+}
+
+const TOPIC: &str = "{topic}";
+const GROUP: &str = "{group}";
+const ID: &str = "{transactional-id}";
+const PLACEHOLDERS: [&str; 3] = [TOPIC, GROUP, ID];
+const WILDCARD: &str = "*";
+
+/// A service reads the ACLs and the super users to authorize its callers.
+const AUTHORIZES: Grant = (Cluster, CLUSTER_NAME, &[Describe, DescribeConfigs]);
+const REPORTS_CHANGES: Grant = (Topic, types::CHANGE_HISTORY, &[Write]);
+const KEEPS_STATE: Grant = (Topic, TOPIC, &[Create, Read, Write, DescribeConfigs]);
+
+/// The topics with the state of the cluster and its services, which can contain secrets.
+const INTERNAL_TOPICS: [&str; 7] =
+    ["__*", "_confluent*", "_schemas", "_vltava_*", "connect-configs", "connect-offsets", "connect-status"];
+
+/// What the connectors' own identity may not do even after a grant on `*`. These denials are no part of the role,
+/// because a worker with a password shares its principal with its connectors.
+const DENIED_TO_CONNECTORS: [(ResourceType, &str, Granted); 5] = [
+    (Topic, "connect-configs", Granted::All),
+    (Topic, "connect-status", Granted::All),
+    (Topic, "_schemas", Granted::One(Write)),
+    (Group, "vltava-connect", Granted::All),
+    (TransactionalId, "connect-cluster-vltava-connect", Granted::All),
+];
+
+impl Role {
+    /// The table. Read, Write, Delete and Alter imply Describe.
+    fn definition(self) -> Definition {
+        let (grants, required, defaults): (&[Grant], &[&str], &[(&str, &str)]) = match self {
+            Role::Producer => (&[(Topic, TOPIC, &[Write]), (TransactionalId, ID, &[Write])], &[TOPIC], &[]),
+            Role::Consumer => (&[(Topic, TOPIC, &[Read]), (Group, GROUP, &[Read])], &[TOPIC], &[]),
+            Role::Queue => (
+                &[
+                    (Topic, TOPIC, &[Read, Write, DescribeConfigs]),
+                    (Topic, "dlq.{topic}", &[Read]),
+                    (Group, GROUP, &[Read, DescribeConfigs]),
+                    (Group, "vltava-redrive.{group}", &[Read]),
+                ],
+                &[TOPIC, GROUP],
+                &[],
+            ),
+            Role::Streams => (
+                &[
+                    (Topic, TOPIC, &[Read, DescribeConfigs]),
+                    // Delete purges the repartition topics.
+                    (Topic, "{group}-*", &[Create, Read, Write, Delete, DescribeConfigs]),
+                    (Group, GROUP, &[Read]),
+                    (TransactionalId, "{group}-*", &[Write]),
+                ],
+                &[GROUP],
+                &[],
+            ),
+            Role::Monitor => (
+                &[
+                    (Cluster, CLUSTER_NAME, &[Describe, DescribeConfigs]),
+                    (Topic, WILDCARD, &[Describe, DescribeConfigs]),
+                    (Group, WILDCARD, &[Describe, DescribeConfigs]),
+                    (TransactionalId, WILDCARD, &[Describe]),
+                ],
+                &[],
+                &[],
+            ),
+            Role::Registry => (
+                &[
+                    AUTHORIZES,
+                    REPORTS_CHANGES,
+                    KEEPS_STATE,
+                    (TransactionalId, "schema-registry-{topic}", &[Write]),
+                    (TransactionalId, ID, &[Write]),
+                ],
+                &[],
+                &[(TOPIC, "_schemas")],
+            ),
+            Role::Tables => (
+                &[AUTHORIZES, (Group, GROUP, &[Read]), (Topic, TOPIC, &[Read, DescribeConfigs])],
+                &[],
+                &[(GROUP, "vltava-tables")],
+            ),
+            Role::Proxy => (&[AUTHORIZES, REPORTS_CHANGES, (Group, GROUP, &[Read])], &[], &[(GROUP, "vltava-proxy")]),
+            Role::Connect => (
+                &[
+                    AUTHORIZES,
+                    REPORTS_CHANGES,
+                    KEEPS_STATE,
+                    (Group, GROUP, &[Read]),
+                    (TransactionalId, "connect-cluster-{group}", &[Write]),
+                ],
+                &[],
+                &[
+                    (TOPIC, "connect-configs"),
+                    (TOPIC, "connect-offsets"),
+                    (TOPIC, "connect-status"),
+                    (GROUP, "vltava-connect"),
+                ],
+            ),
+            Role::Connectors => (
+                &[
+                    // Delete resets a sink's offsets.
+                    (Group, "connect-*", &[Read, Delete]),
+                    // An exactly-once source writes its offsets in its own transactions.
+                    KEEPS_STATE,
+                    (TransactionalId, "{group}-*", &[Write]),
+                ],
+                &[],
+                &[(TOPIC, "connect-offsets"), (GROUP, "vltava-connect")],
+            ),
+            Role::Operator => (
+                &[
+                    (Cluster, CLUSTER_NAME, &[Alter, AlterConfigs, Describe, DescribeConfigs]),
+                    (Topic, WILDCARD, &[Create, Delete, Alter, AlterConfigs, Describe, DescribeConfigs]),
+                    (Topic, "_vltava_owners", &[Read, Write]),
+                ],
+                &[],
+                &[],
+            ),
+        };
+        Definition { grants, required, defaults }
+    }
+
+    fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+}
+
+impl Service {
+    /// Every service.
+    pub const ALL: [Service; 5] =
+        [Service::Registry, Service::Tables, Service::Proxy, Service::Connect, Service::Connectors];
+
+    /// The common name in its certificate.
+    pub fn name(self) -> &'static str {
+        match self {
+            Service::Registry => "registry",
+            Service::Tables => "tables",
+            Service::Proxy => "proxy",
+            Service::Connect => "connect",
+            Service::Connectors => "connectors",
+        }
+    }
+
+    /// The principal of its certificate.
+    pub fn principal(self) -> String {
+        format!("User:CN={},O=vltava-system", self.name())
+    }
+
+    /// The ACLs that it needs with the default names of its topics and groups.
+    pub fn acls(self) -> Vec<Acl> {
+        let (role, topics) = match self {
+            Service::Registry => (Role::Registry, Vec::new()),
+            Service::Tables => (Role::Tables, vec![WILDCARD.to_owned()]),
+            Service::Proxy => (Role::Proxy, Vec::new()),
+            Service::Connect => (Role::Connect, Vec::new()),
+            Service::Connectors => (Role::Connectors, Vec::new()),
+        };
+        let principal = self.principal();
+        let expanded = acls(&[role], &principal, &Scope { topics, ..Scope::default() });
+        let mut expanded = expanded.expect("a service's role has defaults for the names that it needs");
+
+        if self == Service::Connectors {
+            for (kind, name, operation) in DENIED_TO_CONNECTORS {
+                expanded.push(acl(&principal, kind, pattern_of(name), operation, Permission::Deny));
+            }
+        }
+        expanded
+    }
+}
+
+impl Scope {
+    fn names(&self, placeholder: &str) -> &[String] {
+        match placeholder {
+            TOPIC => &self.topics,
+            GROUP => &self.groups,
+            _ => &self.transactional_ids,
+        }
+    }
+}
+
+/// The sorted ACLs of some roles, for any host. It fails if a role lacks a name, or if no role uses one.
+pub fn acls(roles: &[Role], principal: &str, scope: &Scope) -> Result<Vec<Acl>, Failure> {
+    check(roles, scope)?;
+
+    let mut acls = BTreeSet::new();
+    for &role in roles {
+        let definition = role.definition();
+        for &(kind, template, operations) in definition.grants {
+            for resource in resources(template, &definition, scope) {
+                if resource.1.is_empty() {
+                    let role = role.name();
+                    return Err(Failure::usage(format!("the role {role} needs a name or a prefix in place of `*`")));
+                }
+                for &operation in operations {
+                    acls.insert(acl(principal, kind, resource.clone(), Granted::One(operation), Permission::Allow));
+                }
+            }
+        }
+        // Whoever reads a table's files bypasses the ACLs of its topic.
+        if role == Role::Tables && scope.topics.iter().any(|topic| topic == WILDCARD) {
+            for topic in INTERNAL_TOPICS {
+                acls.insert(acl(principal, Topic, pattern_of(topic), Granted::One(Read), Permission::Deny));
+            }
+        }
+    }
+    Ok(acls.into_iter().collect())
+}
+
+fn acl(principal: &str, kind: ResourceType, resource: Pattern, operation: Granted, permission: Permission) -> Acl {
+    let (pattern, name) = resource;
+    Acl { kind, pattern, name: name.into(), principal: principal.into(), host: WILDCARD.into(), operation, permission }
+}
+
+fn check(roles: &[Role], scope: &Scope) -> Result<(), Failure> {
+    for placeholder in PLACEHOLDERS {
+        let flag = format!("--{}", placeholder.trim_matches(['{', '}']));
+        let names = scope.names(placeholder);
+        let uses = |role: &Role| role.definition().grants.iter().any(|grant| grant.1.contains(placeholder));
+        let requires = |role: &&Role| role.definition().required.contains(&placeholder);
+
+        if names.is_empty() {
+            if let Some(role) = roles.iter().find(requires) {
+                return Err(Failure::usage(format!("the role {} needs {flag}", role.name())));
+            }
+        } else if !roles.iter().any(uses) {
+            let all: Vec<String> = roles.iter().map(|role| role.name()).collect();
+            return Err(Failure::usage(format!("{flag} has no meaning for the role {}", all.join(" or "))));
+        } else if names.iter().any(String::is_empty) {
+            return Err(Failure::usage(format!("{flag} must not be empty")));
+        }
+    }
+    Ok(())
+}
+
+/// The resources that a grant's pattern stands for. The name is empty if a derived name would match everything.
+fn resources(template: &str, definition: &Definition, scope: &Scope) -> Vec<Pattern> {
+    let found = PLACEHOLDERS.into_iter().find_map(|it| Some((it, template.split_once(it)?)));
+    let Some((placeholder, (before, after))) = found else { return vec![pattern_of(template)] };
+
+    // A `*` within a given name is an ordinary character, so only the template's decides.
+    let exact = |name: &str| match after.strip_suffix(WILDCARD) {
+        Some(after) => (PatternType::Prefixed, format!("{before}{name}{after}")),
+        None => (PatternType::Literal, format!("{before}{name}{after}")),
+    };
+    let given = |name: &String| match name.as_str() {
+        WILDCARD if template == placeholder => (PatternType::Literal, WILDCARD.to_owned()),
+        WILDCARD => (PatternType::Prefixed, before.to_owned()),
+        _ if scope.is_prefixed => (PatternType::Prefixed, format!("{before}{name}")),
+        _ => exact(name),
+    };
+    match scope.names(placeholder) {
+        [] => definition.defaults.iter().filter(|it| it.0 == placeholder).map(|it| exact(it.1)).collect(),
+        names => names.iter().map(given).collect(),
+    }
+}
+
+fn pattern_of(template: &str) -> Pattern {
+    match template.strip_suffix(WILDCARD).filter(|prefix| !prefix.is_empty()) {
+        Some(prefix) => (PatternType::Prefixed, prefix.to_owned()),
+        None => (PatternType::Literal, template.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests;
