@@ -16,8 +16,8 @@ from manual.incidents import replace_machine, survive_bucket_outage
 from manual.machines import AWAIT_METADATA, NETWORK, SPARE, TO_PRODUCTION
 from manual.rehearsal import rehearse
 
-MAINTENANCE = ["resize-and-restart.md#remove-a-node", "size-and-tune.md", "run-connect.md",
-               "resize-and-restart.md#changing-the-voters"]
+MAINTENANCE = ["resize-and-restart.md#remove-a-node", "size-and-tune.md", "replication-factor.md", "balancer.md",
+               "run-connect.md", "resize-and-restart.md#changing-the-voters"]
 RUNBOOKS = ["replace-a-machine.md", "replace-a-disk.md", "full-disk.md", "repair-the-quorum.md", "power-cut.md",
             "upgrading.md", "rotate-certificates.md", "restore.md", "rehearse-a-restore.md", "fail-over.md",
             "fail-back.md", "lagging-group.md", "bucket-outage.md"]

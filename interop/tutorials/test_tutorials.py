@@ -36,6 +36,16 @@ def test_schema(folder: Path) -> None:
         shell.follow("tutorials/evolve-a-schema.md")
 
 
+def test_load_and_export(folder: Path) -> None:
+    with reader(folder) as shell:
+        shell.follow("how-to/load-and-export.md")
+
+
+def test_file_system_and_kernel(folder: Path) -> None:
+    with contextlib.closing(Shell(folder, {}, lambda text: text.replace("/var/lib/vltava", "."))) as shell:
+        shell.follow("how-to/file-system.md")
+
+
 def test_node_and_worker_without_a_file_log_nothing_to_a_terminal(folder: Path) -> None:
     port, controller, rest = reserve_ports(3)
     off = [f"--set=vltava.{name}.listener=" for name in ("metrics", "registry", "console", "proxy")]
