@@ -261,7 +261,8 @@ fn explain_waiting_election(running: &[NodeId], down: &[NodeId], partitions: &[T
              lists the offsets that a replica without some segments has; to accept any other log as it is, stop its \
              broker and delete vltava-missing-segments and vltava-replaced-logs, which lie beside meta.properties in \
              the log directory; if \
-             `vltava log dump` shows diverging logs, stop the brokers with the wrong one before an election"
+             `vltava log dump` shows diverging logs, stop the brokers with the wrong one before an election; stopping \
+             a node can take further partitions offline, so check each first, as in docs/how-to/resize-and-restart.md"
                 .to_owned(),
         ),
         _ => (named("broker", down), format!("start {}", named("broker", down))),
@@ -382,6 +383,14 @@ mod tests {
         let failed = AdminError::Refused { code: ErrorCode::KafkaStorageError, message: None };
         snapshot.brokers.get_mut(&1).unwrap().directories.insert("/d".to_owned(), Err(failed));
         assert_eq!(checks(&snapshot), ["disk-full", "disk-low", "disk-low", "disk-failed"]);
+    }
+
+    #[test]
+    fn remedy_of_a_failed_disk_checks_before_it_stops_the_broker() {
+        let mut snapshot = Snapshot::example(2, &[(&[2], &[2], 1)]);
+        let failed = AdminError::Refused { code: ErrorCode::KafkaStorageError, message: None };
+        snapshot.brokers.get_mut(&2).unwrap().directories.insert("/a".to_owned(), Err(failed));
+        assert!(findings(&snapshot)[0].commands().any(|command| command == "vltava cluster safe-to-stop 2"));
     }
 
     #[test]

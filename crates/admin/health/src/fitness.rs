@@ -9,7 +9,7 @@ use wire::fitness::{Cause, Problem, Stage};
 use wire::{DescribeActivityRequest, DescribeActivityResponse, FitnessData};
 
 use crate::finding::{Finding, Severity};
-use crate::remedies::NODE_FILE;
+use crate::remedies::{NODE_FILE, before_stop};
 
 /// The problems of each unfit node.
 pub type Unfit = BTreeMap<NodeId, Vec<Problem>>;
@@ -45,9 +45,13 @@ pub(crate) fn findings(unfit: &Unfit, severity: Severity) -> impl Iterator<Item 
             Cause::FullDisk => FREE_SPACE.to_owned(),
             other => other.remedy().to_owned(),
         };
+        let mut remedy = format!("{remedy}; the node then returns by itself");
+        if problem.cause == Cause::StaleMetadata {
+            remedy += &format!("; {}", before_stop(id));
+        }
         Finding::new(severity, problem.cause.name(), headline(id, problem))
             .cause(problem.describe())
-            .remedy(format!("{remedy}; the node then returns by itself"))
+            .remedy(remedy)
             .nodes([id])
     })
 }

@@ -71,11 +71,19 @@ pub(crate) fn stopped_broker(snapshot: &Snapshot, id: NodeId) -> String {
     format!("{start}{reason}; if it is lost for good, {}; {disk}", replacement(snapshot, id))
 }
 
+/// The clauses that follow a remedy which stops this node.
+pub(crate) fn before_stop(id: NodeId) -> String {
+    format!(
+        "stopping a node can take partitions offline; before the stop, check with `vltava cluster safe-to-stop {id}`"
+    )
+}
+
 pub(crate) fn failed_disk(snapshot: &Snapshot, id: NodeId) -> String {
     let command = format_command(snapshot, id, " --ignore-formatted");
     format!(
         "stop the broker, repair the disk and start the broker, which then fetches its replicas again; a new disk first \
-         needs `{command}` on that node, as the node's user"
+         needs `{command}` on that node, as the node's user; {}",
+        before_stop(id)
     )
 }
 

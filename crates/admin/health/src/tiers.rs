@@ -51,7 +51,10 @@ pub(crate) async fn differing_stores(admin: &Admin, snapshot: &Snapshot) -> Opti
     let uses: Vec<String> = urls.iter().map(|(url, ids)| format!("{url} on {}", named("broker", ids))).collect();
     let finding = Finding::error("store-mismatch", "the brokers use different object stores")
         .cause(format!("vltava.store.url is {}", uses.join(", and ")))
-        .remedy("set the same URL on all nodes, and copy the topics' objects there");
+        .remedy(
+            "set the same URL on all nodes, and copy the topics' objects there; that needs restarts, which can take \
+             partitions offline, so follow docs/how-to/resize-and-restart.md",
+        );
     (urls.len() > 1).then(|| finding.nodes(urls.into_values().flatten()))
 }
 

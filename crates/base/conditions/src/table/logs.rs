@@ -64,10 +64,10 @@ kinds! {
     MISSING_RECORDS = Kind::error("missing-records")
         .problem("logs on {reporter} lack their first records")
         .cause("files were removed, or a wrong clock expired them; each log is fetched again once its leader's is verified")
-        .remedy(
+        .remedy(stops_node!(
             "if this stays, repair the log of the leader that `vltava topics describe {topic}` shows; or, if that log is \
-             intact, stop this broker and run `rm -r {path}`",
-        );
+             intact, stop this broker and run `rm -r {path}`"
+        ));
 
     /// A broker has [set a log aside](node.md#stray-logs).
     STRAY_LOG = Kind::warning("stray-log")
@@ -107,7 +107,9 @@ kinds! {
     COMPACTION_FAILED = Kind::warning("compaction-failed")
         .repair("The broker tries again after five minutes, and then less and less often.")
         .problem("{reporter} cannot compact logs")
-        .remedy("check the log with `vltava log verify {path}` and remove the cause; a restart of the broker tries again at once");
+        .remedy(stops_node!(
+            "check the log with `vltava log verify {path}` and remove the cause; a restart of the broker tries again at once"
+        ));
 
     /// A transaction has been open for longer than `transaction.max.timeout.ms`, so `read_committed` consumers are blocked.
     TRANSACTION_HANGING = Kind::error("transaction-hanging")

@@ -15,6 +15,16 @@ macro_rules! kinds {
     };
 }
 
+/// A remedy that stops or restarts the node `{node}`, with the warning and the check that belong before that.
+macro_rules! stops_node {
+    ($remedy:literal) => {
+        concat!(
+            $remedy,
+            "; stopping a node can take partitions offline; before the stop, check with `vltava cluster safe-to-stop {node}`"
+        )
+    };
+}
+
 pub mod cluster;
 pub mod logs;
 pub mod mirrors;

@@ -27,7 +27,9 @@ kinds! {
     STALE_METADATA = Kind::error("stale-metadata")
         .affects_clients_if(LEADS)
         .problem("broker {node} has stale metadata")
-        .remedy("check the node's log, its metadata disk and its progress in `vltava quorum describe`, or restart it");
+        .remedy(stops_node!(
+            "check the node's log, its metadata disk and its progress in `vltava quorum describe`, or restart it"
+        ));
 
     /// A broker's writes to the object store fail or hang, so it [is unfit](../explanation/failover.md#unfit-nodes).
     DENIED_STORE = Kind::error("denied-store")
@@ -82,8 +84,10 @@ kinds! {
     LIMIT_REACHED = Kind::warning("limit-reached")
         .affects_clients_if("the limit is reached")
         .problem("{reporter} is at or near {key}")
-        .remedy("delete what is not needed, make the clients use less, or raise the limit on every node, because \
-             clients, leaders and coordinators move; restart them one at a time, this one with `vltava serve {file} {flags...}`");
+        .remedy(stops_node!(
+            "delete what is not needed, make the clients use less, or raise the limit on every node, because \
+             clients, leaders and coordinators move; restart them one at a time, this one with `vltava serve {file} {flags...}`"
+        ));
 
     /// A broker has rejected a producer's batch at a [limit](limits.md#limits-that-reject) of its topic within the last minute.
     BATCH_TOO_LARGE = Kind::warning("batch-too-large")
@@ -108,7 +112,9 @@ kinds! {
     OPEN_FILES_LOW = Kind::warning("open-files-low")
         .affects_clients_if("no descriptor is left")
         .problem("{reporter} is running out of file descriptors")
-        .remedy("restart the node with a higher limit (ulimit -n), as with `prlimit --nofile={limit} vltava serve {file}`")
+        .remedy(stops_node!(
+            "restart the node with a higher limit (ulimit -n), as with `prlimit --nofile={limit} vltava serve {file}`"
+        ))
         .after_seconds(5);
 
     /// A listener's certificate, or a CA that has signed it, has expired or expires within 30 days.

@@ -100,10 +100,10 @@ kinds! {
         .affects_clients()
         .problem("partitions of group {group} cannot be assigned")
         .cause("the assignment exceeds vltava.group.memory.bytes, or max.message.bytes of __consumer_offsets")
-        .remedy(
+        .remedy(stops_node!(
             "delete unused groups, or raise the limit on every broker, because coordinators move; restart them one at a \
-             time, this one with `vltava serve {file} {flags...}`",
-        )
+             time, this one with `vltava serve {file} {flags...}`"
+        ))
         .after_seconds(3);
 
     /// Within the last minute, the records of a group, a share partition or a transaction [did not fit](limits.md#internal-topics)

@@ -120,7 +120,8 @@ kinds! {
         .problem("the {key} service of {reporter} is open to the network")
         .remedy(
             "make the service authenticate its callers, or accept the risk by setting its key http.authentication=none; \
-             restart it, and run `vltava cluster conditions --name service-open`",
+             restart it, and run `vltava cluster conditions --name service-open`; if it runs in a node, stopping that can \
+             take partitions offline",
         )
         .private_cause();
 
@@ -129,6 +130,8 @@ kinds! {
         .repair("The node keeps trying to start a service that could not start.")
         .affects_clients_if(USES_SERVICE)
         .problem("node {node} runs without its {key} service")
-        .remedy("remove the cause, stop the node, test its configuration with `vltava serve {file} --check`, and start it")
+        .remedy(stops_node!(
+            "remove the cause, stop the node, test its configuration with `vltava serve {file} --check`, and start it"
+        ))
         .private_cause();
 }

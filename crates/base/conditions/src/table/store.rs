@@ -24,10 +24,10 @@ kinds! {
         .affects_clients_if(USES_BUCKET)
         .never_clears_by_itself()
         .problem("{reporter} is not configured with the cluster's object store, so it does not use any")
-        .remedy(
+        .remedy(stops_node!(
             "correct the URL and restart the node, as with `vltava serve {file} --set vltava.store.url={url}`; if the \
-             store was moved on purpose, run `vltava store claim {file} --cluster-id {cluster} --incarnation {incarnation}`",
-        )
+             store was moved on purpose, run `vltava store claim {file} --cluster-id {cluster} --incarnation {incarnation}`"
+        ))
         .private_cause();
 
     /// The store belongs to an unrelated cluster, or to an earlier one with the same id.
@@ -35,11 +35,11 @@ kinds! {
         .affects_clients_if(USES_BUCKET)
         .never_clears_by_itself()
         .problem("the object store of {reporter} belongs to another cluster")
-        .remedy(
+        .remedy(stops_node!(
             "restart each node with a prefix of this cluster's own, as with \
              `vltava serve {file} --set vltava.store.url={url}`; if this cluster replaces one that has lost its disks, \
-             restore that one instead",
-        )
+             restore that one instead"
+        ))
         .private_cause();
 
     /// A restore has [taken the store](../explanation/object-storage.md#the-owner-of-a-store) from this cluster.
@@ -88,10 +88,10 @@ kinds! {
     /// The cluster has as many remote segments as a broker's [memory](limits.md) allows.
     STORE_SEGMENT_LIMIT = Kind::error("store-segment-limit")
         .problem("{reporter} copies no more segments, so its disks fill")
-        .remedy(
+        .remedy(stops_node!(
             "lower the retention of tiered topics, or restart each broker with a higher limit: \
-             `vltava serve {file} {flags...}`",
-        );
+             `vltava serve {file} {flags...}`"
+        ));
 
     /// A broker cannot create, read or write `__remote_log_metadata`.
     STORE_CATALOG_UNAVAILABLE = Kind::error("store-catalog-unavailable")
