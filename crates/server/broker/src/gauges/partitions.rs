@@ -1,5 +1,6 @@
 //! The gauges of topics and partitions: the local replicas, their replication state and their traffic.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use broker_state::activity::is_under_replicated;
@@ -9,7 +10,7 @@ use metadata::image::Topic;
 use observe::Page;
 use replica_manager::metrics::TopicCounts;
 use replica_manager::partition::{Partition, Replicas};
-use types::TimestampMs;
+use types::{NodeId, TimestampMs};
 
 pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
     let offline: Vec<bool> = node.directories.iter().map(|directory| directory.is_offline()).collect();
@@ -32,6 +33,7 @@ pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: 
     gauge("atminisrpartitioncount", &led(|replicas| replicas.in_sync == replicas.required));
     gauge("partitionswithlatetransactionscount", &|partition| partition.has_transaction_before(late));
     gauge("reassigningpartitions", &is_reassigning);
+    out_of_sync_replicas(&image, partitions, page);
     let offline = partitions.iter().filter(|partition| is_offline(partition)).count() + missing(node);
     page.gauge("kafka_server_replicamanager_offlinereplicacount", &[], offline as f64);
     let producers: usize = partitions.iter().map(|partition| partition.log().producer_count()).sum();
@@ -59,6 +61,22 @@ pub(super) fn lacks_replica(image: &ClusterImage, partition: &Partition) -> bool
     }
     let registered = image.partition(partition.topic_name(), partition.number());
     registered.is_none_or(|it| it.adding_replicas.is_empty() || is_under_replicated(it))
+}
+
+/// Prints which brokers have the replicas that this leader's partitions lack. An alert can then tell a broker that is
+/// restarting from one that lags.
+fn out_of_sync_replicas(image: &ClusterImage, partitions: &[Arc<Partition>], page: &mut Page) {
+    let mut counts: BTreeMap<NodeId, u32> = BTreeMap::new();
+    for partition in partitions.iter().filter(|partition| lacks_replica(image, partition)) {
+        let Some(registered) = image.partition(partition.topic_name(), partition.number()) else { continue };
+        let origin = registered.replicas.iter().filter(|id| !registered.adding_replicas.contains(id));
+        for id in origin.filter(|id| !registered.isr.contains(id)) {
+            *counts.entry(*id).or_default() += 1;
+        }
+    }
+    for (id, count) in counts {
+        page.gauge("vltava_out_of_sync_replicas", &[("broker", id.to_string().as_str())], f64::from(count));
+    }
 }
 
 /// Replicas that this node should have and could not open, apart from corrupt ones: their directory has failed or is

@@ -83,7 +83,9 @@ fn missing_replicas(image: &ClusterImage, partitions: &[Arc<Partition>]) -> Vec<
     let mut add = |damaged: &mut Damaged, topic: &str, number: i32| {
         let Some(partition) = image.partition(topic, number) else { return };
         damaged.partitions.push(TopicPartition::new(topic, number));
-        for id in partition.replicas.iter().filter(|id| !partition.has_leader() || !partition.isr.contains(id)) {
+        // A replica that a reassignment is still copying is not missing.
+        let origin = partition.replicas.iter().filter(|id| !partition.adding_replicas.contains(id));
+        for id in origin.filter(|id| !partition.has_leader() || !partition.isr.contains(id)) {
             damaged.absent.insert(*id);
             let directory = image.broker(*id).zip(partition.directory_of(*id));
             failed_disks.extend(directory.filter(|(broker, it)| !broker.has_online_directory(*it)).map(|_| *id));
