@@ -50,6 +50,12 @@ class Cluster:
         """What the node's judgement reports."""
         return self.report(node, "vltava_problem_effect", name=name, cause=cause)
 
+    def out_of_sync(self, *brokers):
+        """The brokers whose replicas the leader lacks. A leader of an earlier version does not report them."""
+        for broker in brokers:
+            self.report(1, "vltava_out_of_sync_replicas", broker=broker)
+        return self
+
     def samples(self):
         """Yields the second, the node, the metric, its labels and its value."""
         fenced, isr = set(), set(self.nodes)
@@ -157,6 +163,10 @@ def crash_loop():
     return cluster
 
 
+def starting_third():
+    return Cluster().stop(3, end=FAULT + STEP, catch_up=240)
+
+
 def rolling_restart():
     cluster = Cluster()
     for node in cluster.nodes:
@@ -193,6 +203,14 @@ CASES = {
     "a dead node and a slow replica": ([with_dead_third().lag(2)], [THIRD_DOWN, alert("UnderReplicated")]),
     "a dead node and the copy that replaces its replica": (
         [with_dead_third(4).lag(4).report(1, REASSIGNING)], [THIRD_DOWN]),
+    "a dead node and a move, by the leader's report": (
+        [with_dead_third(4).lag(4).report(1, REASSIGNING).out_of_sync(3)], [THIRD_DOWN]),
+    "a dead node, a slow replica and a move": (
+        [with_dead_third().lag(2).report(1, REASSIGNING).out_of_sync(2, 3)], [THIRD_DOWN, alert("UnderReplicated")]),
+    "a starting node": ([starting_third().out_of_sync(3)], []),
+    "a starting node, a slow replica and a move": (
+        [starting_third().lag(2, end=FAULT + 270).report(1, REASSIGNING, 5).out_of_sync(2, 3)],
+        [alert("UnderReplicated")]),
     "a dead node and its offline partition": (
         [with_dead_third().report(1, OFFLINE).report(2, OFFLINE).effect(1, "offline", "broker-down")], [THIRD_DOWN]),
     "a dead node and another offline partition": (
@@ -247,9 +265,10 @@ CASES = {
 }
 
 
-def run(folder, tests):
+def run(folder, tests, rules=(RULES,)):
     file = folder / "tests.json"
-    file.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": f"{STEP}s", "tests": tests}))
+    rule_files = [str(path) for path in rules]
+    file.write_text(json.dumps({"rule_files": rule_files, "evaluation_interval": f"{STEP}s", "tests": tests}))
     done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
@@ -266,6 +285,26 @@ def test_alerts_that_fire(tmp_path):
             "exp_samples": [{"labels": labels(**it), "value": 1} for it in alerts],
         })
     run(tmp_path, [{"interval": f"{STEP}s", "input_series": series, "promql_expr_test": queries}])
+
+
+def test_two_releases_of_the_chart_fire_each_alert_once(tmp_path):
+    """Makes the replacements of templates/prometheusrule.yaml for two releases in one namespace."""
+    files, series = [], []
+    for release, cluster in {"main": with_dead_third(job="main"), "standby": Cluster(job="standby").lag(3)}.items():
+        text = RULES.read_text().replace('job!=""', f'namespace="kafka",pod=~"{release}-.*"')
+        files.append(tmp_path / f"{release}.yaml")
+        # The added label shows which release's rule has fired.
+        text = text.replace("labels: {", f"labels: {{release: {release}, ")
+        files[-1].write_text(text.replace(":vltava_", f":vltava_kafka__{release}__"))
+        series += cluster.series(namespace="kafka", pod=f"{release}-0")
+    expected = [alert("BrokerDown", job="main", release="main"),
+                alert("UnderReplicated", job="standby", release="standby")]
+    query = {
+        "expr": f'count by (alertname, job, release) (last_over_time(ALERTS{{alertstate="firing"}}[{END}s]))',
+        "eval_time": f"{END}s",
+        "exp_samples": [{"labels": labels(**it), "value": 1} for it in expected],
+    }
+    run(tmp_path, [{"interval": f"{STEP}s", "input_series": series, "promql_expr_test": [query]}], files)
 
 
 def listing_of(name):

@@ -1,45 +1,27 @@
 //! The Prometheus alert rules, from the table. One cause is one alert, however many nodes report it: a rule omits what
 //! [`judgement`] calls an effect, as long as the alert of its cause is pending or firing.
 //!
+//! `recording_rules.yaml` has what the alerts share, so each alert is a short expression over its series.
 //! interop/manual/test_alerts.py runs the rules in `promtool`.
 
 use std::time::Duration;
 
 use crate::generate::{capitalized, sentence};
+use crate::table::cluster::UNDER_REPLICATED;
 use crate::{Kind, Severity, Source, judgement, runbooks, table, template};
 
 /// Where the packages install the manual. The chart replaces it with `prometheusRule.manualUrl`.
 const MANUAL: &str = "file:///usr/share/doc/vltava/docs";
 
+const HEADER: &str = "# Generated from crates/base/conditions/src: recording_rules.yaml, and one alert for each row of the table.\n\
+     groups:\n  - name: vltava\n    rules:\n";
+
+/// The chart gives each release its own series by replacing `:vltava_` in their names.
+const RECORDING_RULES: &str = include_str!("recording_rules.yaml");
+
 /// The abbreviations in expressions. Each may use those below it.
-const TERMS: [(&str, &str); 13] = [
-    ("$QUORUM_ALERT", r#"($ALERTED and on (condition) ALERTS{condition="no-quorum"})"#),
-    // The alerts that hide their effects. One that keeps ending before it fires must not hide a lasting effect.
-    (
-        "$ALERTED",
-        "(ALERTS{condition!=\"\",alertstate=\"firing\"} \
-         or ALERTS_FOR_STATE{condition!=\"\"} and changes(ALERTS_FOR_STATE{condition!=\"\"}[15m]) < 3)",
-    ),
-    // The scrape targets of the brokers that are down.
-    ("$DOWN_TARGETS", "($IDS and on ($CLUSTER, broker) $DOWN)"),
-    // One series for each broker that is fenced, or is fenced again and again. One restart is up to three changes.
-    (
-        "$DOWN",
-        "max by ($CLUSTER, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{} == 10 \
-         or changes(kafka_controller_kafkacontroller_brokerregistrationstate{}[10m]) > 6) unless on ($TARGET) $FOLLOWERS)",
-    ),
-    // A partitioned node reports stale metadata. So use the active controller's view, or all views if there is no
-    // active controller.
-    ("$FOLLOWERS", "($ACTIVE == 0 and on ($CLUSTER) $ACTIVE == 1)"),
-    ("$NO_QUORUM", "(sum by ($CLUSTER) ($ACTIVE) == 0)"),
-    ("$ACTIVE", "kafka_controller_kafkacontroller_activecontrollercount{}"),
-    // The node id of each target, as the label `broker`. A dead node no longer reports it.
-    ("$IDS", r#"label_replace(last_over_time(kafka_server_app_info{}[1d]), "broker", "$1", "id", "(.+)")"#),
-    // The nodes that may still be catching up after a restart. One that keeps restarting gets no such time.
-    (
-        "$STARTING",
-        "(time() - process_start_time_seconds{} < 300 unless changes(process_start_time_seconds{}[30m]) > 1)",
-    ),
+const TERMS: [(&str, &str); 5] = [
+    ("$UNLESS_NO_QUORUM", r#"unless on ($CLUSTER) cause:vltava_alerting:count{cause="no-quorum"}"#),
     ("$TARGET", "$CLUSTER, instance"),
     ("$CLUSTER", "namespace, job, cluster"),
     ("{}", "{$SCOPE}"),
@@ -69,15 +51,11 @@ const VALUES: [(&str, &str); 9] = [
     ("{duration}", "{{ $value | humanizeDuration }}"),
 ];
 
-/// A failing scrape target, unless `VltavaBrokerDown` or `VltavaNoQuorum` covers it. If Prometheus does not know the
-/// ids of the failing targets, it compares their number with that of the brokers that are down.
-const NODE_DOWN: &str = "((up{} == 0 and on ($TARGET) $IDS unless on ($TARGET) $DOWN_TARGETS) \
-     or (up{$SCOPE,job=\"vltava\"} == 0 unless on ($TARGET) $IDS \
-     unless on ($CLUSTER) (count by ($CLUSTER) (up{} == 0) <= count by ($CLUSTER) ($DOWN)))) \
-     unless on ($CLUSTER) $QUORUM_ALERT";
+/// A failing scrape target, unless `VltavaBrokerDown` or `VltavaNoQuorum` covers it.
+const NODE_DOWN: &str = "(instance:vltava_unreachable:up or instance:vltava_never_scraped:up)\n$UNLESS_NO_QUORUM";
 
 /// It has no `instance`, so it continues when another broker takes over the series.
-const GROUP_LAGGING: &str = "max by ($CLUSTER, group, topic, type) (vltava_group_lag_seconds{} \
+const GROUP_LAGGING: &str = "max by ($CLUSTER, group, topic, type) (\n  vltava_group_lag_seconds{} \
      unless vltava_group_lag_predates_assignment{}) > 300";
 
 /// The start of a summary: the worst client impact that any node reports. NAME is replaced by the condition's name.
@@ -107,12 +85,15 @@ struct Rule {
 /// A Prometheus rule file with one alert for each condition that the metrics show, and those for a node that does not
 /// respond and for consumer lag.
 pub fn alert_rules() -> String {
-    let mut text =
-        "# Generated from crates/base/conditions/src/table.\ngroups:\n  - name: vltava\n    rules:\n".to_owned();
-    for rule in table::all().filter_map(rule).chain([node_down(), group_lagging()]) {
-        text += &rule.to_yaml();
+    let log_causes = judgement::causes_in_single_logs(UNDER_REPLICATED.name).join("|");
+    let mut text = HEADER.to_owned() + &expanded(&RECORDING_RULES.replace("$LOG_CAUSES", &log_causes));
+    for (title, kinds) in table::FAMILIES {
+        text += &format!("\n      # {title}\n");
+        text.extend(kinds.iter().copied().filter_map(rule).map(|rule| rule.to_yaml()));
     }
-    text
+
+    text += "\n      # Alerts without a condition\n";
+    text + &node_down().to_yaml() + &group_lagging().to_yaml()
 }
 
 fn rule(kind: &Kind) -> Option<Rule> {
@@ -149,48 +130,43 @@ fn rule(kind: &Kind) -> Option<Rule> {
 /// The expression for a condition that a process raises: one alert for each problem.
 fn raised(kind: &Kind) -> String {
     let name = kind.name;
-    let reports = format!("vltava_condition{{$SCOPE,name=\"{name}\"}} > 0");
     if judgement::is_shared(name) {
-        return format!("count by ($CLUSTER) ({reports} $UNLESS_EFFECT)");
+        return format!("count by ($CLUSTER) (instance:vltava_condition:unexplained{{name=\"{name}\"}})");
     }
 
-    let series = format!("vltava_condition_problem{{$SCOPE,name=\"{name}\"}}");
+    let series = |more: &str| format!("instance:vltava_problem:unexplained{{name=\"{name}\"{more}}}");
+    // A node's judgement is for a whole check, of which only some subjects may be about a broker that is down.
+    if name == table::logs::LEADER_UNREACHABLE.name {
+        return series("") + "\nunless on ($CLUSTER, broker) broker:vltava_down:max";
+    }
+
     let is_about_reporter =
         kind.source == Source::Node && template::placeholders(kind.problem).any(|it| matches!(it, "reporter" | "node"));
-    let grouping = if is_about_reporter { "" } else { "max by ($CLUSTER, problem) " };
-    // A node's judgement is for a whole check, of which only some subjects may be about a broker that is down.
-    let is_about_leader = name == table::logs::LEADER_UNREACHABLE.name;
-    let others = if is_about_leader { " unless on ($CLUSTER, broker) $DOWN" } else { "" };
-    // The second part is for an earlier build, or a scrape configuration that drops the problems.
-    format!("{grouping}({series}{others} $UNLESS_EFFECT) or ({reports} unless on ($TARGET) {series} $UNLESS_EFFECT)")
+    if is_about_reporter {
+        return series("");
+    }
+    // Only reports with the same problem are known to be about the same subject.
+    format!("max by ($CLUSTER, problem) ({})\nor {}", series(",problem!=\"\""), series(",problem=\"\""))
 }
 
 /// Makes an expression omit the effects of other alerts. Its `$UNLESS_EFFECT` follows a vector of the nodes' series.
 fn without_effects(name: &str, expression: &str) -> String {
-    if !judgement::can_be_effect(name) {
-        return expression.replace(" $UNLESS_EFFECT", "");
-    }
-    let by_node = format!(
-        "unless on ($TARGET) (vltava_problem_effect{{$SCOPE,name=\"{name}\"}} \
-         and on ($CLUSTER, cause) label_replace($ALERTED, \"cause\", \"$1\", \"condition\", \"(.+)\"))"
-    );
-    let mut expression = expression.replace("$UNLESS_EFFECT", &by_node);
-    let alerted = |causes: &str| format!("$ALERTED and on (condition) ALERTS{{condition=~\"{causes}\"}}");
+    let by_node = format!("unless on ($TARGET) instance:vltava_effect:info{{name=\"{name}\"}}");
+    let expression = expression.replace("$UNLESS_EFFECT", &by_node);
 
     let causes = judgement::causes_on_other_nodes(name).join("|");
-    if !causes.is_empty() {
-        expression = format!("({expression}) unless on ($CLUSTER) ({})", alerted(&causes));
+    if causes.is_empty() {
+        return expression;
     }
+    // `unless` binds more tightly than `or`.
+    let has_or = expression.split_whitespace().any(|word| word == "or");
+    let operand = if has_or { format!("({expression})") } else { expression };
+    format!("{operand}\nunless on ($CLUSTER) cause:vltava_alerting:count{{cause=~\"{causes}\"}}")
+}
 
-    // One corrupt log must not hide all other partitions, so the numbers are compared.
-    let causes = judgement::causes_in_single_logs(name).join("|");
-    if !causes.is_empty() {
-        let partitions = "sum by ($CLUSTER) (kafka_server_replicamanager_underreplicatedpartitions{})";
-        let explained = format!("sum by ($CLUSTER) (vltava_condition{{$SCOPE,name=~\"{causes}\"}})");
-        let yields = format!("{} and on ($CLUSTER) ({partitions} <= {explained})", alerted(&causes));
-        expression = format!("({expression}) unless on ($CLUSTER) ({yields})");
-    }
-    expression
+/// Replaces the [`TERMS`].
+fn expanded(text: &str) -> String {
+    TERMS.iter().fold(text.to_owned(), |text, (term, meaning)| text.replace(*term, meaning))
 }
 
 fn node_down() -> Rule {
@@ -228,8 +204,7 @@ fn group_lagging() -> Rule {
 impl Rule {
     fn to_yaml(&self) -> String {
         let name = self.name;
-        let expression =
-            TERMS.iter().fold(self.expression.clone(), |text, (term, meaning)| text.replace(*term, meaning));
+        let expression = expanded(&self.expression).replace('\n', "\n          ");
         let wait = match self.wait.as_secs() {
             seconds if seconds > 0 && seconds % 60 == 0 => format!("{}m", seconds / 60),
             seconds => format!("{seconds}s"),
@@ -238,7 +213,7 @@ impl Rule {
         let page = runbooks::page(name).unwrap_or_else(|| format!("reference/conditions.md#{name}"));
         let lines = [
             format!("- alert: Vltava{}", name.split('-').map(capitalized).collect::<String>()),
-            format!("  expr: {}", yaml(&expression)),
+            format!("  expr: |\n          {expression}"),
             format!("  for: {wait}"),
             format!("  labels: {{{condition}severity: {}}}", self.severity.name()),
             "  annotations:".to_owned(),
@@ -247,7 +222,7 @@ impl Rule {
             format!("    details: {}", yaml(&self.details)),
             format!("    runbook_url: {}", yaml(&format!("{MANUAL}/{page}"))),
         ];
-        lines.iter().map(|line| format!("      {line}\n")).collect()
+        format!("\n      {}\n", lines.join("\n      "))
     }
 }
 

@@ -269,11 +269,6 @@ fn rule_of(check: &str) -> Option<(usize, &'static Rule)> {
     RULES.iter().enumerate().find(|(_, (checks, ..))| checks.contains(&check))
 }
 
-/// Whether any finding can explain this check.
-pub(crate) fn can_be_effect(check: &str) -> bool {
-    rule_of(check).is_some_and(|(_, (_, follows, _))| !follows.is_empty())
-}
-
 /// Whether the reports of all nodes are one problem.
 pub(crate) fn is_shared(check: &str) -> bool {
     rule_of(check).is_some_and(|(_, (_, follows, _))| follows.iter().any(|scope| scope.is_shared()))

@@ -69,8 +69,8 @@ pub enum Source {
     /// A service raises it, and reports it to a broker.
     Service,
     /// `cluster health` finds it in the state of the whole cluster. The PromQL expression, if any, finds it in metrics.
-    /// Its `{}` stands for the labels that select the cluster. `alerts.rs` defines its `$TERMS`, and the placeholders of
-    /// the row's `problem`, which is the alert's summary.
+    /// Its `{}` stands for the labels that select the cluster. `recording_rules.yaml` defines the series with a colon.
+    /// `alerts.rs` defines its `$TERMS`, and the placeholders of the row's `problem`, which is the alert's summary.
     Cluster(Option<&'static str>),
 }
 

@@ -112,3 +112,65 @@ fn no_remedy_offers_a_drain() {
         assert!(!kind.remedy.contains("cluster drain"), "{}", kind.name);
     }
 }
+
+/// Each rule's name, and its expression on one line.
+fn expressions(rules: &str) -> Vec<(&str, String)> {
+    let of_rule = |rule| {
+        let (name, rest) = str::split_once(rule, "\n        expr: ")?;
+        let (first, rest) = rest.split_once('\n')?;
+        let further = rest.lines().take_while(|line| line.starts_with("          "));
+        let lines: Vec<&str> = [first].into_iter().filter(|line| *line != "|").chain(further).map(str::trim).collect();
+        Some((name, lines.join(" ")))
+    };
+    rules.split("\n      - ").skip(1).map(|rule| of_rule(rule).expect("a rule has an expression")).collect()
+}
+
+/// A longer expression needs a recording rule for one of its parts.
+#[test]
+fn expressions_are_short() {
+    const MAX_ALERT_LENGTH: usize = 300;
+    const MAX_RECORD_LENGTH: usize = 400;
+    let rules = conditions::alert_rules();
+    for (name, expression) in expressions(&rules) {
+        let limit = if name.starts_with("alert: ") { MAX_ALERT_LENGTH } else { MAX_RECORD_LENGTH };
+        assert!((1..=limit).contains(&expression.len()), "{name} has {} characters", expression.len());
+    }
+}
+
+/// Prometheus reports no error for a misspelled series, and the alert never fires.
+#[test]
+fn every_recorded_series_is_defined_before_its_use_and_is_used() {
+    let rules = conditions::alert_rules();
+    let mut defined = BTreeSet::new();
+    let mut used = BTreeSet::new();
+    for (name, expression) in expressions(&rules) {
+        let words = expression.split(|it: char| !it.is_ascii_alphanumeric() && it != '_' && it != ':');
+        for series in words.filter(|word| word.contains(':')) {
+            assert!(series.contains(":vltava_") && defined.contains(series), "{name} uses {series}");
+            used.insert(series.to_owned());
+        }
+        defined.extend(name.strip_prefix("record: ").map(str::to_owned));
+    }
+    assert_eq!(used, defined);
+}
+
+#[test]
+fn remedy_that_stops_a_node_warns_of_the_outage() {
+    // These stop or restart something else, or a node that serves no client.
+    const HARMLESS: &[&str] = &[
+        "stop clients",
+        "stop the source's producers",
+        "stop the applications",
+        "stop the worker",
+        "restart the group's consumers",
+        "vltava connect restart",
+        "stop it; to register it again, start it with `vltava serve",
+        "if this cluster was replaced, stop it; otherwise stop the other one",
+    ];
+    for kind in table::all() {
+        let rest = HARMLESS.iter().fold(kind.remedy.to_owned(), |text, harmless| text.replace(harmless, ""));
+        let mut words = rest.split(|it: char| !it.is_ascii_alphabetic());
+        let stops_node = words.any(|word| matches!(word, "stop" | "restart" | "reboot" | "serve"));
+        assert!(!stops_node || rest.contains("take partitions offline"), "{}: {}", kind.name, kind.remedy);
+    }
+}

@@ -16,8 +16,8 @@ kinds! {
         .affects_clients()
         // The second part is for a cluster in which no node responds. `VltavaNodeDown` is enough for a single node.
         .source(Cluster(Some(
-            "$NO_QUORUM or (count by ($CLUSTER) (last_over_time($ACTIVE[1h])) unless on ($CLUSTER) $ACTIVE \
-             unless on ($CLUSTER) (count by ($CLUSTER) (up{}) == 1))",
+            "cluster:vltava_active_controllers:sum == 0\n\
+             or (cluster:vltava_silent:count unless count by ($CLUSTER) (up{}) == 1)",
         )))
         .problem("cluster {cluster} has no active controller")
         .remedy("start the missing controllers, and check with `vltava quorum describe`");
@@ -33,9 +33,9 @@ kinds! {
     BROKER_DOWN = Kind::error("broker-down")
         // The alert of an unfit node, or of a lost quorum, says more.
         .source(Cluster(Some(
-            "$DOWN unless on ($CLUSTER, broker) ($IDS and on ($TARGET) \
-             vltava_condition{$SCOPE,name=~\"hung-disk|full-disk|stale-metadata|denied-store\"} > 0) \
-             unless on ($CLUSTER) $QUORUM_ALERT",
+            "broker:vltava_down:max\n\
+             unless on ($CLUSTER, broker) instance:vltava_unfit:info\n\
+             $UNLESS_NO_QUORUM",
         )))
         .problem("broker {node}{address} of cluster {cluster} is down")
         .remedy(
@@ -60,8 +60,8 @@ kinds! {
         .with_stopgap()
         .affects_clients()
         .source(Cluster(Some(
-            "max by ($CLUSTER) (kafka_controller_kafkacontroller_offlinepartitionscount{} \
-             unless on ($TARGET) $FOLLOWERS $UNLESS_EFFECT) > 0",
+            "max by ($CLUSTER) (instance:vltava_offline_partitions:current\n  \
+             $UNLESS_EFFECT) > 0",
         )))
         .problem("cluster {cluster} has partitions without a leader: {count}")
         .remedy(
@@ -73,21 +73,18 @@ kinds! {
     UNDER_MIN_ISR = Kind::error("under-min-isr")
         .affects_clients()
         .source(Cluster(Some(
-            "sum by ($CLUSTER) (kafka_server_replicamanager_underminisrpartitioncount{} $UNLESS_EFFECT) > 0",
+            "sum by ($CLUSTER) (kafka_server_replicamanager_underminisrpartitioncount{}\n  \
+             $UNLESS_EFFECT) > 0",
         )))
         .problem("cluster {cluster} has partitions that reject acks=all writes: {count}")
         .remedy("start their brokers, and wait with `vltava cluster health --wait 300`");
 
     /// Replicas are outside the ISR.
     UNDER_REPLICATED = Kind::error("under-replicated")
-        // Beside a broker that is down or starting, it fires only if a partition has more logs on the other brokers than
-        // replicas in its ISR. A move adds such a log, so there must be more of these partitions than moves.
         .source(Cluster(Some(
-            "sum by ($CLUSTER) (kafka_server_replicamanager_underreplicatedpartitions{} $UNLESS_EFFECT) > 0 \
-             unless on ($CLUSTER) (($DOWN or $STARTING) unless on ($CLUSTER) (count by ($CLUSTER) (\
-             count by ($CLUSTER, topic, partition) (kafka_log_log_logendoffset{} unless on ($TARGET) ($DOWN_TARGETS or $STARTING)) \
-             > max by ($CLUSTER, topic, partition) (kafka_cluster_partition_insyncreplicascount{})) \
-             > sum by ($CLUSTER) (kafka_server_replicamanager_reassigningpartitions{})))",
+            "cluster:vltava_under_replicated:unexplained > 0\n\
+             unless cluster:vltava_only_awaits_brokers:count\n\
+             unless cluster:vltava_only_awaits_logs:sum",
         )))
         .problem("cluster {cluster} has under-replicated partitions: {count}")
         .remedy(
@@ -99,7 +96,10 @@ kinds! {
     DISK_FAILED = Kind::error("disk-failed")
         .source(Cluster(Some("kafka_log_logmanager_offlinelogdirectorycount{} > 0")))
         .problem("a log directory of node {instance} in cluster {cluster} is offline")
-        .remedy("repair or replace the disk, restart the broker, and wait with `vltava cluster health --wait 300`");
+        .remedy(
+            "repair or replace the disk, restart the broker, and wait with `vltava cluster health --wait 300`; stopping a \
+             node can take partitions offline, so first run the check that `vltava cluster health` prints",
+        );
 
     /// A log directory is almost out of space: less than 2% and less than 1 GiB are free. This measures only the space.
     /// Once the broker rejects writes, it raises `full-disk`.
@@ -110,11 +110,9 @@ kinds! {
     /// A log directory has less than 10% free or evictable, or will be full within six hours at the present rate.
     DISK_LOW = Kind::warning("disk-low")
         .repair("A broker first [frees what it can](node-failures.md#a-disk-that-runs-short).")
-        // The last part is for an earlier build.
         .source(Cluster(Some(
-            "((vltava_log_directory_available_bytes{} + vltava_log_directory_evictable_bytes{}) \
-             / vltava_log_directory_size_bytes{} < 0.1 or vltava_log_directory_full_seconds{} < 6 * 3600 \
-             or (vltava_log_directory_marks_passed{} > 0 unless vltava_log_directory_size_bytes{})) $UNLESS_EFFECT",
+            "directory:vltava_low_space:info\n\
+             $UNLESS_EFFECT",
         )))
         .problem("log directory {directory} of node {instance} in cluster {cluster} is low on space")
         .remedy(FREE_SPACE);
