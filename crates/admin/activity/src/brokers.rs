@@ -9,7 +9,7 @@ use vltava_client::{Admin, AdminError};
 use wire::DescribeActivityRequest;
 
 /// A broker that hangs delays a command by no more than this.
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The client's own principal, as a broker derives it from a password, a token or a certificate. Apache Kafka does not
 /// report it.

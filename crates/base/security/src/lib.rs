@@ -8,6 +8,7 @@
 //! | authorization decisions | `authorizer.rs`, with the index in `acl/index.rs` |
 //! | the per-connection cache of decisions | `decision_cache.rs` |
 //! | password verification | `sasl/plain.rs`, `sasl/scram/server.rs` |
+//! | the names of a cluster's own services | `reserved.rs` |
 //! | OAUTHBEARER and token validation | `sasl/bearer.rs`, `jwt/mod.rs` |
 //! | the options of Strimzi's OAuth classes | `strimzi.rs` |
 //! | the HMAC of a delegation token | `token.rs` |
@@ -23,6 +24,7 @@ pub mod jaas;
 pub mod jwt;
 mod operation;
 mod principal;
+mod reserved;
 mod resource;
 pub mod sasl;
 pub mod strimzi;
@@ -33,5 +35,6 @@ pub use authorizer::{Authorizer, Decision, Reason, StandardAuthorizer};
 pub use decision_cache::DecisionCache;
 pub use operation::Operation;
 pub use principal::{MalformedPrincipal, Principal};
+pub use reserved::{RESERVED_NAME_REASON, SYSTEM_ORGANIZATION, is_reserved_name};
 pub use resource::{CLUSTER_NAME, Resource, ResourceType};
 pub use token::token_hmac;

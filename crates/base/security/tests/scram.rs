@@ -170,3 +170,28 @@ fn client_rejects_invalid_server_messages() {
     assert_eq!(client.check(b"v=AAAA"), Err(ScramError::Signature));
     assert_eq!(client.check(b"e=invalid-proof"), Err(ScramError::Malformed));
 }
+
+#[test]
+fn either_password_of_a_rotation_authenticates_and_gets_its_own_signature() {
+    for hash in [ScramHash::Sha256, ScramHash::Sha512] {
+        let of = |password| ScramCredential::of_password(hash, password, &SALT, 4096);
+        let verified = |password: &str, old: Option<ScramCredential>| {
+            let mut client = ScramClient::new(hash, "user", password, CLIENT_NONCE);
+            let mut server = server(hash);
+            let passwords = ScramPasswords { current: of("new"), old };
+            let Ok(Step::Challenge(challenge)) = server.respond_with_passwords(&client.first(), |_, _| Some(passwords))
+            else {
+                panic!("no challenge")
+            };
+            if let Ok(Step::Done { token, .. }) = server.respond(&client.prove(&challenge).unwrap(), |_, _| None) {
+                client.check(&token).unwrap();
+            }
+            server.verified()
+        };
+
+        assert_eq!(verified("new", Some(of("old"))), Some(VerifiedPassword { id: of("new").id(), is_old: false }));
+        assert_eq!(verified("old", Some(of("old"))), Some(VerifiedPassword { id: of("old").id(), is_old: true }));
+        assert_eq!(verified("other", Some(of("old"))), None);
+        assert_eq!(verified("old", None), None);
+    }
+}

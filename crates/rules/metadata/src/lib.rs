@@ -5,6 +5,7 @@
 //!   `ClusterImage::to_records` turns one into a snapshot.
 //! - `controller` is a `state_machine::Ledger`. Each command has its own file, reads the image and returns records.
 //! - `features` is the table of metadata versions and of the other features.
+//! - `private_features` finds the nodes that would ignore one of Vltava's own security rules.
 //! - `state` lists every kind of state in a cluster, and what a restore or a mirror does with it.
 //!
 //! This crate uses no clock, disk or socket.
@@ -12,6 +13,7 @@
 pub mod controller;
 pub mod features;
 pub mod image;
+pub mod private_features;
 mod refusal;
 pub mod state;
 

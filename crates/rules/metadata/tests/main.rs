@@ -10,6 +10,7 @@ mod delegation_tokens;
 mod image;
 mod memory;
 mod partitions;
+mod passwords;
 mod replay;
 mod single_node;
 mod state;

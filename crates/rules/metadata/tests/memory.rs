@@ -67,7 +67,8 @@ fn add_salted_user(cluster: &mut Cluster, user: &Str, salt: &[u8]) -> Result<(),
         iterations: 4096,
     };
     let key = ScramKey { user: user.clone(), mechanism: 1 };
-    let upsertions = vec![NewScramCredential { key, iterations: 4096, credential: Some(credential) }];
+    let upsertions =
+        vec![NewScramCredential { key, iterations: 4096, credential: Some(credential), keep_old_ms: None }];
     alter_users(cluster, AlterScramCredentials { deletions: Vec::new(), upsertions })
 }
 

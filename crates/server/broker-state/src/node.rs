@@ -188,6 +188,11 @@ impl Node {
         live_config::is_on(&self.cluster.image(), &self.settings, key)
     }
 
+    /// The brokers and controllers that lack a private feature, such as `broker 2`.
+    pub fn nodes_without(&self, feature: &str) -> Vec<String> {
+        metadata::private_features::nodes_without(&self.cluster.image(), &self.kraft.status().voter_ids(), feature)
+    }
+
     /// All replicas on this node.
     pub fn all_partitions(&self) -> Vec<Arc<Partition>> {
         self.broker.as_ref().map(|broker| broker.partitions.all()).unwrap_or_default()

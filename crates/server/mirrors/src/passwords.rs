@@ -69,8 +69,12 @@ fn seen(stored: &MirroredTopic) -> BTreeMap<i64, Seen> {
 fn fingerprint(image: &ClusterImage, user: &Str) -> i64 {
     let first = ScramKey { user: user.clone(), mechanism: i8::MIN };
     let credentials = image.scram_credentials().iter_from(&first).take_while(|(key, _)| key.user == *user);
-    let salts = credentials.flat_map(|(_, credential)| credential.0.salt.to_vec());
-    hash(user.as_str().bytes().chain([0]).chain(salts))
+    let versions = credentials.flat_map(|(_, credential)| {
+        // A rotation keeps the salt, so only the old password's end shows it.
+        let end = credential.0.old_password_end_ms().into_iter().flat_map(i64::to_be_bytes);
+        credential.0.salt.iter().copied().chain(end)
+    });
+    hash(user.as_str().bytes().chain([0]).chain(versions))
 }
 
 /// The users that have a password in this cluster.

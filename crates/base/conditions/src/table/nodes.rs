@@ -132,6 +132,24 @@ kinds! {
         .problem("broker {key} ignores the ACLs that deny groups")
         .remedy("set vltava.acl.groups.claim on it to a claim that the tokens have, or deny the groups' users by name; `vltava acls list` shows the ACLs");
 
+    /// A client has authenticated with a password that a [rotation](security.md#passwords) has replaced. It is still
+    /// connected, or has authenticated within the last ten minutes.
+    OLD_PASSWORD_IN_USE = Kind::warning("old-password-in-use")
+        .affects_clients_if("they authenticate after the old password has ended")
+        .problem("clients of user {key} still use its old password, which {end}")
+        .remedy(
+            "restart these clients with the new password; `vltava cluster conditions --name old-password-in-use` names \
+             those that remain",
+        )
+        .lingers_minutes(10);
+
+    /// A SCRAM user has a [reserved name](security.md#reserved-names). A node that runs Apache Kafka or has no identity
+    /// gives it the permissions of the node or the service with that name.
+    RESERVED_USER_NAME = Kind::warning("reserved-user-name")
+        .problem("the SCRAM user {key} has a name that is reserved for certificates")
+        .remedy("delete its password with `vltava users delete {key}`, and keep the ACLs, which belong to the certificate")
+        .never_clears_by_itself();
+
     /// A node cannot load the keys that verify OAuth tokens. It keeps the keys it has, and disconnects clients whose tokens need newer ones.
     TOKEN_KEYS_FAILING = Kind::warning("token-keys-failing")
         .affects_clients_if("their tokens need newer keys")

@@ -14,7 +14,7 @@ pub use bearer::{BEARER_NOTED, MalformedExtension, bearer_token, token_of};
 pub use plain::{PlainServer, PlainUsers, plain_token};
 pub use scram::{
     DEFAULT_ITERATIONS, MAX_ITERATIONS, MIN_ITERATIONS, ScramClient, ScramCredential, ScramError, ScramHash,
-    ScramServer,
+    ScramPasswords, ScramServer, VerifiedPassword,
 };
 
 use crate::jaas::{

@@ -57,7 +57,7 @@ pub use quorum::{QuorumDescription, QuorumNode, QuorumReplica};
 pub use raft_voters::VoterEndpoint;
 pub use reassignments::{ElectionType, Reassignment};
 pub use records::{ListedOffset, OffsetSpec};
-pub use scram::{ScramChange, ScramMechanism};
+pub use scram::{ScramChange, ScramMechanism, ScramRotation};
 pub use share_groups::ShareOffset;
 pub use streams_groups::{StreamsGroupDescription, StreamsGroupMember, StreamsSubtopology, StreamsTasks};
 pub use tokens::{DelegationToken, NewDelegationToken};

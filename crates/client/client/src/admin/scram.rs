@@ -1,6 +1,7 @@
 //! SCRAM credentials (KIP-554). The client sends only the salted password, never the password itself.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use bytes::Bytes;
 use security::sasl::{DEFAULT_ITERATIONS, ScramHash};
@@ -42,7 +43,8 @@ impl ScramMechanism {
         ScramMechanism::ALL.into_iter().find(|mechanism| mechanism.name() == name)
     }
 
-    fn hash(self) -> ScramHash {
+    /// Returns the mechanism's hash.
+    pub fn hash(self) -> ScramHash {
         match self {
             ScramMechanism::Sha256 => ScramHash::Sha256,
             ScramMechanism::Sha512 => ScramHash::Sha512,
@@ -64,6 +66,21 @@ pub enum ScramChange {
     },
     /// Deletes the credential for this mechanism.
     Delete(ScramMechanism),
+}
+
+/// A new password for an existing credential, beside which the old one stays valid for some time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScramRotation {
+    /// The mechanism.
+    pub mechanism: ScramMechanism,
+    /// The new password.
+    pub password: Secret,
+    /// The salt of the stored credential.
+    pub salt: Vec<u8>,
+    /// The iteration count of the stored credential.
+    pub iterations: u32,
+    /// How long the old password stays valid.
+    pub keep_old: Duration,
 }
 
 /// The number of iterations of each of a user's credentials.
@@ -162,7 +179,8 @@ impl Admin {
                     }),
                     ScramChange::Set { mechanism, password, iterations } => {
                         let iterations = iterations.unwrap_or(DEFAULT_ITERATIONS);
-                        request.upsertions.push(self.upsertion(user, *mechanism, password, iterations)?);
+                        let salt = runtime::Random::system().next_16();
+                        request.upsertions.push(upsertion(user, *mechanism, password, &salt, iterations)?);
                     }
                 }
             }
@@ -177,29 +195,58 @@ impl Admin {
         .await
     }
 
-    fn upsertion(
-        &self,
-        user: &str,
-        mechanism: ScramMechanism,
-        password: &Secret,
-        iterations: u32,
-    ) -> Result<Upsertion, AdminError> {
-        // Key derivation is slow, so fail early if the broker would reject the iteration count.
-        if iterations > security::sasl::MAX_ITERATIONS {
-            return Err(AdminError::Refused {
-                code: ErrorCode::UnacceptableCredential,
-                message: Some("Too many iterations".to_owned()),
+    /// Replaces a password, and keeps the old one valid for some time. Repeating the call changes nothing.
+    ///
+    /// Only Vltava supports this. Apache Kafka ignores `keep_old` and ends the old password at once, so the caller must
+    /// make sure that the cluster runs Vltava, as `vltava users rotate` does.
+    pub async fn rotate_scram_credential(&self, user: &str, rotation: &ScramRotation) -> Result<(), AdminError> {
+        self.rotate_scram_credential_boxed(user, rotation).await
+    }
+
+    fn rotate_scram_credential_boxed<'a>(
+        &'a self,
+        user: &'a str,
+        rotation: &'a ScramRotation,
+    ) -> Boxed<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            const CALL: &str = "rotate_scram_credential";
+            let ScramRotation { mechanism, password, salt, iterations, keep_old } = rotation;
+            let mut upsertion = upsertion(user, *mechanism, password, salt, *iterations)?;
+            upsertion.set_keep_old_ms(i64::try_from(keep_old.as_millis()).unwrap_or(i64::MAX));
+            let build = |_: &[()], _| {
+                Ok(AlterUserScramCredentialsRequest { upsertions: vec![upsertion.clone()], ..Default::default() })
+            };
+
+            let outcome = self.rounds(Call::new(CALL, is_controller_retry), Route::Any, [()], build, |_, response| {
+                let results = response.results.into_iter();
+                results.map(|result| ((), key_result(result.error_code, result.error_message.as_ref(), ()))).collect()
             });
-        }
-        let salt = runtime::Random::system().next_16();
-        let salted = mechanism.hash().salted_password(password.reveal(), &salt, iterations);
-        Ok(Upsertion {
-            name: Str::from(user),
-            mechanism: mechanism.hash().code(),
-            iterations: iterations as i32,
-            salt: Bytes::copy_from_slice(&salt),
-            salted_password: salted.into(),
-            ..Upsertion::default()
+            only(CALL, outcome.await)
         })
     }
+}
+
+fn upsertion(
+    user: &str,
+    mechanism: ScramMechanism,
+    password: &Secret,
+    salt: &[u8],
+    iterations: u32,
+) -> Result<Upsertion, AdminError> {
+    // Key derivation is slow, so fail early if the broker would reject the iteration count.
+    if iterations > security::sasl::MAX_ITERATIONS {
+        return Err(AdminError::Refused {
+            code: ErrorCode::UnacceptableCredential,
+            message: Some("Too many iterations".to_owned()),
+        });
+    }
+    let salted = mechanism.hash().salted_password(password.reveal(), salt, iterations);
+    Ok(Upsertion {
+        name: Str::from(user),
+        mechanism: mechanism.hash().code(),
+        iterations: iterations as i32,
+        salt: Bytes::copy_from_slice(salt),
+        salted_password: salted.into(),
+        ..Upsertion::default()
+    })
 }

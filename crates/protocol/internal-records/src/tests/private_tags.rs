@@ -50,6 +50,10 @@ const NUMBERS: &[(u32, &str)] = &[
     (10_061, "Caller"),
     (10_070, "UploadBefore"),
     (10_075, "Passwords"),
+    (10_076, "OldPassword"),
+    (10_077, "OldStoredKey"),
+    (10_078, "OldServerKey"),
+    (10_079, "RequiredFeature"),
     (10_100, "SegmentLeaderEpoch"),
     (10_101, "SegmentMetadataOffset"),
     (10_102, "SegmentGeneration"),
@@ -121,6 +125,8 @@ fn values_have_the_bytes_of_released_builds() {
         log_report_data::Log, deletion_epoch, set_deletion_epoch, 10_048: "fffffffe" = -2_i32;
         FetchRequest, download_bytes, set_download_bytes, 10_120: "80000001" = 0x8000_0001_u32;
         ProbeResponse, lease_duration_ms, set_lease_duration_ms, 10_033: "0000000000000102" = 258_i64;
+        crate::UserScramCredentialRecord, old_password_end_ms, set_old_password_end_ms, 10_076:
+            "0000000000000102" = 258_i64;
         ShareSnapshotValue, share_log_epoch, set_share_log_epoch, 10_001:
             "00000001" = ShareLogEpochField { epoch: 1, start_offset: None, previous_epoch: None },
             "00000001 0000000000000002 00000003" =

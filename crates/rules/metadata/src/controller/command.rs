@@ -198,7 +198,7 @@ pub(super) fn execute(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, command:
         Command::UpdateFeatures(it) => Answer::UpdateFeatures(update_features::update(draft, it)),
         Command::CreateAcls(it) => Answer::CreateAcls(acls::create(draft, it)),
         Command::DeleteAcls(it) => Answer::DeleteAcls(acls::delete(draft, &it)),
-        Command::AlterScramCredentials(it) => Answer::AlterScramCredentials(scram_credentials::alter(draft, it)),
+        Command::AlterScramCredentials(it) => Answer::AlterScramCredentials(scram_credentials::alter(draft, now, it)),
         Command::AlterClientQuotas(it) => Answer::AlterClientQuotas(client_quotas::alter(draft, it)),
         Command::CreateDelegationToken(it) => Answer::CreateDelegationToken(delegation_tokens::create(draft, now, it)),
         Command::RenewDelegationToken(it) => Answer::RenewDelegationToken(delegation_tokens::renew(draft, now, &it)),

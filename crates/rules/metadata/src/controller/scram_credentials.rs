@@ -2,6 +2,9 @@
 //!
 //! A user may appear only once in a request. The command carries keys that the caller has derived, never a password.
 //! The rules are those of Kafka's `ScramControlManager`.
+//!
+//! Vltava adds the rotation: an update that keeps the replaced keys valid for some time, in tagged fields of the new
+//! record. Every other update writes a record without them, and so ends both passwords.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +12,8 @@ use std::fmt;
 use bytes::Bytes;
 use internal_records::{MetadataRecord, RemoveUserScramCredentialRecord, UserScramCredentialRecord};
 use security::sasl::{MAX_ITERATIONS, MIN_ITERATIONS, ScramCredential, ScramHash};
-use types::{ErrorCode, Str};
+use state_machine::Now;
+use types::{ErrorCode, Str, TimestampMs};
 
 use super::draft::Draft;
 use crate::Refusal;
@@ -37,6 +41,8 @@ pub struct NewScramCredential {
     pub iterations: i32,
     /// The derived keys; `None` for an unknown mechanism.
     pub credential: Option<ScramCredential>,
+    /// For a rotation: how long the replaced password stays valid.
+    pub keep_old_ms: Option<i64>,
 }
 
 impl fmt::Debug for NewScramCredential {
@@ -60,7 +66,7 @@ enum Change {
     Upsert(NewScramCredential),
 }
 
-pub(super) fn alter(draft: &mut Draft<'_>, command: AlterScramCredentials) -> Vec<AlteredScramUser> {
+pub(super) fn alter(draft: &mut Draft<'_>, now: Now, command: AlterScramCredentials) -> Vec<AlteredScramUser> {
     let deletions = command.deletions.into_iter().map(Change::Delete);
     let upsertions = command.upsertions.into_iter().map(Change::Upsert);
     let mut users: BTreeMap<Str, Result<Change, Refusal>> = BTreeMap::new();
@@ -80,7 +86,7 @@ pub(super) fn alter(draft: &mut Draft<'_>, command: AlterScramCredentials) -> Ve
     }
     let mut results = Vec::with_capacity(users.len());
     for (user, change) in users {
-        let result = change.map(|change| draft.push(change.into_record()));
+        let result = change.and_then(|change| write(draft, now.wall_ms, change));
         results.push(AlteredScramUser { user, result });
     }
     results
@@ -115,6 +121,60 @@ fn check(draft: &Draft<'_>, change: &Change) -> Result<(), Refusal> {
     }
 }
 
+fn write(draft: &mut Draft<'_>, now_ms: TimestampMs, change: Change) -> Result<(), Refusal> {
+    match change {
+        Change::Delete(key) => draft.push(MetadataRecord::RemoveUserScramCredential(RemoveUserScramCredentialRecord {
+            name: key.user.detached(),
+            mechanism: key.mechanism,
+            ..Default::default()
+        })),
+        Change::Upsert(new) => {
+            let credential = new.credential.expect("a mechanism that is known has derived keys");
+            match new.keep_old_ms {
+                Some(keep_old_ms) => rotate(draft, now_ms, &new.key, &credential, keep_old_ms)?,
+                None => draft.push(scram_record(&new.key, &credential)),
+            }
+        }
+    }
+    Ok(())
+}
+
+fn rotate(
+    draft: &mut Draft<'_>,
+    now_ms: TimestampMs,
+    key: &ScramKey,
+    new: &ScramCredential,
+    keep_old_ms: i64,
+) -> Result<(), Refusal> {
+    if keep_old_ms <= 0 {
+        return Err(Refusal::new(ErrorCode::InvalidRequest, "The time to keep the old password must be positive"));
+    }
+    let Some(stored) = draft.image().scram_credentials().get(key).cloned() else {
+        return Err(Refusal::new(ErrorCode::ResourceNotFound, "The user has no password to rotate"));
+    };
+    let current = stored.current();
+    if new.salt != current.salt || new.iterations != current.iterations {
+        let message = "The salt or the iterations differ from those of the current password, which may just have been \
+                       set; rotate again";
+        return Err(Refusal::new(ErrorCode::UnacceptableCredential, message));
+    }
+    // A repeated request succeeds, and neither drops the old password nor extends its life.
+    if current.has_check_value(&new.check_value()) {
+        return Ok(());
+    }
+    if stored.valid_old(now_ms).is_some() {
+        let message = "The old password of the last rotation is still valid, and a user cannot have three";
+        return Err(Refusal::new(ErrorCode::UnacceptableCredential, message));
+    }
+
+    let mut record = record_of(key, new);
+    record.set_old_password_end_ms(now_ms.saturating_add(keep_old_ms));
+    record.set_old_stored_key(current.stored_key);
+    record.set_old_server_key(current.server_key);
+    draft.push(MetadataRecord::UserScramCredential(record));
+    Ok(())
+}
+
 impl Change {
     fn key(&self) -> &ScramKey {
         match self {
@@ -122,25 +182,15 @@ impl Change {
             Change::Upsert(new) => &new.key,
         }
     }
-
-    fn into_record(self) -> MetadataRecord {
-        match self {
-            Change::Delete(key) => MetadataRecord::RemoveUserScramCredential(RemoveUserScramCredentialRecord {
-                name: key.user.detached(),
-                mechanism: key.mechanism,
-                ..Default::default()
-            }),
-            Change::Upsert(new) => {
-                let credential = new.credential.expect("a mechanism that is known has derived keys");
-                scram_record(&new.key, &credential)
-            }
-        }
-    }
 }
 
 /// The record of a credential.
 pub fn scram_record(key: &ScramKey, credential: &ScramCredential) -> MetadataRecord {
-    MetadataRecord::UserScramCredential(UserScramCredentialRecord {
+    MetadataRecord::UserScramCredential(record_of(key, credential))
+}
+
+fn record_of(key: &ScramKey, credential: &ScramCredential) -> UserScramCredentialRecord {
+    UserScramCredentialRecord {
         name: key.user.detached(),
         mechanism: key.mechanism,
         salt: Bytes::copy_from_slice(&credential.salt),
@@ -148,5 +198,5 @@ pub fn scram_record(key: &ScramKey, credential: &ScramCredential) -> MetadataRec
         server_key: Bytes::copy_from_slice(&credential.server_key),
         iterations: credential.iterations as i32,
         ..Default::default()
-    })
+    }
 }

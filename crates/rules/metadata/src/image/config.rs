@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use internal_records::{DelegationTokenRecord, UserScramCredentialRecord};
-use types::Str;
+use security::sasl;
+use types::{Str, TimestampMs};
 
 /// The type of a config resource, as Kafka's code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -69,6 +70,43 @@ pub struct ScramKey {
 /// A SCRAM credential. Its keys are not shown when it is printed.
 #[derive(Clone, PartialEq)]
 pub struct ScramCredential(pub UserScramCredentialRecord);
+
+/// The password that a rotation has replaced.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OldPassword {
+    /// Its keys, with the salt and the iteration count of the current password.
+    pub credential: sasl::ScramCredential,
+    /// The time from which it is invalid.
+    pub end_ms: TimestampMs,
+}
+
+impl ScramCredential {
+    /// The current password.
+    pub fn current(&self) -> sasl::ScramCredential {
+        self.with_keys(&self.0.stored_key, &self.0.server_key)
+    }
+
+    /// The old password, even after its end: it stays in the record until the next change, so that brokers can still
+    /// tell which connections have used it.
+    pub fn old(&self) -> Option<OldPassword> {
+        let credential = self.with_keys(self.0.old_stored_key()?, self.0.old_server_key()?);
+        Some(OldPassword { credential, end_ms: self.0.old_password_end_ms()? })
+    }
+
+    /// The old password, if it is valid at this time.
+    pub fn valid_old(&self, now_ms: TimestampMs) -> Option<OldPassword> {
+        self.old().filter(|old| now_ms < old.end_ms)
+    }
+
+    fn with_keys(&self, stored_key: &[u8], server_key: &[u8]) -> sasl::ScramCredential {
+        sasl::ScramCredential {
+            salt: self.0.salt.to_vec(),
+            stored_key: stored_key.to_vec(),
+            server_key: server_key.to_vec(),
+            iterations: u32::try_from(self.0.iterations).unwrap_or(0),
+        }
+    }
+}
 
 impl fmt::Debug for ScramCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

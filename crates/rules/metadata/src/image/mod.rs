@@ -33,7 +33,9 @@ use types::{LeaderEpoch, NodeId, Str, Uuid};
 
 pub use apply::InvalidRecord;
 pub use changes::{Changes, TopicChange, TopicEvent};
-pub use config::{ConfigResource, ConfigResourceType, Configs, DelegationToken, ScramCredential, ScramKey};
+pub use config::{
+    ConfigResource, ConfigResourceType, Configs, DelegationToken, OldPassword, ScramCredential, ScramKey,
+};
 pub use nodes::{BrokerRegistration, ControllerNode, Endpoint, FeatureRange};
 pub use quota::{QuotaEntity, QuotaKey};
 pub use snapshot::feature_record;

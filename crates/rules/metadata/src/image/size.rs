@@ -18,7 +18,9 @@ pub(super) fn of_acl(record: &AccessControlEntryRecord) -> usize {
 }
 
 pub(super) fn of_scram(record: &UserScramCredentialRecord) -> usize {
-    ENTRY + 2 * record.name.len() + record.salt.len() + record.stored_key.len() + record.server_key.len()
+    let keys = record.stored_key.len() + record.server_key.len();
+    let old_password = if record.has_old_password_end_ms() { 2 * VALUE + keys } else { 0 };
+    ENTRY + 2 * record.name.len() + record.salt.len() + keys + old_password
 }
 
 pub(crate) fn of_token(record: &DelegationTokenRecord) -> usize {

@@ -25,6 +25,9 @@ pub trait Connected: Send + Sync {
     fn is_of(&self, principal: &str) -> bool;
 
     fn usage(&self) -> &ClientUsage;
+
+    /// The id of the SCRAM password with which it has authenticated.
+    fn password_id(&self) -> Option<u64>;
 }
 
 /// The connections by their ids. `max.connections` and the open file limit bound their number.
@@ -53,6 +56,16 @@ impl Clients {
         let connections = self.0.lock().clone();
         let own = |connection: Arc<dyn Connected>| connection.is_of(principal).then(|| connection.client())?;
         connections.into_iter().filter_map(|(id, connection)| Some((id, own(connection.upgrade()?)?))).collect()
+    }
+
+    /// The connections whose SCRAM password is selected, each with that password's id.
+    pub fn with_password(&self, is_selected: impl Fn(u64) -> bool) -> Vec<(u64, Client)> {
+        let connections: Vec<Weak<dyn Connected>> = self.0.lock().values().cloned().collect();
+        let selected = |connection: Arc<dyn Connected>| {
+            let id = connection.password_id().filter(|id| is_selected(*id))?;
+            Some((id, connection.client()?))
+        };
+        connections.iter().filter_map(Weak::upgrade).filter_map(selected).collect()
     }
 
     /// Visits each connection that has authenticated.

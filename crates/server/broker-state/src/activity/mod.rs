@@ -14,6 +14,7 @@ mod clients;
 mod connector_topics;
 mod denials;
 mod lags;
+mod old_passwords;
 mod rates;
 mod topic_users;
 mod user_bytes;
@@ -26,6 +27,7 @@ pub use clients::{ClientUsage, Clients, Connected, Registration};
 pub use connector_topics::ConnectorTopics;
 pub use denials::Denials;
 pub use lags::{Lags, Progress};
+pub use old_passwords::{ClientName, OldPasswordLogins};
 pub use rates::{Rates, SAMPLE_INTERVAL_MS};
 pub use topic_users::{TopicUsers, replica_bytes};
 pub use user_bytes::UserBytes;
@@ -60,6 +62,7 @@ pub struct RecentActivity {
     pub lags: Lags,
     pub clients: Arc<Clients>,
     pub denials: Denials,
+    pub old_password_logins: OldPasswordLogins,
     pub census: LastCensus,
     pub topic_users: TopicUsers,
     pub connector_topics: ConnectorTopics,
@@ -80,6 +83,7 @@ impl RecentActivity {
             lags: Lags::new(),
             clients: Arc::default(),
             denials: Denials::default(),
+            old_password_logins: OldPasswordLogins::default(),
             census: LastCensus::default(),
             topic_users: TopicUsers::open(node, directory, clock.now_ms()),
             connector_topics: ConnectorTopics::default(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use config::{Listener, SecurityProtocol, Settings};
+use observe::escape::shortened;
 use runtime::Disk;
 use security::Principal;
 use security::jaas::LoginModule;
@@ -16,6 +17,7 @@ use types::Str;
 use super::bearer::{self, Bearer};
 use super::encryption::Encryption;
 use super::gssapi::Gssapi;
+use super::reserved_names::ReservedNames;
 
 /// The TLS and SASL settings of one listener.
 #[derive(Debug)]
@@ -36,6 +38,8 @@ pub struct ListenerSecurity {
     mapping: MappingRules,
     /// The secret from which the decoy salts of unknown users are derived.
     decoy_secret: [u8; 16],
+    /// Present if the node has an identity.
+    reserved_names: Option<ReservedNames>,
 }
 
 #[derive(Debug)]
@@ -76,6 +80,7 @@ impl ListenerSecurity {
             bearer: None,
             gssapi: None,
             decoy_secret: runtime::random_bytes(),
+            reserved_names: ReservedNames::of(settings, listener, disk)?,
         };
         if protocol.has_sasl() {
             security.enable_mechanisms(settings, &listener.name, disk)?;
@@ -111,6 +116,9 @@ impl ListenerSecurity {
     /// Applies the settings that can change at run time: TLS, Kerberos and the PLAIN users. Authenticated connections
     /// stay authenticated. Blocks on disk I/O.
     pub fn take_up(&self, settings: &Arc<Settings>) {
+        if let Some(reserved_names) = &self.reserved_names {
+            reserved_names.take_up(settings);
+        }
         if let Some(encryption) = &self.encryption {
             encryption.take_up(settings.clone());
         }
@@ -149,12 +157,27 @@ impl ListenerSecurity {
     }
 
     /// The principal of a client on a listener without SASL: the one that its certificate names, or the anonymous one.
-    /// `None` if no rule of `ssl.principal.mapping.rules` matches the certificate.
-    pub(super) fn principal_of(&self, certificate: Option<&[u8]>) -> Option<Principal> {
-        match certificate {
-            Some(certificate) => self.mapping.apply(&tls::subject(certificate)?).map(|name| Principal::user(&name)),
-            None => Some(Principal::anonymous()),
+    /// The error is the reason why the certificate is rejected.
+    pub(super) fn principal_of(&self, certificate: Option<&[u8]>) -> Result<Principal, String> {
+        let Some(certificate) = certificate else { return Ok(Principal::anonymous()) };
+        let subject = tls::subject(certificate).ok_or("its subject cannot be read")?;
+        let Some(name) = self.mapping.apply(&subject) else {
+            return Err(format!("no rule of ssl.principal.mapping.rules matches {}", shortened(&subject)));
+        };
+
+        // A mapping rule can remove the organization from a name, or add it.
+        if let Some(reserved_names) = &self.reserved_names
+            && (security::is_reserved_name(&subject) || security::is_reserved_name(&name))
+            && !reserved_names.is_from_own_ca(certificate)
+        {
+            return Err(format!("{} has a reserved name, but the cluster's CA has not signed it", shortened(&subject)));
         }
+        Ok(Principal::user(&name))
+    }
+
+    /// The rule for reserved names, if the node has an identity.
+    pub fn reserved_names(&self) -> Option<&ReservedNames> {
+        self.reserved_names.as_ref()
     }
 
     /// The names of the enabled mechanisms, for the SaslHandshake response.

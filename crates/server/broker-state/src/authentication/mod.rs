@@ -14,6 +14,7 @@ mod encryption;
 mod gssapi;
 mod listener_security;
 mod progress;
+mod reserved_names;
 mod tokens;
 
 pub use bearer::Bearer;
@@ -21,4 +22,5 @@ pub use encryption::{Encryption, Ending};
 pub use gssapi::RULES_KEY;
 pub use listener_security::ListenerSecurity;
 pub use progress::{Authentication, Handshake, Heard, TokenOwner};
+pub use reserved_names::ReservedNames;
 pub use tokens::Tokens;

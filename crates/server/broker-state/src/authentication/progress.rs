@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use kerberos::{Rejection, ServerStep};
+use observe::RateLimitedLog;
 use parking_lot::Mutex;
 use security::Principal;
 use security::jwt::{Accepted, TokenError};
-use security::sasl::{Mechanism, SaslServer, ScramCredential, ScramHash, ScramName, Step};
+use security::sasl::{Mechanism, SaslServer, ScramHash, ScramName, ScramPasswords, Step, VerifiedPassword};
 
 use super::ListenerSecurity;
 use super::gssapi::GssapiExchange;
@@ -46,6 +47,8 @@ enum Phase {
     Open {
         mechanism: Option<Mechanism>,
         since: Duration,
+        /// Present after SCRAM.
+        password: Option<VerifiedPassword>,
     },
     Failed,
 }
@@ -56,6 +59,22 @@ impl Phase {
         let Phase::Exchanging(Exchange { server: Server::Gssapi(exchange), .. }) = self else { return None };
         matches!(**exchange, GssapiExchange::Unverified).then_some(exchange)
     }
+
+    /// The password that the SCRAM exchange has just verified.
+    fn verified_password(&self) -> Option<VerifiedPassword> {
+        match self {
+            Phase::Exchanging(Exchange { server: Server::Sasl(SaslServer::Scram(server)), .. }) => server.verified(),
+            _ => None,
+        }
+    }
+}
+
+/// What a mechanism has verified.
+struct Login {
+    principal: Principal,
+    mechanism: Mechanism,
+    /// The remaining lifetime of the credential, if it expires.
+    valid_for: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -144,11 +163,18 @@ impl Authentication {
         };
         if !security.has_sasl() {
             let next = match security.principal_of(certificate) {
-                Some(principal) => {
+                Ok(principal) => {
                     authentication.principal.get_or_init(|| principal);
-                    Phase::Open { mechanism: None, since: now }
+                    Phase::Open { mechanism: None, since: now, password: None }
                 }
-                None => Phase::Failed,
+                Err(reason) => {
+                    static LINE: RateLimitedLog = RateLimitedLog::new();
+                    LINE.log(now, |left_out| {
+                        let listener = security.listener();
+                        tracing::info!(listener, reason, left_out, "rejected a client's certificate");
+                    });
+                    Phase::Failed
+                }
             };
             authentication.enter(&mut authentication.phase.lock(), next);
         }
@@ -169,6 +195,14 @@ impl Authentication {
     /// True if the connection has authenticated with Kerberos.
     pub fn uses_gssapi(&self) -> bool {
         matches!(*self.phase.lock(), Phase::Open { mechanism: Some(Mechanism::Gssapi), .. })
+    }
+
+    /// The password of the latest authentication, if that was with SCRAM.
+    pub fn password(&self) -> Option<VerifiedPassword> {
+        match *self.phase.lock() {
+            Phase::Open { password, .. } => password,
+            _ => None,
+        }
     }
 
     /// Returns true if the client has authenticated, and may use all APIs.
@@ -195,7 +229,7 @@ impl Authentication {
         let mut phase = self.phase.lock();
         let earlier = match &*phase {
             Phase::Waiting => None,
-            Phase::Open { mechanism: Some(mechanism), since }
+            Phase::Open { mechanism: Some(mechanism), since, .. }
                 if now.saturating_sub(*since) >= MIN_REAUTHENTICATION_INTERVAL =>
             {
                 Some(*mechanism)
@@ -227,14 +261,14 @@ impl Authentication {
         }
     }
 
-    /// Handles a token from the client. `credential` looks up the SCRAM credential of a user or a delegation token,
+    /// Handles a token from the client. `passwords` looks up the SCRAM credentials of a user or a delegation token,
     /// `owner` looks up the owner of a delegation token, and `judge` validates an identity provider's token.
     pub fn hear(
         &self,
         security: &ListenerSecurity,
         token: &[u8],
         now: Duration,
-        credential: impl FnOnce(ScramHash, ScramName<'_>) -> Option<ScramCredential>,
+        passwords: impl FnOnce(ScramHash, ScramName<'_>) -> Option<ScramPasswords>,
         owner: impl FnOnce(&str) -> Option<TokenOwner>,
         judge: impl FnOnce(&str) -> Result<Accepted, TokenError>,
     ) -> Heard {
@@ -254,7 +288,8 @@ impl Authentication {
         };
         let mechanism = exchange.mechanism;
         let step = match (exchange.other_mechanism, &mut exchange.server) {
-            (None, Server::Sasl(server)) => server.respond(token, credential, judge),
+            (None, Server::Sasl(SaslServer::Scram(server))) => server.respond_with_passwords(token, passwords),
+            (None, Server::Sasl(server)) => server.respond(token, |_, _| None, judge),
             (None, Server::Gssapi(exchange)) => {
                 let step = exchange.respond(token);
                 return self.conclude_gssapi(&mut phase, step, security, now);
@@ -275,14 +310,14 @@ impl Authentication {
             }
             Ok(Step::Done { token, user, by_token: false, valid_for }) => {
                 self.by_token.store(false, Ordering::Release);
-                let lifetime = shorter(security.lifetime(mechanism), valid_for);
-                self.admit(&mut phase, token, Principal::user(&user), mechanism, lifetime, now)
+                let login = Login { principal: Principal::user(&user), mechanism, valid_for };
+                self.admit(&mut phase, security, token, login, now)
             }
             Ok(Step::Done { token, user, by_token: true, .. }) => match owner(&user) {
                 Some(TokenOwner { principal, valid_for }) => {
                     self.by_token.store(true, Ordering::Release);
-                    let lifetime = shorter(security.lifetime(mechanism), Some(valid_for));
-                    self.admit(&mut phase, token, principal, mechanism, lifetime, now)
+                    let login = Login { principal, mechanism, valid_for: Some(valid_for) };
+                    self.admit(&mut phase, security, token, login, now)
                 }
                 None => {
                     let told =
@@ -316,7 +351,8 @@ impl Authentication {
             Some(Ok(ServerStep::Challenge(token))) => Heard::Challenge(token),
             // As in Kafka, the session does not end with the ticket.
             Some(Ok(ServerStep::Done(user))) => {
-                self.admit(phase, Vec::new(), Principal::user(&user), mechanism, security.lifetime(mechanism), now)
+                let login = Login { principal: Principal::user(&user), mechanism, valid_for: None };
+                self.admit(phase, security, Vec::new(), login, now)
             }
             Some(Err(Rejection { cause, details, is_retriable })) => {
                 let details: String = details.chars().take(MAX_DETAIL_CHARS).collect();
@@ -337,15 +373,21 @@ impl Authentication {
         }
     }
 
+    /// Every SASL mechanism ends here, once it has verified the client.
     fn admit(
         &self,
         phase: &mut Phase,
+        security: &ListenerSecurity,
         token: Vec<u8>,
-        principal: Principal,
-        mechanism: Mechanism,
-        lifetime: Option<Duration>,
+        login: Login,
         now: Duration,
     ) -> Heard {
+        let Login { principal, mechanism, valid_for } = login;
+        if security.reserved_names().is_some() && security::is_reserved_name(principal.name()) {
+            let told = format!("Authentication failed: {}", security::RESERVED_NAME_REASON);
+            return self.reject(phase, told, format!("{mechanism}: the principal has a reserved name"));
+        }
+
         let known = self.principal.get_or_init(|| principal.clone());
         if *known != principal {
             let told = format!(
@@ -355,9 +397,12 @@ impl Authentication {
             );
             return self.reject(phase, told, "re-authentication as another principal".to_owned());
         }
+
+        let password = phase.verified_password();
+        let lifetime = shorter(security.lifetime(mechanism), valid_for);
         let expires_us = lifetime.map_or(NEVER, |lifetime| micros(now.saturating_add(lifetime)));
         self.expires_us.store(expires_us, Ordering::Release);
-        self.enter(phase, Phase::Open { mechanism: Some(mechanism), since: now });
+        self.enter(phase, Phase::Open { mechanism: Some(mechanism), since: now, password });
         Heard::Done { token, lifetime }
     }
 

@@ -102,7 +102,7 @@ rows! {
     DescribeClientQuotas => local(security::describe_client_quotas::handle),
     AlterClientQuotas => forwarded(security::alter_client_quotas::handle) + recorded,
     DescribeUserScramCredentials => local(security::describe_user_scram_credentials::handle),
-    AlterUserScramCredentials => forwarded(security::alter_user_scram_credentials::handle) + recorded,
+    AlterUserScramCredentials => forwarded_if(security::alter_user_scram_credentials::is_admitted, security::alter_user_scram_credentials::handle) + recorded,
     Vote => local(quorum::elections::vote),
     BeginQuorumEpoch => local(quorum::elections::begin_epoch),
     EndQuorumEpoch => local(quorum::elections::end_epoch),

@@ -12,7 +12,8 @@ use controller::kraft::ActiveController;
 use metadata::controller::{
     BrokerHeartbeat, Completeness, HeartbeatReply, LogReport, RegisterBroker, RegisterController, balancer_feature,
 };
-use metadata::image::Endpoint;
+use metadata::image::{Endpoint, FeatureRange};
+use metadata::private_features::{self, OLD_PASSWORDS, REVOCATION_LISTS};
 use metadata::{Answer, ClusterImage, Command, Refusal};
 use metadata_files::format::controller_endpoints;
 use replica_manager::directories::is_electable;
@@ -43,7 +44,13 @@ pub(super) async fn register_controller(node: &Node) -> Result<(), String> {
         controller_id: node.id,
         incarnation_id: node.incarnation_id,
         endpoints: endpoints.collect(),
-        features: node.cluster.supported_features().cloned().chain([balancer_feature()]).collect(),
+        features: node
+            .cluster
+            .supported_features()
+            .cloned()
+            .chain([balancer_feature()])
+            .chain(security_features(node))
+            .collect(),
     });
     let mut backoff = Backoff::constant(RETRY_INTERVAL);
     loop {
@@ -62,6 +69,15 @@ pub(super) async fn register_controller(node: &Node) -> Result<(), String> {
     };
     node.cluster.wait_for(is_own).await;
     Ok(())
+}
+
+/// The security rules that this node enforces, and that other versions would ignore.
+fn security_features(node: &Node) -> Vec<FeatureRange> {
+    let mut features = vec![private_features::range(OLD_PASSWORDS)];
+    if node.settings.explicit("vltava.ssl.crl.location").is_some_and(|path| !path.trim().is_empty()) {
+        features.push(private_features::range(REVOCATION_LISTS));
+    }
+    features
 }
 
 /// The registration of this broker process. `previous_broker_epoch` is that of a clean shutdown, or -1.
@@ -84,7 +100,7 @@ pub(super) fn registration(
         cluster_id: node.cluster_id.clone(),
         incarnation_id: node.incarnation_id,
         endpoints: endpoints.collect(),
-        features: node.cluster.supported_features().cloned().chain(private).collect(),
+        features: node.cluster.supported_features().cloned().chain(private).chain(security_features(node)).collect(),
         rack: node.settings.get_optional_str("broker.rack").map(Into::into),
         log_dirs: node.directories.ids_where(false),
         previous_broker_epoch: if lacks_replicas(node) { -1 } else { previous_broker_epoch },

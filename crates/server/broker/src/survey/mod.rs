@@ -6,6 +6,7 @@ mod internal_topics;
 mod limits;
 mod logs;
 mod losses;
+mod passwords;
 mod rejections;
 mod transactions;
 
@@ -17,6 +18,7 @@ use conditions::{Condition, Raiser};
 use self::disks::Disks;
 pub(crate) use self::internal_topics::note_missing_topic;
 pub(crate) use self::logs::{logs, strays};
+use self::passwords::Passwords;
 use self::rejections::RecentRejections;
 use self::transactions::OpenTransactions;
 use broker_state::authentication::{Bearer, Ending};
@@ -33,6 +35,7 @@ pub(crate) struct Survey {
     disks: Disks,
     transactions: OpenTransactions,
     rejections: RecentRejections,
+    passwords: Passwords,
     /// The directories' count of new strays when they were last listed.
     strays_added: Option<usize>,
 }
@@ -46,6 +49,7 @@ impl Survey {
             disks: Disks::default(),
             transactions: OpenTransactions::default(),
             rejections: RecentRejections::default(),
+            passwords: Passwords::default(),
             strays_added: None,
         }
     }
@@ -61,10 +65,14 @@ impl Survey {
         internal_topics::clear_ended(node);
         let found = limits::conditions(node).into_iter().chain(certificates(node)).chain(token_keys(node));
         let found = found.chain(ignored_group_denials(node)).chain(self.disks.conditions(node));
+        let found = found.chain(self.passwords.conditions(node));
         // A rejection comes last, so its cause replaces that of a limit which is only near.
         self.raiser.set(found.chain(self.transactions.conditions(node)).chain(self.rejections.conditions(node, now)));
         if node.broker.is_some() {
             logs(node);
+        }
+        for reserved_names in node.listener_security.iter().filter_map(|security| security.reserved_names()) {
+            reserved_names.reload(now);
         }
         // An idle node does not list its directories. `cluster health` does, and may have found a stray.
         let added = node.directories.with_metadata().map(|directory| directory.strays_added()).sum();

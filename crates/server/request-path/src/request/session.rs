@@ -390,6 +390,10 @@ impl Connected for Session {
     fn usage(&self) -> &ClientUsage {
         &self.usage
     }
+
+    fn password_id(&self) -> Option<u64> {
+        self.authentication.password().map(|password| password.id)
+    }
 }
 
 impl Drop for Session {

@@ -22,7 +22,7 @@ use aws_lc_rs::{digest, hmac, pbkdf2};
 
 pub use client::ScramClient;
 pub(super) use messages::authorization_id_of;
-pub use server::ScramServer;
+pub use server::{ScramPasswords, ScramServer, VerifiedPassword};
 
 use super::{Refused, same_secret};
 
@@ -95,6 +95,11 @@ impl ScramCredential {
     /// Identifies the credential in a comparison. Unlike its keys, it lets no eavesdropper authenticate.
     pub fn check_value(&self) -> Vec<u8> {
         ScramHash::Sha512.hmac(&self.stored_key, b"Check Value")
+    }
+
+    /// The start of its check value. A server keeps it to know later which password a connection has used.
+    pub fn id(&self) -> u64 {
+        self.check_value().iter().take(8).fold(0, |id, byte| (id << 8) | u64::from(*byte))
     }
 
     /// Whether `value` is its check value.

@@ -3,10 +3,37 @@
 //! To prevent user enumeration, the server also challenges an unknown user, with a salt that is stable for that name,
 //! and rejects it only at the end. For users, the caller supplies that salt with `ScramCredential::of_nobody`. For
 //! delegation tokens it is generated here, and lasts as long as the process, like the salts of real tokens.
+//!
+//! During a rotation a user has two passwords. The server sends the salt and the iteration count before it sees the
+//! proof, so both passwords share them.
 
 use super::messages::{client_final, client_first, encode};
 use super::{MIN_ITERATIONS, OTHER_AUTHORIZATION_ID, ScramCredential, ScramHash, xor};
 use crate::sasl::{Refused, ScramName, Step, same_secret};
+
+/// The valid passwords of a user.
+#[derive(Clone, Debug)]
+pub struct ScramPasswords {
+    /// The client gets its salt and iteration count.
+    pub current: ScramCredential,
+    /// The password that a rotation has replaced, while it is still valid.
+    pub old: Option<ScramCredential>,
+}
+
+impl From<ScramCredential> for ScramPasswords {
+    fn from(current: ScramCredential) -> ScramPasswords {
+        ScramPasswords { current, old: None }
+    }
+}
+
+/// The password that a client has proved to know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VerifiedPassword {
+    /// The [`ScramCredential::id`] of its credential.
+    pub id: u64,
+    /// Whether a rotation had already replaced it.
+    pub is_old: bool,
+}
 
 /// The server side of one exchange.
 pub struct ScramServer {
@@ -25,6 +52,7 @@ impl std::fmt::Debug for ScramServer {
 enum State {
     First,
     Final(Box<Exchange>),
+    Verified(VerifiedPassword),
     Over,
 }
 
@@ -32,7 +60,7 @@ struct Exchange {
     user: String,
     by_token: bool,
     /// A decoy if the user does not exist.
-    credential: ScramCredential,
+    passwords: ScramPasswords,
     gs2_header: String,
     client_first_bare: String,
     server_first: String,
@@ -52,37 +80,55 @@ impl ScramServer {
         message: &[u8],
         credential: impl FnOnce(ScramHash, ScramName<'_>) -> Option<ScramCredential>,
     ) -> Result<Step, Refused> {
+        self.respond_with_passwords(message, |hash, name| credential(hash, name).map(ScramPasswords::from))
+    }
+
+    /// The same as [`ScramServer::respond`], for users who may have two passwords.
+    pub fn respond_with_passwords(
+        &mut self,
+        message: &[u8],
+        passwords: impl FnOnce(ScramHash, ScramName<'_>) -> Option<ScramPasswords>,
+    ) -> Result<Step, Refused> {
         match std::mem::replace(&mut self.state, State::Over) {
             State::First => {
-                let exchange = self.begin(message, credential)?;
+                let exchange = self.begin(message, passwords)?;
                 let challenge = exchange.server_first.clone().into_bytes();
                 self.state = State::Final(Box::new(exchange));
                 Ok(Step::Challenge(challenge))
             }
             State::Final(exchange) => self.finish(*exchange, message),
-            State::Over => Err(Refused::log_only("the exchange has already ended")),
+            State::Verified(_) | State::Over => Err(Refused::log_only("the exchange has already ended")),
+        }
+    }
+
+    /// The client's password, if the last message has authenticated it.
+    pub fn verified(&self) -> Option<VerifiedPassword> {
+        match self.state {
+            State::Verified(verified) => Some(verified),
+            State::First | State::Final(_) | State::Over => None,
         }
     }
 
     fn begin(
         &self,
         message: &[u8],
-        credential: impl FnOnce(ScramHash, ScramName<'_>) -> Option<ScramCredential>,
+        passwords: impl FnOnce(ScramHash, ScramName<'_>) -> Option<ScramPasswords>,
     ) -> Result<Exchange, Refused> {
         let first = client_first(message).ok_or(Refused::log_only("the first message is malformed"))?;
         if !first.authorization_id.is_empty() && first.authorization_id != first.user {
             return Err(OTHER_AUTHORIZATION_ID);
         }
         let name = if first.by_token { ScramName::Token(&first.user) } else { ScramName::User(&first.user) };
-        let credential = credential(self.hash, name)
-            .unwrap_or_else(|| ScramCredential::of_nobody(self.hash, &first.user, &self.decoy_secret, None));
+        let passwords = passwords(self.hash, name)
+            .unwrap_or_else(|| ScramCredential::of_nobody(self.hash, &first.user, &self.decoy_secret, None).into());
+        let credential = &passwords.current;
         if credential.iterations < MIN_ITERATIONS {
             return Err(Refused::log_only("the user's credential has too few iterations"));
         }
         let nonce = format!("{}{}", first.nonce, self.nonce);
         Ok(Exchange {
             server_first: format!("r={nonce},s={},i={}", encode(&credential.salt), credential.iterations),
-            credential,
+            passwords,
             gs2_header: first.gs2_header.to_owned(),
             client_first_bare: first.bare.to_owned(),
             user: first.user,
@@ -91,7 +137,7 @@ impl ScramServer {
         })
     }
 
-    fn finish(&self, exchange: Exchange, message: &[u8]) -> Result<Step, Refused> {
+    fn finish(&mut self, exchange: Exchange, message: &[u8]) -> Result<Step, Refused> {
         let last = client_final(message).ok_or(Refused::log_only("the final message is malformed"))?;
         // Compare the whole nonce, not only the server's part (CVE-2024-56128).
         if !same_secret(last.nonce.as_bytes(), exchange.nonce.as_bytes()) {
@@ -101,21 +147,26 @@ impl ScramServer {
         if last.channel_binding != exchange.gs2_header.as_bytes() && last.channel_binding != b"n,," {
             return Err(Refused::log_only("the GS2 header in the final message does not match"));
         }
-        let credential = exchange.credential;
+        let ScramPasswords { current, old } = &exchange.passwords;
         let signed = format!("{},{},{}", exchange.client_first_bare, exchange.server_first, last.without_proof);
-        let signature = self.hash.hmac(&credential.stored_key, signed.as_bytes());
-        let client_key = xor(&last.proof, &signature);
-        // An unknown user also gets this far, so that its rejection takes as long as that of a wrong password.
-        if last.proof.len() != signature.len() || !same_secret(&self.hash.digest(&client_key), &credential.stored_key) {
-            let is_decoy = credential.is_decoy();
-            return Err(Refused::log_only(if is_decoy {
-                "the user does not exist"
-            } else {
-                "the client proof is invalid"
-            }));
-        }
+        let is_proved = |credential: &ScramCredential| {
+            let signature = self.hash.hmac(&credential.stored_key, signed.as_bytes());
+            let client_key = xor(&last.proof, &signature);
+            last.proof.len() == signature.len() && same_secret(&self.hash.digest(&client_key), &credential.stored_key)
+        };
+        // Every user gets both checks, even an unknown one. So a rejection's duration reveals neither whether the user
+        // exists, nor whether it has an old password.
+        let other = old.as_ref().unwrap_or(current);
+        let (credential, is_old) = match (is_proved(current), is_proved(other)) {
+            (true, _) => (current, false),
+            (false, true) => (other, true),
+            (false, false) if current.is_decoy() => return Err(Refused::log_only("the user does not exist")),
+            (false, false) => return Err(Refused::log_only("the client proof is invalid")),
+        };
+
         let signature = self.hash.hmac(&credential.server_key, signed.as_bytes());
         let token = format!("v={}", encode(&signature)).into_bytes();
+        self.state = State::Verified(VerifiedPassword { id: credential.id(), is_old });
         Ok(Step::Done { token, user: exchange.user, by_token: exchange.by_token, valid_for: None })
     }
 }

@@ -1,11 +1,12 @@
 //! AlterUserScramCredentials (51), version 0: creates, replaces and deletes SCRAM credentials (KIP-554).
 //!
 //! Behaviour: the client sends salted passwords; only keys derived from them go into the metadata log. Each user gets
-//! its own result, and may appear only once in a request. Authorization: Alter on the cluster.
+//! its own result, and may appear only once in a request. A request that keeps an old password fails as a whole with
+//! INVALID_REQUEST while a node would ignore that. Authorization: Alter on the cluster.
 
 use metadata::controller::{AlterScramCredentials, NewScramCredential};
 use metadata::image::ScramKey;
-use metadata::{Answer, Command};
+use metadata::{Answer, Command, private_features};
 use request_path::request::Context;
 use security::sasl::{ScramCredential, ScramHash};
 use security::{Operation, Resource};
@@ -14,21 +15,40 @@ use wire::alter_user_scram_credentials_request::Upsertion;
 use wire::alter_user_scram_credentials_response::Result as Altered;
 use wire::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 
+/// The client's broker checks this too, because the controller may be one that would end the old password at once.
+pub(crate) fn is_admitted(context: &Context, request: &AlterUserScramCredentialsRequest) -> bool {
+    nodes_that_would_ignore(context, request).is_empty()
+}
+
+fn nodes_that_would_ignore(context: &Context, request: &AlterUserScramCredentialsRequest) -> Vec<String> {
+    if !request.upsertions.iter().any(Upsertion::has_keep_old_ms) {
+        return Vec::new();
+    }
+    context.node.nodes_without(private_features::OLD_PASSWORDS)
+}
+
 pub(crate) async fn handle(
     context: Context,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let mut users: Vec<Str> = request.deletions.iter().map(|it| it.name.clone()).collect();
     users.extend(request.upsertions.iter().map(|it| it.name.clone()));
-    let refuse_all = |code: ErrorCode| {
+    let reject_all = |code: ErrorCode, message: Str| {
         users.sort();
         users.dedup();
-        let results = users.into_iter().map(|user| user_result(user, code, Some(code.name().into())));
+        let results = users.into_iter().map(|user| user_result(user, code, Some(message.clone())));
         AlterUserScramCredentialsResponse { results: results.collect(), ..AlterUserScramCredentialsResponse::default() }
     };
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
-        return refuse_all(ErrorCode::ClusterAuthorizationFailed);
+        let code = ErrorCode::ClusterAuthorizationFailed;
+        return reject_all(code, code.name().into());
     }
+    if let Some(node) = nodes_that_would_ignore(&context, &request).first() {
+        let message =
+            format!("{node} would ignore the old password: upgrade it, or set the password without keeping one");
+        return reject_all(ErrorCode::InvalidRequest, message.into());
+    }
+
     let deletions = request.deletions.into_iter().map(|it| ScramKey { user: it.name, mechanism: it.mechanism });
     let command = AlterScramCredentials {
         deletions: deletions.collect(),
@@ -45,8 +65,8 @@ pub(crate) async fn handle(
                 ..AlterUserScramCredentialsResponse::default()
             }
         }
-        Ok(_) => refuse_all(ErrorCode::UnknownServerError),
-        Err(code) => refuse_all(code),
+        Ok(_) => reject_all(ErrorCode::UnknownServerError, ErrorCode::UnknownServerError.name().into()),
+        Err(code) => reject_all(code, code.name().into()),
     }
 }
 
@@ -55,8 +75,10 @@ fn derived(upsertion: Upsertion) -> NewScramCredential {
     let rounds = u32::try_from(upsertion.iterations).unwrap_or(0);
     let credential = ScramHash::from_code(upsertion.mechanism)
         .map(|hash| ScramCredential::of_salted_password(hash, &upsertion.salted_password, &upsertion.salt, rounds));
+    // The controller rejects 0, so a malformed time does not end the old password.
+    let keep_old_ms = upsertion.has_keep_old_ms().then(|| upsertion.keep_old_ms().unwrap_or(0));
     let key = ScramKey { user: upsertion.name, mechanism: upsertion.mechanism };
-    NewScramCredential { key, iterations: upsertion.iterations, credential }
+    NewScramCredential { key, iterations: upsertion.iterations, credential, keep_old_ms }
 }
 
 fn user_result(user: Str, code: ErrorCode, message: Option<Str>) -> Altered {

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_state::activity::Connected;
 use broker_state::authentication::{Bearer, Heard, TokenOwner};
 use broker_state::node::Node;
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use request_path::request::Session;
 use request_path::request::{Context, NodeRef, Outcome};
 use security::Principal;
 use security::jwt::TokenError;
-use security::sasl::{ScramCredential, ScramHash, ScramName};
+use security::sasl::{ScramCredential, ScramHash, ScramName, ScramPasswords};
 use types::{ErrorCode, Str};
 use wire::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 
@@ -103,21 +104,19 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
         let (record, valid_for) = token(id)?;
         Some(TokenOwner { principal: Principal::parse(&record.owner).ok()?, valid_for })
     };
-    let credential = |hash: ScramHash, name: ScramName<'_>| {
+    let passwords = |hash: ScramHash, name: ScramName<'_>| {
         let user = match name {
             ScramName::User(user) => user,
-            ScramName::Token(id) => return token(id).and_then(|_| node.tokens.credential(hash, id)),
+            ScramName::Token(id) => {
+                return token(id).and_then(|_| node.tokens.credential(hash, id)).map(ScramPasswords::from);
+            }
         };
         // Compute the decoy for every user, so that the response time does not reveal which users exist.
         let decoy = decoy_credential(node, &image, hash, user);
         let key = ScramKey { user: user.into(), mechanism: hash.code() };
-        let Some(record) = image.scram_credentials().get(&key).map(|known| &known.0) else { return Some(decoy) };
-        Some(ScramCredential {
-            salt: record.salt.to_vec(),
-            stored_key: record.stored_key.to_vec(),
-            server_key: record.server_key.to_vec(),
-            iterations: u32::try_from(record.iterations).unwrap_or(0),
-        })
+        let Some(stored) = image.scram_credentials().get(&key) else { return Some(ScramPasswords::from(decoy)) };
+        let old = stored.valid_old(node.clock.now_ms()).map(|old| old.credential);
+        Some(ScramPasswords { current: stored.current(), old })
     };
     let is_renewal = session.authentication().principal().is_some();
     let mut groups = None;
@@ -136,7 +135,7 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
         }
         Ok(accepted)
     };
-    let heard = match session.authentication().hear(session.security(), bytes, now, credential, owner, judge) {
+    let heard = match session.authentication().hear(session.security(), bytes, now, passwords, owner, judge) {
         Heard::RefusedByMechanism { reason, .. } if is_undecided => {
             Heard::Retry { reason: format!("{reason}; the signing keys cannot be loaded, so the client may retry") }
         }
@@ -146,6 +145,9 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
         Heard::Done { .. } => {
             if let Some(groups) = &groups {
                 session.set_groups(groups);
+            }
+            if let Some(password) = session.authentication().password() {
+                node.activity.old_password_logins.record(password, now, || session.client());
             }
             node.metrics.logins.succeeded(is_renewal, can_renew);
             if let Some(principal) = session.authentication().principal() {

@@ -74,6 +74,7 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
         || request.include_history
         || request.include_clients
         || request.wants_client_metrics()
+        || request.required_feature().is_some()
         || request.include_denials
         || request.include_events
         || request.include_open_transactions;
@@ -88,6 +89,9 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
         sample_interval_ms: SAMPLE_INTERVAL_MS as i32,
         ..DescribeActivityResponse::default()
     };
+    if let Some(feature) = request.required_feature() {
+        response.set_nodes_without_feature(node.nodes_without(feature).join(", "));
+    }
     if request.include_status {
         response.status = status(node);
         if request.wants_log_alerts()

@@ -1,4 +1,5 @@
-//! Compares passwords with the stored SCRAM credentials, so that `vltava apply` sets only those that differ.
+//! Compares passwords with the stored SCRAM credentials, so that `vltava apply` sets only those that differ, and so
+//! that a rotation learns the salt and sees when each broker has the new password.
 //!
 //! The response has nothing against which a guess can be tested offline: SCRAM sends the salt to any client.
 //!
@@ -7,9 +8,8 @@
 use metadata::ClusterImage;
 use metadata::image::ScramKey;
 use request_path::request::Context;
-use security::sasl::ScramCredential;
 use security::{Operation, Resource};
-use types::ErrorCode;
+use types::{ErrorCode, TimestampMs};
 use wire::{DescribeActivityRequest, DescribeActivityResponse, PasswordReport, password_query, password_report};
 
 /// A query has at most 1,000 credentials, and a salt at most 1 KiB. The report is in memory twice while it is encoded.
@@ -26,24 +26,25 @@ pub(super) fn handle(context: &Context, request: &DescribeActivityRequest) -> De
     let Ok(query) = request.password_query() else { return rejected(ErrorCode::InvalidRequest) };
 
     let image = context.node.cluster.image();
-    let credentials = query.credentials.into_iter().map(|it| compare(&image, it).unwrap_or_default()).collect();
+    let now_ms = context.node.clock.now_ms();
+    let credentials = query.credentials.into_iter().map(|it| compare(&image, it, now_ms).unwrap_or_default()).collect();
     let mut response = DescribeActivityResponse::default();
     response.set_password_report(&PasswordReport { credentials, ..PasswordReport::default() });
     response
 }
 
-fn compare(image: &ClusterImage, queried: password_query::Credential) -> Option<password_report::Credential> {
-    let stored = &image.scram_credentials().get(&ScramKey { user: queried.name, mechanism: queried.mechanism })?.0;
-    let credential = ScramCredential {
-        salt: stored.salt.to_vec(),
-        stored_key: stored.stored_key.to_vec(),
-        server_key: stored.server_key.to_vec(),
-        iterations: u32::try_from(stored.iterations).ok()?,
-    };
-    Some(password_report::Credential {
-        salt: stored.salt.clone(),
-        iterations: stored.iterations,
-        is_equal: credential.has_check_value(&queried.check_value),
+fn compare(
+    image: &ClusterImage,
+    queried: password_query::Credential,
+    now_ms: TimestampMs,
+) -> Option<password_report::Credential> {
+    let stored = image.scram_credentials().get(&ScramKey { user: queried.name, mechanism: queried.mechanism })?;
+    let mut report = password_report::Credential {
+        salt: stored.0.salt.clone(),
+        iterations: stored.0.iterations,
+        is_equal: stored.current().has_check_value(&queried.check_value),
         ..password_report::Credential::default()
-    })
+    };
+    report.set_old_password_end_ms(stored.valid_old(now_ms).map(|old| old.end_ms));
+    Some(report)
 }

@@ -1,0 +1,41 @@
+//! Private features: security rules that Apache Kafka and earlier versions of Vltava ignore.
+//!
+//! A node that enforces such a rule lists it in its registration. No private feature is ever finalized, so none keeps
+//! another node from joining. Instead, a command that depends on one fails while a node lacks it.
+
+use types::{NodeId, Str};
+
+use crate::ClusterImage;
+use crate::image::FeatureRange;
+
+/// The node accepts the old password of a rotation, and keeps it in its snapshots.
+pub const OLD_PASSWORDS: &str = "vltava.scram.old.passwords";
+/// The node has a certificate revocation list.
+pub const REVOCATION_LISTS: &str = "vltava.ssl.crl";
+
+/// The entry for the registration of a node that has this feature.
+pub fn range(name: &'static str) -> FeatureRange {
+    FeatureRange { name: Str::from_static(name), minimum: 0, maximum: 1 }
+}
+
+/// The nodes that have not registered this feature, such as `broker 2`. A fenced broker counts, because it may return.
+///
+/// Only the `voters` count as controllers, because the registration of a removed controller can stay forever. If the
+/// caller knows no voter, all registered controllers count.
+pub fn nodes_without(image: &ClusterImage, voters: &[NodeId], name: &str) -> Vec<String> {
+    let has_feature = |features: &[FeatureRange]| features.iter().any(|feature| feature.name == *name);
+    let brokers = image.brokers().values().filter(|broker| !has_feature(&broker.features));
+    let mut nodes: Vec<String> = brokers.map(|broker| format!("broker {}", broker.id)).collect();
+
+    let controllers = if voters.is_empty() { image.controllers().keys().copied().collect() } else { voters.to_vec() };
+    if controllers.is_empty() {
+        // Controllers register only from metadata.version 3.7 on.
+        nodes.push("the controllers".to_owned());
+    }
+    for id in controllers {
+        if !image.controllers().get(&id).is_some_and(|controller| has_feature(&controller.features)) {
+            nodes.push(format!("controller {id}"));
+        }
+    }
+    nodes
+}
