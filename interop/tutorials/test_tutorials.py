@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from harness.environment import VLTAVA
-from harness.pages import Shell, Step, code_block
+from harness.pages import Shell, Step, code_block, steps
 from harness.ports import reserve_ports
 from harness.temporary import temporary_node
 
@@ -69,3 +69,7 @@ def test_demo(folder: Path) -> None:
     with reader(folder) as shell:
         shell.run(Step("vltava dev demo >page &\nuntil grep -qs Ctrl-C page; do kill -0 $!; sleep 0.1; done\n"))
         shell.follow("tutorials/demo.md")
+
+        # The demo's sales are random, so only the header of the README's result is certain.
+        [query] = steps("../README.md#something-to-look-at")
+        shell.run(Step(query.commands, query.output.splitlines()[0]))
