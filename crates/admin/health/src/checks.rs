@@ -193,7 +193,9 @@ fn missing(partition: &Partition) -> impl Iterator<Item = NodeId> + '_ {
 fn damage(partition: &Partition) -> Option<Damage> {
     if partition.leader.is_none() {
         Some(Damage::Offline)
-    } else if partition.isr.len() < partition.min_isr.min(partition.origin().len()) {
+    } else if partition.isr.len() < partition.min_isr.min(partition.origin().len())
+        && !types::canary::planted("health-ignores-min-isr")
+    {
         Some(Damage::BelowMinIsr)
     } else {
         missing(partition).next().map(|_| Damage::UnderReplicated)

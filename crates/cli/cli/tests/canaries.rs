@@ -141,6 +141,8 @@ const CANARIES: &[Canary] = &[
     ("deposed-coordinator-uses-new-epoch", "coordinators", "lib", "coordinator::tests::deposed_coordinator"),
     ("old-image-published", "simulation", "simulation", CLUSTER),
     ("follower-skips-fsync", "simulation", "simulation", CLUSTER),
+    // What health reports, compared with what the clients experience.
+    ("health-ignores-min-isr", "simulation", "simulation", "verdicts::health_agrees"),
     // Iceberg tables, with two writers and a store that fails.
     ("table-ignores-other-writer", "iceberg-tables", "lib", "tests::histories::append_table"),
     ("table-forgets-earlier-deletes", "iceberg-tables", "lib", "tests::histories::upsert_table"),

@@ -13,6 +13,7 @@ mod migration;
 mod named_tests;
 mod nodes;
 mod state;
+mod verdicts;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet};

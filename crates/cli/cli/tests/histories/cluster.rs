@@ -13,6 +13,7 @@ use crate::histories::clients::Clients;
 use crate::histories::disks::DiskFault;
 use crate::histories::load::Load;
 use crate::histories::nodes::{NODES, Nodes, Target};
+use crate::histories::verdicts;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -172,13 +173,17 @@ impl Nemesis<'_> {
     }
 
     /// Waits about as long as a failover by timeouts takes, so that some faults end in the middle of one.
+    /// It waits longer if the clients still fail and health has not reported that.
     async fn outlast_timeouts(&self) {
         let allowance = testkit::stall_allowance_ms() as usize;
-        self.sleep(2_500 + allowance, 5_500 + allowance).await;
+        let timeouts = self.sleep(2_500 + allowance, 5_500 + allowance);
+        let ((), agreement) = tokio::join!(timeouts, verdicts::compare(self.clients));
+        println!("{agreement:?}");
     }
 }
 
-async fn survive(network: &Network, durability: &str, seed: u64, rounds: &[&[Fault]], python: Option<&Path>) {
+/// Returns the nodes, which all run.
+async fn survive(network: &Network, durability: &str, seed: u64, rounds: &[&[Fault]], python: Option<&Path>) -> Nodes {
     let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("histories-{seed}"));
     println!("seed {seed}, vltava.durability={durability}; the nodes log to {}", logs.display());
     let fills_disks = rounds.concat().iter().any(|fault| matches!(fault, Fault::Disk(DiskFault::Full)));
@@ -189,6 +194,7 @@ async fn survive(network: &Network, durability: &str, seed: u64, rounds: &[&[Fau
         clients.pause = WRITER_PAUSE;
     }
     clients.create_topics(NODES as i16).await;
+    verdicts::create_topic(&clients).await;
 
     let load = Load::start(&clients, seed, python);
     let mut nemesis = Nemesis { network, nodes: &mut nodes, clients: &clients, random: Random::seeded(seed) };
@@ -202,6 +208,7 @@ async fn survive(network: &Network, durability: &str, seed: u64, rounds: &[&[Fau
     let findings = nodes.compare_replicas().await.into_iter().chain(nodes.forbidden_lines());
     findings.for_each(|finding| clients.recorder.complain(finding));
     crate::histories::assert_no_anomaly(&clients, &seen, seed);
+    nodes
 }
 
 /// All [`FAULTS`]. In the short form, two tests divide them, as `half` 0 and 1.
@@ -219,7 +226,8 @@ fn on_three_hosts(test: &str, body: impl AsyncFnOnce(&Network)) {
 #[test]
 fn clients_see_no_anomaly_on_three_nodes() {
     on_three_hosts("clients_see_no_anomaly_on_three_nodes", async |network| {
-        survive(network, "replicated-or-synced", 101, &[faults_of(0).as_slice()], None).await;
+        let mut nodes = survive(network, "replicated-or-synced", 101, &[faults_of(0).as_slice()], None).await;
+        verdicts::stop_two_nodes(&mut nodes).await;
     });
 }
 

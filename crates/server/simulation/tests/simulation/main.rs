@@ -38,6 +38,7 @@ mod timing_faults;
 mod trace;
 mod transport;
 mod unfit;
+mod verdicts;
 mod workload;
 mod world;
 

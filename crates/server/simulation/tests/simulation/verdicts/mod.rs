@@ -1,0 +1,305 @@
+//! Compares what `cluster health` and `cluster safe-to-stop` report with what real clients experience.
+//!
+//! The faults of the other runs end before most timeouts do. Here a run has one or two faults that last, and the nodes
+//! keep their default timeouts. Clients write, read and commit offsets, while an operator keeps checking health.
+//!
+//! | name | what must hold |
+//! |---|---|
+//! | H1 | if requests have failed for longer than a failover, health has an error that does not say "clients not affected" |
+//! | H2 | once the faults have ended, all requests succeed again and the cluster is healthy |
+//! | H3 | after the stop of a node that is safe to stop, no requests fail for longer than a failover |
+
+mod observers;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use runtime::Random;
+use simulation::Clients;
+use tokio::task::spawn_local;
+use types::NodeId;
+use types::test_size::is_short;
+use vltava_client::{ConfigChange, ConfigResource, Execution, NewTopic, TopicPartition};
+
+use self::observers::{Observers, TOPIC, Verdict};
+use super::history::violated;
+use super::network::BROKER_PORT;
+use super::script::{Cut, Deed};
+use super::seeds_for_minutes;
+use super::shape::Shape;
+use super::unfit::Blocked;
+use super::world::World;
+
+/// The longest failover: a broker's session of 9 s, 2 s for a new active controller, and a client's retry.
+const FAILOVER: Duration = Duration::from_secs(12);
+/// A client notices within this time that the cluster works again.
+const CLIENT_RETRY: Duration = Duration::from_secs(4);
+/// How long the faults last after the last step.
+const HOLD_MS: u64 = 30_000;
+/// The longest time between two steps.
+const PAUSE_MS: u64 = 15_000;
+const RECOVERY: Duration = Duration::from_mins(2);
+const DEFAULT_TIMEOUTS: [(&str, &str); 3] =
+    [("replica.lag.time.max.ms", "30000"), ("broker.session.timeout.ms", "9000"), ("replica.fetch.wait.max.ms", "500")];
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    /// A fault of the other runs. The argument is its duration in milliseconds.
+    Fault(fn(u64) -> Deed),
+    /// The clients and the operator cannot reach a broker that the other nodes reach.
+    CutOffClients,
+    /// The operator requires all three replicas for a write, and a broker dies.
+    RaiseMinIsr,
+    /// The operator moves a partition.
+    Reassign,
+    /// The operator stops each node that is safe to stop, one at a time.
+    StopWhatIsSafe,
+}
+
+/// The seed's remainder chooses the first step, so that consecutive seeds have them all.
+const STEPS: [Step; 17] = [
+    Step::RaiseMinIsr,
+    Step::StopWhatIsSafe,
+    Step::CutOffClients,
+    Step::Fault(|_| Deed::Kill),
+    Step::Fault(|ms| Deed::Partition { kind: Cut::OneLink, ms }),
+    Step::Fault(|ms| Deed::Partition { kind: Cut::Isolate, ms }),
+    Step::Fault(|ms| Deed::Partition { kind: Cut::Incoming, ms }),
+    Step::Fault(|ms| Deed::Partition { kind: Cut::Outgoing, ms }),
+    Step::Fault(|ms| Deed::FillDisk { ms }),
+    Step::Fault(|ms| Deed::HangDisk { blocked: Blocked::DiskThreads, ms }),
+    Step::Fault(|ms| Deed::HangDisk { blocked: Blocked::AllWorkers, ms }),
+    Step::Fault(|ms| Deed::StallPublisher { ms }),
+    Step::Fault(|ms| Deed::Pause { ms }),
+    Step::Fault(|ms| Deed::SilenceConnections { ms }),
+    Step::Fault(|_| Deed::HalfOpen),
+    Step::Fault(|_| Deed::Stop),
+    Step::Reassign,
+];
+
+struct Run {
+    world: World,
+    clients: Clients,
+    observers: Observers,
+    random: Random,
+    /// The times at which nodes were stopped as safe while all requests succeeded.
+    safe_stops: Vec<(Duration, NodeId)>,
+}
+
+impl Run {
+    fn now(&self) -> Duration {
+        self.world.clock.monotonic()
+    }
+
+    fn any_of<T: Copy>(&self, items: &[T]) -> T {
+        items[(self.random.next_u64() % items.len() as u64) as usize]
+    }
+
+    /// Lets the clients and the nodes take turns for this time.
+    async fn pass(&mut self, ms: u64) {
+        let until = self.now() + Duration::from_millis(ms);
+        while self.now() < until {
+            let turn = self.clients.take_turn().await;
+            self.world.run_for(turn.as_millis() as u64);
+        }
+    }
+
+    /// Runs a command of the operator. Its requests have timeouts.
+    async fn finish<T: 'static>(&mut self, command: impl Future<Output = T> + 'static) -> T {
+        let task = spawn_local(command);
+        while !task.is_finished() {
+            self.pass(20).await;
+        }
+        task.await.unwrap()
+    }
+
+    async fn start_clients(&mut self) {
+        let partitions = self.world.shape.brokers.len() as i32;
+        let admin = self.observers.admin();
+        let topic = NewTopic::new(TOPIC, partitions, 3);
+        let created = self.finish(async move { admin.create_topics([topic], Execution::Apply).await }).await;
+        created[TOPIC].as_ref().unwrap();
+
+        let kinds = self.observers.start(partitions);
+        while self.observers.successes.borrow().len() < kinds {
+            assert!(self.now() < RECOVERY, "the clients do not start");
+            self.pass(500).await;
+        }
+    }
+
+    /// A fault lasts for `ms`. A command of the operator may fail because of an earlier fault.
+    async fn step(&mut self, step: Step, ms: u64) {
+        let broker = self.any_of(&self.world.shape.brokers);
+        let admin = self.observers.admin();
+        match step {
+            Step::Fault(deed) => self.world.inject(self.random.next_u64(), deed(ms)),
+            Step::CutOffClients => {
+                self.world.note(format!("the clients lose broker {broker}"));
+                for host in self.clients.hosts().into_values() {
+                    self.world.network.cut(host, broker, Duration::from_millis(ms));
+                    self.world.network.cut(broker, host, Duration::from_millis(ms));
+                }
+            }
+            Step::RaiseMinIsr => {
+                let change = [(ConfigResource::topic(TOPIC), vec![ConfigChange::set("min.insync.replicas", "3")])];
+                let changed = self.finish(async move { admin.alter_configs(change, Execution::Apply).await }).await;
+                self.world.note(format!("min.insync.replicas=3: {:?}; broker {broker} dies", changed.values()));
+                self.world.kill(broker);
+            }
+            Step::Reassign => {
+                let brokers = self.world.shape.brokers.iter().copied().cycle();
+                let replicas: Vec<NodeId> = brokers.skip_while(|id| *id != broker).take(3).collect();
+                self.world.note(format!("partition 0 moves to {replicas:?}"));
+                let target = [(TopicPartition::new(TOPIC, 0), Some(replicas))];
+                self.finish(async move { admin.alter_partition_reassignments(target).await }).await;
+            }
+            Step::StopWhatIsSafe => self.stop_what_is_safe().await,
+        }
+    }
+
+    async fn stop_what_is_safe(&mut self) {
+        let mut nodes: Vec<NodeId> = self.world.shape.nodes().collect();
+        nodes.sort_by_cached_key(|_| self.random.next_u64());
+        for id in nodes.into_iter().take(3) {
+            let is_safe = self.finish(self.observers.clone().is_safe_to_stop(id)).await;
+            if !is_safe || self.world.machine(id).node().is_none() {
+                continue;
+            }
+
+            self.world.note(format!("node {id} is safe to stop"));
+            let now = self.now();
+            if self.observers.failing(now.saturating_sub(2 * observers::PAUSE), now).is_empty() {
+                self.safe_stops.push((now, id));
+            }
+            self.world.machine(id).terminate();
+            // A service manager kills a node that does not stop in time.
+            while self.world.machine(id).node().is_some() && self.now() < now + FAILOVER {
+                self.pass(100).await;
+            }
+            self.world.kill(id);
+        }
+    }
+
+    /// Ends the faults, and checks H2.
+    async fn recover(&mut self) -> Option<String> {
+        self.world.end_faults();
+        let began = self.now();
+        loop {
+            for id in self.world.shape.nodes() {
+                if self.world.machine(id).node().is_none() {
+                    self.world.start(id);
+                }
+            }
+            self.pass(1_000).await;
+
+            let failing = self.observers.failing(began.max(self.now().saturating_sub(CLIENT_RETRY)), self.now());
+            let verdict = self.observers.verdicts.borrow().last().cloned();
+            if failing.is_empty() && verdict.as_ref().is_some_and(|last| last.began > began && last.is_healthy) {
+                return None;
+            }
+            if self.now() > began + RECOVERY {
+                return Some(format!("H2: without faults, {failing:?} fail, and health reports {verdict:?}"));
+            }
+        }
+    }
+
+    /// Checks H1, and counts what health has reported during outages.
+    fn compare_verdicts(&self, reported: &mut BTreeSet<&'static str>) -> Option<String> {
+        for verdict in self.observers.verdicts.borrow().iter() {
+            let Some(from) = verdict.began.checked_sub(FAILOVER) else { continue };
+            let failing = self.observers.failing(from, verdict.ended + CLIENT_RETRY);
+            if failing.is_empty() {
+                continue;
+            }
+            if !verdict.warns_of_outage {
+                let Verdict { began, text, .. } = verdict;
+                return Some(format!("H1: {failing:?} have failed since {from:?}; health at {began:?} has [{text}]"));
+            }
+            reported.extend(&verdict.affecting);
+        }
+        None
+    }
+
+    /// Checks H3 for the stops that no fault has followed.
+    fn compare_safe_stops(&self) -> Option<String> {
+        self.safe_stops.iter().find_map(|(time, id)| {
+            // The node itself may serve until it is killed.
+            let failing = self.observers.failing(*time + FAILOVER, *time + 2 * FAILOVER + CLIENT_RETRY);
+            (!failing.is_empty()).then(|| format!("H3: {failing:?} fail after node {id} was safe to stop at {time:?}"))
+        })
+    }
+}
+
+/// Plays a seed. Returns the violated checks with the events of the run, and adds the checks that reported an outage.
+fn play(seed: u64, reported: &mut BTreeSet<&'static str>) -> Option<String> {
+    let mut shape = Shape { breaks: 0, ..Shape::cluster(seed) };
+    shape.settings.extend(DEFAULT_TIMEOUTS);
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_time().start_paused(true).build_local(Default::default()).unwrap();
+    let mut world = World::new(&shape);
+    world.settle();
+    world.outages.is_directed = true;
+
+    let (clients, _entered) = Clients::enter(seed, &world.network, &world.executor, &world.clock);
+    let servers: Vec<String> = shape.brokers.iter().map(|id| format!("node-{id}:{BROKER_PORT}")).collect();
+    let observers = Observers::new(servers.join(","), world.clock.clone());
+    let mut run = Run { world, clients, observers, random: Random::seeded(seed ^ 0x4ea1), safe_stops: Vec::new() };
+
+    // The nodes poll tokio's channels inside this future, which must not make them yield to tokio's scheduler.
+    let unrecovered = runtime.block_on(tokio::task::unconstrained(async {
+        run.start_clients().await;
+        // The first seeds have each step alone.
+        let second = (seed >= STEPS.len() as u64).then(|| run.any_of(&STEPS));
+        let pause_ms = run.random.next_u64() % PAUSE_MS * u64::from(second.is_some());
+        run.step(STEPS[(seed % STEPS.len() as u64) as usize], pause_ms + HOLD_MS).await;
+        if let Some(second) = second {
+            run.pass(pause_ms).await;
+            run.safe_stops.clear();
+            run.step(second, HOLD_MS).await;
+        }
+
+        run.pass(HOLD_MS).await;
+        let unrecovered = run.recover().await;
+        run.pass(CLIENT_RETRY.as_millis() as u64).await;
+        unrecovered
+    }));
+
+    // This ends the clients.
+    drop(runtime);
+
+    let violation = run.compare_verdicts(reported).or_else(|| run.compare_safe_stops()).or(unrecovered)?;
+    let history = run.world.history.lock();
+    let events: Vec<&str> = history.trace().iter().map(String::as_str).filter(|line| line.contains("world:")).collect();
+    Some(format!("seed {seed}: {violation}\n{shape:?}\n{}", events.join("\n")))
+}
+
+/// Returns the checks that have reported an outage.
+fn run_all(seeds: impl Iterator<Item = u64>) -> BTreeSet<&'static str> {
+    let mut reported = BTreeSet::new();
+    let mut failed = Vec::new();
+    for seed in seeds {
+        eprintln!("verdicts of seed {seed}");
+        if let Some(violation) = play(seed, &mut reported) {
+            eprintln!("{violation}");
+            failed.push(seed);
+        }
+    }
+    if !failed.is_empty() {
+        violated(format!("health and the clients disagree in the seeds {failed:?}"));
+    }
+    reported
+}
+
+#[test]
+fn health_agrees_with_the_clients() {
+    let count = if is_short() { 3 } else { STEPS.len() as u64 };
+    let reported = run_all(0..count);
+    // Without outages, the runs would compare nothing.
+    assert!(reported.contains("under-min-isr") && reported.contains("broker-unreachable"), "{reported:?}");
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn health_agrees_with_the_clients_for_a_long_time() {
+    println!("outages were reported as {:?}", run_all(seeds_for_minutes()));
+}
