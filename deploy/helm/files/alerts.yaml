@@ -1,9 +1,153 @@
-# Generated from crates/base/conditions/src/table.
+# Generated from crates/base/conditions/src: recording_rules.yaml, and one alert for each row of the table.
 groups:
   - name: vltava
     rules:
+      # What the alerts share. A name starts with its level: one series for each instance, broker, cause or cluster.
+      # A rule reads the results of the rules above it, so keep their order, and keep them in the group of the alerts.
+
+      # The node id of each target, as the label `broker`. A dead node no longer reports it.
+      - record: instance:vltava_node_id:last1d
+        expr: label_replace(last_over_time(kafka_server_app_info{job!=""}[1d]), "broker", "$1", "id", "(.+)")
+
+      # The nodes that may still be catching up after a restart. One that keeps restarting gets no such time.
+      - record: instance:vltava_starting:seconds
+        expr: |
+          time() - process_start_time_seconds{job!=""} < 300
+          unless changes(process_start_time_seconds{job!=""}[30m]) > 1
+
+      # The nodes beside an active controller. A partitioned node reports stale metadata, so their view is not used.
+      - record: instance:vltava_inactive_controller:info
+        expr: |
+          kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0
+          and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1
+
+      # The partitions without a leader, as the active controller sees them, or as all nodes do if there is none.
+      - record: instance:vltava_offline_partitions:current
+        expr: |
+          kafka_controller_kafkacontroller_offlinepartitionscount{job!=""}
+          unless on (namespace, job, cluster, instance) instance:vltava_inactive_controller:info
+
+      # The number of active controllers. It is absent if no node responds.
+      - record: cluster:vltava_active_controllers:sum
+        expr: sum by (namespace, job, cluster) (kafka_controller_kafkacontroller_activecontrollercount{job!=""})
+
+      # The clusters in which a node has responded within the last hour, and none does now.
+      - record: cluster:vltava_silent:count
+        expr: |
+          count by (namespace, job, cluster) (last_over_time(kafka_controller_kafkacontroller_activecontrollercount{job!=""}[1h]))
+          unless on (namespace, job, cluster) cluster:vltava_active_controllers:sum
+
+      # The brokers that are fenced, or are fenced again and again. One restart is up to three changes.
+      - record: broker:vltava_down:max
+        expr: |
+          max by (namespace, job, cluster, broker) (
+            (kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10
+              or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6)
+            unless on (namespace, job, cluster, instance) instance:vltava_inactive_controller:info)
+
+      # The targets of those brokers.
+      - record: instance:vltava_down:info
+        expr: instance:vltava_node_id:last1d and on (namespace, job, cluster, broker) broker:vltava_down:max
+
+      # The nodes that run but cannot do their work.
+      - record: instance:vltava_unfit:info
+        expr: |
+          instance:vltava_node_id:last1d
+          and on (namespace, job, cluster, instance) vltava_condition{job!="",name=~"hung-disk|full-disk|stale-metadata|denied-store"} > 0
+
+      # The failing targets whose node id is known, apart from the brokers that are down.
+      - record: instance:vltava_unreachable:up
+        expr: |
+          up{job!=""} == 0
+          and on (namespace, job, cluster, instance) instance:vltava_node_id:last1d
+          unless on (namespace, job, cluster, instance) instance:vltava_down:info
+
+      # The failing targets whose node id is unknown, if more targets fail than brokers are down.
+      - record: instance:vltava_never_scraped:up
+        expr: |
+          up{job!="",job="vltava"} == 0
+          unless on (namespace, job, cluster, instance) instance:vltava_node_id:last1d
+          unless on (namespace, job, cluster)
+            count by (namespace, job, cluster) (up{job!=""} == 0) <= count by (namespace, job, cluster) (broker:vltava_down:max)
+
+      # The conditions whose alerts hide their effects, as the label `cause`. An alert that keeps ending before it fires
+      # must not hide a lasting effect.
+      - record: cause:vltava_alerting:count
+        expr: |
+          count by (namespace, job, cluster, cause) (label_replace(
+            ALERTS{condition!="",alertstate="firing"}
+            or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3,
+            "cause", "$1", "condition", "(.+)"))
+
+      # The conditions that a node judges to be only effects, if their cause has an alert.
+      - record: instance:vltava_effect:info
+        expr: vltava_problem_effect{job!=""} and on (namespace, job, cluster, cause) cause:vltava_alerting:count
+
+      # The other conditions that each process has raised.
+      - record: instance:vltava_condition:unexplained
+        expr: vltava_condition{job!=""} > 0 unless on (namespace, job, cluster, instance, name) instance:vltava_effect:info
+
+      # The same, with one series for each problem. The second part is for an earlier version, or for a scrape
+      # configuration that drops the problems. Its series have no label `problem`.
+      - record: instance:vltava_problem:unexplained
+        expr: |
+          (vltava_condition_problem{job!=""} unless on (namespace, job, cluster, instance, name) instance:vltava_effect:info)
+          or (instance:vltava_condition:unexplained unless on (namespace, job, cluster, instance, name) vltava_condition_problem{job!=""})
+
+      # The log directories with less than 10% free or evictable, or with less than six hours left. The last part is
+      # for an earlier version.
+      - record: directory:vltava_low_space:info
+        expr: |
+          (vltava_log_directory_available_bytes{job!=""} + vltava_log_directory_evictable_bytes{job!=""})
+            / vltava_log_directory_size_bytes{job!=""} < 0.1
+          or vltava_log_directory_full_seconds{job!=""} < 6 * 3600
+          or (vltava_log_directory_marks_passed{job!=""} > 0 unless vltava_log_directory_size_bytes{job!=""})
+
+      # The under-replicated partitions that their leaders do not judge to be effects.
+      - record: cluster:vltava_under_replicated:unexplained
+        expr: |
+          sum by (namespace, job, cluster) (kafka_server_replicamanager_underreplicatedpartitions{job!=""}
+            unless on (namespace, job, cluster, instance) instance:vltava_effect:info{name="under-replicated"})
+
+      # The replicas outside the ISR on brokers that are neither down nor starting. Leaders do not count a replica that
+      # a reassignment is adding.
+      - record: cluster:vltava_lagging_replicas:sum
+        expr: |
+          sum by (namespace, job, cluster) (vltava_out_of_sync_replicas{job!=""}
+            unless on (namespace, job, cluster, broker) (broker:vltava_down:max
+              or instance:vltava_node_id:last1d and on (namespace, job, cluster, instance) instance:vltava_starting:seconds))
+
+      # Leaders of an earlier version lack that metric. So this estimates it: the partitions that have more logs on
+      # those brokers than replicas in their ISR. A reassignment adds such a log, so the next rule subtracts those.
+      - record: cluster:vltava_surplus_logs:count
+        expr: |
+          count by (namespace, job, cluster) (
+            count by (namespace, job, cluster, topic, partition) (kafka_log_log_logendoffset{job!=""}
+              unless on (namespace, job, cluster, instance) (instance:vltava_down:info or instance:vltava_starting:seconds))
+            > max by (namespace, job, cluster, topic, partition) (kafka_cluster_partition_insyncreplicascount{job!=""}))
+
+      # The clusters that lack replicas only on brokers that are down or starting.
+      - record: cluster:vltava_only_awaits_brokers:count
+        expr: |
+          count by (namespace, job, cluster) (broker:vltava_down:max or instance:vltava_starting:seconds)
+          unless cluster:vltava_lagging_replicas:sum
+          unless cluster:vltava_surplus_logs:count
+            > sum by (namespace, job, cluster) (kafka_server_replicamanager_reassigningpartitions{job!=""})
+
+      # The clusters in which the alerts of single logs explain all under-replicated partitions. One corrupt log must
+      # not hide all other partitions, so the numbers are compared.
+      - record: cluster:vltava_only_awaits_logs:sum
+        expr: |
+          sum by (namespace, job, cluster) (vltava_condition{job!="",name=~"rebuild-stalled|corrupt-log|missing-records|replica-stuck"})
+            >= sum by (namespace, job, cluster) (kafka_server_replicamanager_underreplicatedpartitions{job!=""})
+          and on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"rebuild-stalled|corrupt-log|missing-records|replica-stuck"}
+
+      # The cluster
+
       - alert: VltavaNoQuorum
-        expr: '(sum by (namespace, job, cluster) (kafka_controller_kafkacontroller_activecontrollercount{job!=""}) == 0) or (count by (namespace, job, cluster) (last_over_time(kafka_controller_kafkacontroller_activecontrollercount{job!=""}[1h])) unless on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} unless on (namespace, job, cluster) (count by (namespace, job, cluster) (up{job!=""}) == 1))'
+        expr: |
+          cluster:vltava_active_controllers:sum == 0
+          or (cluster:vltava_silent:count unless count by (namespace, job, cluster) (up{job!=""}) == 1)
         for: 2m
         labels: {condition: no-quorum, severity: error}
         annotations:
@@ -11,8 +155,12 @@ groups:
           description: 'The controller quorum has no reachable leader, so nothing fails over. Start the missing controllers, and check with `vltava quorum describe`. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/repair-the-quorum.md'
+
       - alert: VltavaBrokerDown
-        expr: 'max by (namespace, job, cluster, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10 or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6) unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1)) unless on (namespace, job, cluster, broker) (label_replace(last_over_time(kafka_server_app_info{job!=""}[1d]), "broker", "$1", "id", "(.+)") and on (namespace, job, cluster, instance) vltava_condition{job!="",name=~"hung-disk|full-disk|stale-metadata|denied-store"} > 0) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition="no-quorum"})'
+        expr: |
+          broker:vltava_down:max
+          unless on (namespace, job, cluster, broker) instance:vltava_unfit:info
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause="no-quorum"}
         for: 2m
         labels: {condition: broker-down, severity: error}
         annotations:
@@ -20,8 +168,11 @@ groups:
           description: 'A broker is fenced: it is stopped, keeps restarting, or is cut off from the controllers. `cluster health` only warns if it holds no replica. Start it; if its machine is lost for good, format a new one with node.id={{ $labels.broker }}, the same host name and the cluster id that `vltava cluster describe` shows, and start that; if only its disk has failed, follow docs/how-to/replace-a-disk.md. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/replace-a-machine.md'
+
       - alert: VltavaOffline
-        expr: 'max by (namespace, job, cluster) (kafka_controller_kafkacontroller_offlinepartitionscount{job!=""} unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1) unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="offline"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) > 0'
+        expr: |
+          max by (namespace, job, cluster) (instance:vltava_offline_partitions:current
+            unless on (namespace, job, cluster, instance) instance:vltava_effect:info{name="offline"}) > 0
         for: 2m
         labels: {condition: offline, severity: error}
         annotations:
@@ -29,8 +180,11 @@ groups:
           description: 'Partitions have no leader, and cannot be read or written. Start the brokers that `vltava cluster health` names. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#offline'
+
       - alert: VltavaUnderMinIsr
-        expr: 'sum by (namespace, job, cluster) (kafka_server_replicamanager_underminisrpartitioncount{job!=""} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="under-min-isr"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) > 0'
+        expr: |
+          sum by (namespace, job, cluster) (kafka_server_replicamanager_underminisrpartitioncount{job!=""}
+            unless on (namespace, job, cluster, instance) instance:vltava_effect:info{name="under-min-isr"}) > 0
         for: 2m
         labels: {condition: under-min-isr, severity: error}
         annotations:
@@ -38,8 +192,13 @@ groups:
           description: 'Partitions are below `min.insync.replicas`, and reject `acks=all` writes. Start their brokers, and wait with `vltava cluster health --wait 300`. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#under-min-isr'
+
       - alert: VltavaUnderReplicated
-        expr: '((sum by (namespace, job, cluster) (kafka_server_replicamanager_underreplicatedpartitions{job!=""} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="under-replicated"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) > 0 unless on (namespace, job, cluster) ((max by (namespace, job, cluster, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10 or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6) unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1)) or (time() - process_start_time_seconds{job!=""} < 300 unless changes(process_start_time_seconds{job!=""}[30m]) > 1)) unless on (namespace, job, cluster) (count by (namespace, job, cluster) (count by (namespace, job, cluster, topic, partition) (kafka_log_log_logendoffset{job!=""} unless on (namespace, job, cluster, instance) ((label_replace(last_over_time(kafka_server_app_info{job!=""}[1d]), "broker", "$1", "id", "(.+)") and on (namespace, job, cluster, broker) max by (namespace, job, cluster, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10 or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6) unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1))) or (time() - process_start_time_seconds{job!=""} < 300 unless changes(process_start_time_seconds{job!=""}[30m]) > 1))) > max by (namespace, job, cluster, topic, partition) (kafka_cluster_partition_insyncreplicascount{job!=""})) > sum by (namespace, job, cluster) (kafka_server_replicamanager_reassigningpartitions{job!=""})))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"leader-unreachable"})) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"rebuild-stalled|corrupt-log|missing-records|replica-stuck"} and on (namespace, job, cluster) (sum by (namespace, job, cluster) (kafka_server_replicamanager_underreplicatedpartitions{job!=""}) <= sum by (namespace, job, cluster) (vltava_condition{job!="",name=~"rebuild-stalled|corrupt-log|missing-records|replica-stuck"})))'
+        expr: |
+          cluster:vltava_under_replicated:unexplained > 0
+          unless cluster:vltava_only_awaits_brokers:count
+          unless cluster:vltava_only_awaits_logs:sum
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"leader-unreachable"}
         for: 2m
         labels: {condition: under-replicated, severity: error}
         annotations:
@@ -47,17 +206,22 @@ groups:
           description: 'Replicas are outside the ISR. Start their brokers, or check the disks and the network of those that run, and wait with `vltava cluster health --wait 300`. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#under-replicated'
+
       - alert: VltavaDiskFailed
-        expr: 'kafka_log_logmanager_offlinelogdirectorycount{job!=""} > 0'
+        expr: |
+          kafka_log_logmanager_offlinelogdirectorycount{job!=""} > 0
         for: 2m
         labels: {condition: disk-failed, severity: error}
         annotations:
           summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''disk-failed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}A log directory of node {{ $labels.instance }} in cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} is offline'
-          description: 'A log directory is offline. Repair or replace the disk, restart the broker, and wait with `vltava cluster health --wait 300`. `vltava cluster health` prints the cause and the whole remedy.'
+          description: 'A log directory is offline. Repair or replace the disk, restart the broker, and wait with `vltava cluster health --wait 300`; stopping a node can take partitions offline, so first run the check that `vltava cluster health` prints. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/replace-a-disk.md'
+
       - alert: VltavaDiskLow
-        expr: '((vltava_log_directory_available_bytes{job!=""} + vltava_log_directory_evictable_bytes{job!=""}) / vltava_log_directory_size_bytes{job!=""} < 0.1 or vltava_log_directory_full_seconds{job!=""} < 6 * 3600 or (vltava_log_directory_marks_passed{job!=""} > 0 unless vltava_log_directory_size_bytes{job!=""})) unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="disk-low"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))'
+        expr: |
+          directory:vltava_low_space:info
+          unless on (namespace, job, cluster, instance) instance:vltava_effect:info{name="disk-low"}
         for: 2m
         labels: {condition: disk-low, severity: warning}
         annotations:
@@ -65,8 +229,12 @@ groups:
           description: 'A log directory has less than 10% free or evictable, or will be full within six hours at the present rate. If the object store fails, repair that, which frees the disk and loses nothing; otherwise enlarge the disk; only without a working object store, lower retention.bytes or retention.ms of the largest topics in `vltava topics list --long`, which deletes their oldest records. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/full-disk.md'
+
+      # Nodes
+
       - alert: VltavaHungDisk
-        expr: '(vltava_condition_problem{job!="",name="hung-disk"}) or (vltava_condition{job!="",name="hung-disk"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="hung-disk"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="hung-disk"}
         for: 2m
         labels: {condition: hung-disk, severity: error}
         annotations:
@@ -74,8 +242,10 @@ groups:
           description: 'A read, a write or an fsync does not return, so the node is unfit. Check the volume and the kernel log, and replace a broken disk; the node returns by itself when the disk responds, which `vltava cluster health --wait 300` waits for. `vltava cluster conditions --name hung-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name hung-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/replace-a-disk.md'
+
       - alert: VltavaFullDisk
-        expr: '(vltava_condition_problem{job!="",name="full-disk"}) or (vltava_condition{job!="",name="full-disk"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="full-disk"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="full-disk"}
         for: 2m
         labels: {condition: full-disk, severity: error}
         annotations:
@@ -83,17 +253,23 @@ groups:
           description: 'A disk is full, so the broker rejects writes to it and hands its partitions to other replicas where it can. If the object store fails, repair that, which frees the disk and loses nothing; otherwise enlarge the disk; only without a working object store, lower retention.bytes or retention.ms of the largest topics in `vltava topics list --long`, which deletes their oldest records. `vltava cluster conditions --name full-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name full-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/full-disk.md'
+
       - alert: VltavaStaleMetadata
-        expr: '((vltava_condition_problem{job!="",name="stale-metadata"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="stale-metadata"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="stale-metadata"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="stale-metadata"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="stale-metadata"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"no-quorum"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="stale-metadata"}
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"no-quorum"}
         for: 2m
         labels: {condition: stale-metadata, severity: error}
         annotations:
           summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''stale-metadata''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}stale-metadata on {{ $labels.instance }}{{ end }}'
-          description: 'A broker does not apply committed metadata, so it is unfit. Check the node''s log, its metadata disk and its progress in `vltava quorum describe`, or restart it. `vltava cluster conditions --name stale-metadata` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'A broker does not apply committed metadata, so it is unfit. Check the node''s log, its metadata disk and its progress in `vltava quorum describe`, or restart it; stopping a node can take partitions offline. `vltava cluster conditions --name stale-metadata` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name stale-metadata` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#stale-metadata'
+
       - alert: VltavaDeniedStore
-        expr: '(count by (namespace, job, cluster) (vltava_condition{job!="",name="denied-store"} > 0 unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="denied-store"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"store-failing"})'
+        expr: |
+          count by (namespace, job, cluster) (instance:vltava_condition:unexplained{name="denied-store"})
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"store-failing"}
         for: 2m
         labels: {condition: denied-store, severity: error}
         annotations:
@@ -101,8 +277,10 @@ groups:
           description: 'A broker''s writes to the object store fail or hang, so it is unfit. Restore the store''s service, or correct the node''s credentials or its network. `vltava cluster conditions --name denied-store` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name denied-store` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/bucket-outage.md'
+
       - alert: VltavaSlowMetadataFsync
-        expr: 'count by (namespace, job, cluster) (vltava_condition{job!="",name="slow-metadata-fsync"} > 0 unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="slow-metadata-fsync"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          count by (namespace, job, cluster) (instance:vltava_condition:unexplained{name="slow-metadata-fsync"})
         for: 2m
         labels: {condition: slow-metadata-fsync, severity: warning}
         annotations:
@@ -110,8 +288,11 @@ groups:
           description: 'An fsync of a voter''s metadata log has taken 2 s or more within the last 15 s. The controller stays, but metadata changes and failovers wait for the disk. Reduce the load on that disk, or give metadata.log.dir a disk of its own; `vltava quorum describe` shows which voters lag. `vltava cluster conditions --name slow-metadata-fsync` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name slow-metadata-fsync` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#slow-metadata-fsync'
+
       - alert: VltavaControllerFailing
-        expr: '(count by (namespace, job, cluster) (vltava_condition{job!="",name="controller-failing"} > 0 unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="controller-failing"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"no-quorum"})'
+        expr: |
+          count by (namespace, job, cluster) (instance:vltava_condition:unexplained{name="controller-failing"})
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"no-quorum"}
         for: 2m
         labels: {condition: controller-failing, severity: error}
         annotations:
@@ -119,8 +300,10 @@ groups:
           description: 'A broker''s heartbeats or ISR changes fail. Leaders cannot change their ISRs, and the broker may be fenced. Start the controllers that `vltava quorum describe` lacks, or correct the broker''s network, its credentials or its ClusterAction permission. `vltava cluster conditions --name controller-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name controller-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#controller-failing'
+
       - alert: VltavaBrokerUnregistered
-        expr: '(vltava_condition_problem{job!="",name="broker-unregistered"}) or (vltava_condition{job!="",name="broker-unregistered"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="broker-unregistered"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="broker-unregistered"}
         for: 0s
         labels: {condition: broker-unregistered, severity: error}
         annotations:
@@ -128,8 +311,12 @@ groups:
           description: 'A broker runs although it has been unregistered. It leads no partitions, and only its log and metrics show this. Stop it. `vltava cluster conditions --name broker-unregistered` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name broker-unregistered` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#broker-unregistered'
+
       - alert: VltavaInternalTopicMissing
-        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="internal-topic-missing"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="internal-topic-missing"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="internal-topic-missing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="internal-topic-missing"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="internal-topic-missing"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"no-quorum"})'
+        expr: |
+          (max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="internal-topic-missing",problem!=""})
+          or instance:vltava_problem:unexplained{name="internal-topic-missing",problem=""})
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"no-quorum"}
         for: 2m
         labels: {condition: internal-topic-missing, severity: error}
         annotations:
@@ -137,8 +324,11 @@ groups:
           description: 'Clients wait for a coordinator whose topic cannot be created, because it needs more brokers than the cluster has. `vltava cluster conditions --name internal-topic-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name internal-topic-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#internal-topic-missing'
+
       - alert: VltavaHistoryStalled
-        expr: '((vltava_condition_problem{job!="",name="history-stalled"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="history-stalled"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="history-stalled"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="history-stalled"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="history-stalled"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"no-quorum"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="history-stalled"}
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"no-quorum"}
         for: 2m
         labels: {condition: history-stalled, severity: warning}
         annotations:
@@ -146,8 +336,10 @@ groups:
           description: 'A node cannot create or write `__vltava_history`. It keeps the changes in memory, and marks a gap if they exceed its limit. Correct the cause, or turn the history off: `vltava configs alter --broker-defaults --set vltava.history.enable=false`. `vltava cluster conditions --name history-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name history-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#history-stalled'
+
       - alert: VltavaLimitReached
-        expr: '(vltava_condition_problem{job!="",name="limit-reached"}) or (vltava_condition{job!="",name="limit-reached"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="limit-reached"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="limit-reached"}
         for: 2m
         labels: {condition: limit-reached, severity: warning}
         annotations:
@@ -155,8 +347,10 @@ groups:
           description: 'A node has used 7/8 of a limit on its state, or has rejected work at a limit within the last minute. Delete what is not needed, make the clients use less, or raise the limit on every node, because clients, leaders and coordinators move. `vltava cluster conditions --name limit-reached` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name limit-reached` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#limit-reached'
+
       - alert: VltavaBatchTooLarge
-        expr: '(vltava_condition_problem{job!="",name="batch-too-large"}) or (vltava_condition{job!="",name="batch-too-large"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="batch-too-large"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="batch-too-large"}
         for: 2m
         labels: {condition: batch-too-large, severity: warning}
         annotations:
@@ -164,8 +358,10 @@ groups:
           description: 'A broker has rejected a producer''s batch at a limit of its topic within the last minute. `vltava cluster conditions --name batch-too-large` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name batch-too-large` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#batch-too-large'
+
       - alert: VltavaFixedLimitReached
-        expr: '(vltava_condition_problem{job!="",name="fixed-limit-reached"}) or (vltava_condition{job!="",name="fixed-limit-reached"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="fixed-limit-reached"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="fixed-limit-reached"}
         for: 2m
         labels: {condition: fixed-limit-reached, severity: warning}
         annotations:
@@ -173,8 +369,10 @@ groups:
           description: 'A node has rejected work at a limit without a key within the last minute. Make the clients send less at once; `vltava cluster conditions --name fixed-limit-reached` counts the rejections. `vltava cluster conditions --name fixed-limit-reached` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name fixed-limit-reached` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#fixed-limit-reached'
+
       - alert: VltavaConnectionsRejected
-        expr: '(vltava_condition_problem{job!="",name="connections-rejected"}) or (vltava_condition{job!="",name="connections-rejected"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="connections-rejected"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="connections-rejected"}
         for: 2m
         labels: {condition: connections-rejected, severity: warning}
         annotations:
@@ -182,8 +380,10 @@ groups:
           description: 'A node has closed new connections at a connection limit within the last 10 s. `vltava cluster conditions --name connections-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name connections-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#connections-rejected'
+
       - alert: VltavaOpenFilesLow
-        expr: '(vltava_condition_problem{job!="",name="open-files-low"}) or (vltava_condition{job!="",name="open-files-low"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="open-files-low"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="open-files-low"}
         for: 2m
         labels: {condition: open-files-low, severity: warning}
         annotations:
@@ -191,8 +391,11 @@ groups:
           description: 'A node uses 3/4 of its open file limit, so producers to further partitions wait, or has closed new connections for that limit within the last minute. `vltava cluster conditions --name open-files-low` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name open-files-low` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#open-files-low'
+
       - alert: VltavaCertificateExpiring
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="certificate-expiring"}) or (vltava_condition{job!="",name="certificate-expiring"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="certificate-expiring"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="certificate-expiring",problem!=""})
+          or instance:vltava_problem:unexplained{name="certificate-expiring",problem=""}
         for: 2m
         labels: {condition: certificate-expiring, severity: warning}
         annotations:
@@ -200,8 +403,11 @@ groups:
           description: 'A listener''s certificate, or a CA that has signed it, has expired or expires within 30 days. Replace the certificate''s file, after the CA if that expires; the node loads both within 10 s, which `vltava cluster conditions --name certificate-expiring` shows. `vltava cluster conditions --name certificate-expiring` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name certificate-expiring` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/rotate-certificates.md'
+
       - alert: VltavaGroupDenialsIgnored
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="group-denials-ignored"}) or (vltava_condition{job!="",name="group-denials-ignored"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="group-denials-ignored"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="group-denials-ignored",problem!=""})
+          or instance:vltava_problem:unexplained{name="group-denials-ignored",problem=""}
         for: 2m
         labels: {condition: group-denials-ignored, severity: warning}
         annotations:
@@ -209,8 +415,10 @@ groups:
           description: 'An ACL denies a group something, but a broker ignores groups. Set vltava.acl.groups.claim on it to a claim that the tokens have, or deny the groups'' users by name; `vltava acls list` shows the ACLs. `vltava cluster conditions --name group-denials-ignored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name group-denials-ignored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#group-denials-ignored'
+
       - alert: VltavaTokenKeysFailing
-        expr: '(vltava_condition_problem{job!="",name="token-keys-failing"}) or (vltava_condition{job!="",name="token-keys-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="token-keys-failing"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="token-keys-failing"}
         for: 2m
         labels: {condition: token-keys-failing, severity: warning}
         annotations:
@@ -218,8 +426,12 @@ groups:
           description: 'A node cannot load the keys that verify OAuth tokens. It keeps the keys it has, and disconnects clients whose tokens need newer ones. Make the JWKS endpoint return its keys. `vltava cluster conditions --name token-keys-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name token-keys-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#token-keys-failing'
+
+      # Logs and replicas
+
       - alert: VltavaCorruptLog
-        expr: '(vltava_condition_problem{job!="",name="corrupt-log"}) or (vltava_condition{job!="",name="corrupt-log"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="corrupt-log"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="corrupt-log"}
         for: 2m
         labels: {condition: corrupt-log, severity: error}
         annotations:
@@ -227,8 +439,11 @@ groups:
           description: 'A replica is corrupt and not repaired yet. Start all replicas. `vltava cluster conditions --name corrupt-log` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name corrupt-log` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#corrupt-log'
+
       - alert: VltavaRecordsLost
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="records-lost"}) or (vltava_condition{job!="",name="records-lost"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="records-lost"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="records-lost",problem!=""})
+          or instance:vltava_problem:unexplained{name="records-lost",problem=""}
         for: 0s
         labels: {condition: records-lost, severity: error}
         annotations:
@@ -236,8 +451,11 @@ groups:
           description: 'A partition came back shorter than its high watermark was. This is stored until a dismissal. Produce them again if they are needed, and check the offsets of their consumers. `vltava cluster conditions --name records-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name records-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#records-lost'
+
       - alert: VltavaTruncatedCommitted
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="truncated-committed"}) or (vltava_condition{job!="",name="truncated-committed"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="truncated-committed"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="truncated-committed",problem!=""})
+          or instance:vltava_problem:unexplained{name="truncated-committed",problem=""}
         for: 0s
         labels: {condition: truncated-committed, severity: error}
         annotations:
@@ -245,8 +463,11 @@ groups:
           description: 'A broker has a copy of committed records that it truncated, after a failback or an unclean election. `vltava cluster conditions --name truncated-committed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name truncated-committed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#truncated-committed'
+
       - alert: VltavaTruncatedAfterOutage
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="truncated-after-outage"}) or (vltava_condition{job!="",name="truncated-after-outage"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="truncated-after-outage"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="truncated-after-outage",problem!=""})
+          or instance:vltava_problem:unexplained{name="truncated-after-outage",problem=""}
         for: 0s
         labels: {condition: truncated-after-outage, severity: error}
         annotations:
@@ -254,8 +475,10 @@ groups:
           description: 'A broker has a copy of records that it truncated after an election outside the ISR. They may have been committed. `vltava cluster conditions --name truncated-after-outage` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name truncated-after-outage` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#truncated-after-outage'
+
       - alert: VltavaTruncatedUnconfirmed
-        expr: '(vltava_condition_problem{job!="",name="truncated-unconfirmed"}) or (vltava_condition{job!="",name="truncated-unconfirmed"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="truncated-unconfirmed"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="truncated-unconfirmed"}
         for: 2m
         labels: {condition: truncated-unconfirmed, severity: warning}
         annotations:
@@ -263,8 +486,10 @@ groups:
           description: 'A broker has a copy of batches that it truncated because they followed a torn or corrupt one, or that it could not compare with the bucket. `vltava cluster conditions --name truncated-unconfirmed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name truncated-unconfirmed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#truncated-unconfirmed'
+
       - alert: VltavaJournalUnplaced
-        expr: '(vltava_condition_problem{job!="",name="journal-unplaced"}) or (vltava_condition{job!="",name="journal-unplaced"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="journal-unplaced"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="journal-unplaced"}
         for: 0s
         labels: {condition: journal-unplaced, severity: error}
         annotations:
@@ -272,8 +497,10 @@ groups:
           description: 'A broker has a copy of journal entries that did not continue their segment. `vltava cluster conditions --name journal-unplaced` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name journal-unplaced` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#journal-unplaced'
+
       - alert: VltavaMissingRecords
-        expr: '(vltava_condition_problem{job!="",name="missing-records"}) or (vltava_condition{job!="",name="missing-records"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="missing-records"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="missing-records"}
         for: 2m
         labels: {condition: missing-records, severity: error}
         annotations:
@@ -281,8 +508,10 @@ groups:
           description: 'A replica starts later than its leader, and is about to be fetched again. `vltava cluster conditions --name missing-records` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name missing-records` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#missing-records'
+
       - alert: VltavaStrayLog
-        expr: '(vltava_condition_problem{job!="",name="stray-log"}) or (vltava_condition{job!="",name="stray-log"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="stray-log"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="stray-log"}
         for: 2m
         labels: {condition: stray-log, severity: warning}
         annotations:
@@ -290,8 +519,10 @@ groups:
           description: 'A broker has set a log aside. `vltava cluster conditions --name stray-log` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name stray-log` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#stray-log'
+
       - alert: VltavaCorruptJournal
-        expr: '(vltava_condition_problem{job!="",name="corrupt-journal"}) or (vltava_condition{job!="",name="corrupt-journal"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="corrupt-journal"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="corrupt-journal"}
         for: 0s
         labels: {condition: corrupt-journal, severity: error}
         annotations:
@@ -299,8 +530,12 @@ groups:
           description: 'A node found its journal corrupt or missing after a power failure. Check the disk; find the partitions without another replica with `vltava topics describe --long`, and resend their last records. `vltava cluster conditions --name corrupt-journal` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name corrupt-journal` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/power-cut.md'
+
       - alert: VltavaLeaderUnreachable
-        expr: '((vltava_condition_problem{job!="",name="leader-unreachable"} unless on (namespace, job, cluster, broker) max by (namespace, job, cluster, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10 or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6) unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1)) unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="leader-unreachable"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="leader-unreachable"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="leader-unreachable"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="leader-unreachable"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"no-quorum"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="leader-unreachable"}
+          unless on (namespace, job, cluster, broker) broker:vltava_down:max
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"no-quorum"}
         for: 2m
         labels: {condition: leader-unreachable, severity: error}
         annotations:
@@ -308,8 +543,10 @@ groups:
           description: 'A follower cannot fetch from a leader that is not fenced. `vltava cluster conditions --name leader-unreachable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name leader-unreachable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#leader-unreachable'
+
       - alert: VltavaReplicaStuck
-        expr: '(vltava_condition_problem{job!="",name="replica-stuck"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="replica-stuck"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="replica-stuck"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="replica-stuck"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="replica-stuck"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          instance:vltava_problem:unexplained{name="replica-stuck"}
         for: 2m
         labels: {condition: replica-stuck, severity: error}
         annotations:
@@ -317,8 +554,10 @@ groups:
           description: 'The leader rejects the fetches of one replica, or the replica cannot be written. Remove the cause, and the replica catches up by itself. `vltava cluster conditions --name replica-stuck` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name replica-stuck` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#replica-stuck'
+
       - alert: VltavaCompactionFailed
-        expr: '(vltava_condition_problem{job!="",name="compaction-failed"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="compaction-failed"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="compaction-failed"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="compaction-failed"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="compaction-failed"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          instance:vltava_problem:unexplained{name="compaction-failed"}
         for: 2m
         labels: {condition: compaction-failed, severity: warning}
         annotations:
@@ -326,8 +565,11 @@ groups:
           description: 'A compacted log cannot be compacted, so it grows. `vltava cluster conditions --name compaction-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name compaction-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#compaction-failed'
+
       - alert: VltavaTransactionHanging
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="transaction-hanging"}) or (vltava_condition{job!="",name="transaction-hanging"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="transaction-hanging"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="transaction-hanging",problem!=""})
+          or instance:vltava_problem:unexplained{name="transaction-hanging",problem=""}
         for: 2m
         labels: {condition: transaction-hanging, severity: error}
         annotations:
@@ -335,8 +577,10 @@ groups:
           description: 'A transaction has been open for longer than `transaction.max.timeout.ms`, so `read_committed` consumers are blocked. `vltava cluster conditions --name transaction-hanging` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name transaction-hanging` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#transaction-hanging'
+
       - alert: VltavaCompactionWaits
-        expr: '(vltava_condition_problem{job!="",name="compaction-waits"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="compaction-waits"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="compaction-waits"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="compaction-waits"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="compaction-waits"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          instance:vltava_problem:unexplained{name="compaction-waits"}
         for: 2m
         labels: {condition: compaction-waits, severity: warning}
         annotations:
@@ -344,8 +588,10 @@ groups:
           description: 'Compacted logs keep tombstones for an absent replica. `vltava cluster conditions --name compaction-waits` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name compaction-waits` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#compaction-waits'
+
       - alert: VltavaProducersRejected
-        expr: '(vltava_condition_problem{job!="",name="producers-rejected"}) or (vltava_condition{job!="",name="producers-rejected"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="producers-rejected"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="producers-rejected"}
         for: 2m
         labels: {condition: producers-rejected, severity: warning}
         annotations:
@@ -353,8 +599,10 @@ groups:
           description: 'A topic has too many producer ids, and rejects new producers. Make the applications reuse their producers; idle ones expire after an hour, or sooner after `vltava configs alter --broker-defaults --set producer.id.expiration.ms=600000`; if all are needed, raise vltava.memory.bytes. `vltava cluster conditions --name producers-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name producers-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#producers-rejected'
+
       - alert: VltavaProducersEvicted
-        expr: '(vltava_condition_problem{job!="",name="producers-evicted"}) or (vltava_condition{job!="",name="producers-evicted"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="producers-evicted"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="producers-evicted"}
         for: 7m
         labels: {condition: producers-evicted, severity: warning}
         annotations:
@@ -362,8 +610,13 @@ groups:
           description: 'A partition has evicted idle producers within the last five minutes. Make the applications reuse their producers, or expire idle ones sooner with `vltava configs alter --broker-defaults --set producer.id.expiration.ms=600000`; if all are needed, raise vltava.max.producers.per.partition and vltava.memory.bytes. `vltava cluster conditions --name producers-evicted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name producers-evicted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#producers-evicted'
+
+      # Groups, queues and transactions
+
       - alert: VltavaDeadLetterTopicMissing
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="dead-letter-topic-missing"}) or (vltava_condition{job!="",name="dead-letter-topic-missing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="dead-letter-topic-missing"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="dead-letter-topic-missing",problem!=""})
+          or instance:vltava_problem:unexplained{name="dead-letter-topic-missing",problem=""}
         for: 2m
         labels: {condition: dead-letter-topic-missing, severity: error}
         annotations:
@@ -371,8 +624,11 @@ groups:
           description: 'A share group''s dead letter topic does not exist. Its letters wait. `vltava cluster conditions --name dead-letter-topic-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name dead-letter-topic-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letter-topic-missing'
+
       - alert: VltavaDeadLettersRejected
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="dead-letters-rejected"}) or (vltava_condition{job!="",name="dead-letters-rejected"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="dead-letters-rejected"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="dead-letters-rejected",problem!=""})
+          or instance:vltava_problem:unexplained{name="dead-letters-rejected",problem=""}
         for: 2m
         labels: {condition: dead-letters-rejected, severity: error}
         annotations:
@@ -380,8 +636,11 @@ groups:
           description: 'A setting of a dead letter topic rejects even a letter without a copy. The letters wait. `vltava cluster conditions --name dead-letters-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name dead-letters-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letters-rejected'
+
       - alert: VltavaDeadLetterTopicUnusable
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="dead-letter-topic-unusable"}) or (vltava_condition{job!="",name="dead-letter-topic-unusable"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="dead-letter-topic-unusable"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="dead-letter-topic-unusable",problem!=""})
+          or instance:vltava_problem:unexplained{name="dead-letter-topic-unusable",problem=""}
         for: 2m
         labels: {condition: dead-letter-topic-unusable, severity: error}
         annotations:
@@ -389,8 +648,11 @@ groups:
           description: 'A share group has dead letters to write, but names no topic that can take them. The letters wait. `vltava cluster conditions --name dead-letter-topic-unusable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name dead-letter-topic-unusable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letter-topic-unusable'
+
       - alert: VltavaDeadLetterCopyFailing
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="dead-letter-copy-failing"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="dead-letter-copy-failing"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="dead-letter-copy-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="dead-letter-copy-failing"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="dead-letter-copy-failing"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="dead-letter-copy-failing",problem!=""})
+          or instance:vltava_problem:unexplained{name="dead-letter-copy-failing",problem=""}
         for: 2m
         labels: {condition: dead-letter-copy-failing, severity: error}
         annotations:
@@ -398,8 +660,11 @@ groups:
           description: 'A record cannot be read for its dead letter. The letters from that record on wait. `vltava cluster conditions --name dead-letter-copy-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name dead-letter-copy-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letter-copy-failing'
+
       - alert: VltavaDeadLettersFailing
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="dead-letters-failing"}) or (vltava_condition{job!="",name="dead-letters-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="dead-letters-failing"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="dead-letters-failing",problem!=""})
+          or instance:vltava_problem:unexplained{name="dead-letters-failing",problem=""}
         for: 2m
         labels: {condition: dead-letters-failing, severity: error}
         annotations:
@@ -407,8 +672,11 @@ groups:
           description: 'Writes to a dead letter topic fail or hang, as when it has no leader or too small an ISR. The letters wait. `vltava cluster conditions --name dead-letters-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name dead-letters-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letters-failing'
+
       - alert: VltavaDeadLetterLoop
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="dead-letter-loop"}) or (vltava_condition{job!="",name="dead-letter-loop"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="dead-letter-loop"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="dead-letter-loop",problem!=""})
+          or instance:vltava_problem:unexplained{name="dead-letter-loop",problem=""}
         for: 7m
         labels: {condition: dead-letter-loop, severity: warning}
         annotations:
@@ -416,8 +684,11 @@ groups:
           description: 'Within the last five minutes, a share group has failed a dead letter that came from its own dead letter topic. `vltava cluster conditions --name dead-letter-loop` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name dead-letter-loop` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letter-loop'
+
       - alert: VltavaDeadLettersDisabled
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="dead-letters-disabled"}) or (vltava_condition{job!="",name="dead-letters-disabled"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="dead-letters-disabled"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="dead-letters-disabled",problem!=""})
+          or instance:vltava_problem:unexplained{name="dead-letters-disabled",problem=""}
         for: 2m
         labels: {condition: dead-letters-disabled, severity: warning}
         annotations:
@@ -425,8 +696,11 @@ groups:
           description: 'A share group has a dead letter topic, but the cluster''s `share.version` is 1. Failed records get no letter. Run `vltava features upgrade share.version=2`. `vltava cluster conditions --name dead-letters-disabled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name dead-letters-disabled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#dead-letters-disabled'
+
       - alert: VltavaShareRecordsDeleted
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="share-records-deleted"}) or (vltava_condition{job!="",name="share-records-deleted"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="share-records-deleted"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="share-records-deleted",problem!=""})
+          or instance:vltava_problem:unexplained{name="share-records-deleted",problem=""}
         for: 0s
         labels: {condition: share-records-deleted, severity: error}
         annotations:
@@ -434,8 +708,11 @@ groups:
           description: 'Retention or DeleteRecords has removed records before a share group had finished them. `vltava cluster conditions --name share-records-deleted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name share-records-deleted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#share-records-deleted'
+
       - alert: VltavaShareWindowBlocked
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="share-window-blocked"}) or (vltava_condition{job!="",name="share-window-blocked"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="share-window-blocked"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="share-window-blocked",problem!=""})
+          or instance:vltava_problem:unexplained{name="share-window-blocked",problem=""}
         for: 2m
         labels: {condition: share-window-blocked, severity: warning}
         annotations:
@@ -443,8 +720,11 @@ groups:
           description: 'A share partition''s window is full, and has not moved for longer than a lock lasts. `vltava cluster conditions --name share-window-blocked` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name share-window-blocked` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/lagging-group.md'
+
       - alert: VltavaShareStateFailing
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="share-state-failing"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="share-state-failing"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="share-state-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="share-state-failing"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="share-state-failing"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="share-state-failing",problem!=""})
+          or instance:vltava_problem:unexplained{name="share-state-failing",problem=""}
         for: 2m
         labels: {condition: share-state-failing, severity: error}
         annotations:
@@ -452,8 +732,11 @@ groups:
           description: 'The state of a share partition cannot be created, read or written, so it is not assigned or delivers nothing. Start the replicas that `vltava topics describe __share_group_state` lacks; after POLICY_VIOLATION, raise vltava.offset.memory.bytes; after INVALID_REQUEST, restart the group''s consumers. `vltava cluster conditions --name share-state-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name share-state-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#share-state-failing'
+
       - alert: VltavaShareStateCompacted
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="share-state-compacted"}) or (vltava_condition{job!="",name="share-state-compacted"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="share-state-compacted"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="share-state-compacted",problem!=""})
+          or instance:vltava_problem:unexplained{name="share-state-compacted",problem=""}
         for: 2m
         labels: {condition: share-state-compacted, severity: warning}
         annotations:
@@ -461,8 +744,11 @@ groups:
           description: '`__share_group_state` is compacted. The share coordinators need all its updates, and delete old ones themselves. `vltava cluster conditions --name share-state-compacted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name share-state-compacted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#share-state-compacted'
+
       - alert: VltavaGroupUnassigned
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="group-unassigned"}) or (vltava_condition{job!="",name="group-unassigned"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="group-unassigned"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="group-unassigned",problem!=""})
+          or instance:vltava_problem:unexplained{name="group-unassigned",problem=""}
         for: 2m
         labels: {condition: group-unassigned, severity: error}
         annotations:
@@ -470,8 +756,11 @@ groups:
           description: 'A group''s assignment does not fit into memory or into one batch. Its members keep the partitions that they have. Delete unused groups, or raise the limit on every broker, because coordinators move. `vltava cluster conditions --name group-unassigned` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name group-unassigned` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#group-unassigned'
+
       - alert: VltavaStateTooLarge
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="state-too-large"}) or (vltava_condition{job!="",name="state-too-large"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="state-too-large"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="state-too-large",problem!=""})
+          or instance:vltava_problem:unexplained{name="state-too-large",problem=""}
         for: 2m
         labels: {condition: state-too-large, severity: error}
         annotations:
@@ -479,8 +768,11 @@ groups:
           description: 'Within the last minute, the records of a group, a share partition or a transaction did not fit into one batch of their internal topic. Its requests fail. `vltava cluster conditions --name state-too-large` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name state-too-large` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#state-too-large'
+
       - alert: VltavaCoordinatorFailing
-        expr: '((vltava_condition_problem{job!="",name="coordinator-failing"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="coordinator-failing"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="coordinator-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="coordinator-failing"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="coordinator-failing"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"no-quorum"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="coordinator-failing"}
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"no-quorum"}
         for: 2m
         labels: {condition: coordinator-failing, severity: error}
         annotations:
@@ -488,8 +780,12 @@ groups:
           description: 'A group, transaction or share coordinator cannot load or write its partition, so it rejects requests. `vltava cluster conditions --name coordinator-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name coordinator-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#coordinator-failing'
+
       - alert: VltavaTransactionMarkersFailing
-        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="transaction-markers-failing"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="transaction-markers-failing"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="transaction-markers-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="transaction-markers-failing"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="transaction-markers-failing"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"no-quorum"})'
+        expr: |
+          (max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="transaction-markers-failing",problem!=""})
+          or instance:vltava_problem:unexplained{name="transaction-markers-failing",problem=""})
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"no-quorum"}
         for: 2m
         labels: {condition: transaction-markers-failing, severity: error}
         annotations:
@@ -497,8 +793,12 @@ groups:
           description: 'Transactions cannot end, because their markers cannot be written to a partition. Their producers wait. `vltava cluster conditions --name transaction-markers-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name transaction-markers-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#transaction-markers-failing'
+
+      # Object storage
+
       - alert: VltavaStoreFailing
-        expr: 'count by (namespace, job, cluster) (vltava_condition{job!="",name="store-failing"} > 0 unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="store-failing"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          count by (namespace, job, cluster) (instance:vltava_condition:unexplained{name="store-failing"})
         for: 2m
         labels: {condition: store-failing, severity: error}
         annotations:
@@ -506,8 +806,10 @@ groups:
           description: 'A broker cannot use the object store. Restore the store''s service, or correct the node''s credentials or its network, before the disks fill. `vltava cluster conditions --name store-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/bucket-outage.md'
+
       - alert: VltavaStoreWrongUrl
-        expr: 'count by (namespace, job, cluster) (vltava_condition{job!="",name="store-wrong-url"} > 0 unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="store-wrong-url"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          count by (namespace, job, cluster) (instance:vltava_condition:unexplained{name="store-wrong-url"})
         for: 0s
         labels: {condition: store-wrong-url, severity: error}
         annotations:
@@ -515,8 +817,10 @@ groups:
           description: 'A broker''s `vltava.store.url` is not the one that the cluster remembers. `vltava cluster conditions --name store-wrong-url` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-wrong-url` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-wrong-url'
+
       - alert: VltavaStoreForeign
-        expr: 'count by (namespace, job, cluster) (vltava_condition{job!="",name="store-foreign"} > 0 unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="store-foreign"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          count by (namespace, job, cluster) (instance:vltava_condition:unexplained{name="store-foreign"})
         for: 0s
         labels: {condition: store-foreign, severity: error}
         annotations:
@@ -524,8 +828,10 @@ groups:
           description: 'The store belongs to an unrelated cluster, or to an earlier one with the same id. `vltava cluster conditions --name store-foreign` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-foreign` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-foreign'
+
       - alert: VltavaStoreTaken
-        expr: 'count by (namespace, job, cluster) (vltava_condition{job!="",name="store-taken"} > 0 unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="store-taken"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          count by (namespace, job, cluster) (instance:vltava_condition:unexplained{name="store-taken"})
         for: 0s
         labels: {condition: store-taken, severity: error}
         annotations:
@@ -533,8 +839,10 @@ groups:
           description: 'A restore has taken the store from this cluster. If this cluster was replaced, stop it. `vltava cluster conditions --name store-taken` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-taken` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-taken'
+
       - alert: VltavaStoreLost
-        expr: 'count by (namespace, job, cluster) (vltava_condition{job!="",name="store-lost"} > 0 unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="store-lost"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          count by (namespace, job, cluster) (instance:vltava_condition:unexplained{name="store-lost"})
         for: 2m
         labels: {condition: store-lost, severity: error}
         annotations:
@@ -542,8 +850,10 @@ groups:
           description: 'The store is empty, although the cluster has used it. Correct the endpoint, mount the directory or put the objects back. `vltava cluster conditions --name store-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-lost'
+
       - alert: VltavaStoreObjectMissing
-        expr: '(vltava_condition_problem{job!="",name="store-object-missing"}) or (vltava_condition{job!="",name="store-object-missing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="store-object-missing"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="store-object-missing"}
         for: 2m
         labels: {condition: store-object-missing, severity: error}
         annotations:
@@ -551,8 +861,11 @@ groups:
           description: 'Records are only in the store, and their object is missing or corrupt. `vltava cluster conditions --name store-object-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-object-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-object-missing'
+
       - alert: VltavaStoreRecordsLost
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="store-records-lost"}) or (vltava_condition{job!="",name="store-records-lost"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="store-records-lost"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="store-records-lost",problem!=""})
+          or instance:vltava_problem:unexplained{name="store-records-lost",problem=""}
         for: 0s
         labels: {condition: store-records-lost, severity: warning}
         annotations:
@@ -560,8 +873,10 @@ groups:
           description: 'A restore or a rebuild has lost records. The WAL objects after them are kept. Produce again what is needed. `vltava cluster conditions --name store-records-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-records-lost` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-records-lost'
+
       - alert: VltavaStoreSegmentLimit
-        expr: '(vltava_condition_problem{job!="",name="store-segment-limit"}) or (vltava_condition{job!="",name="store-segment-limit"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="store-segment-limit"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="store-segment-limit"}
         for: 2m
         labels: {condition: store-segment-limit, severity: error}
         annotations:
@@ -569,8 +884,11 @@ groups:
           description: 'The cluster has as many remote segments as a broker''s memory allows. `vltava cluster conditions --name store-segment-limit` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-segment-limit` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-segment-limit'
+
       - alert: VltavaStoreCatalogUnavailable
-        expr: '((vltava_condition_problem{job!="",name="store-catalog-unavailable"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="store-catalog-unavailable"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="store-catalog-unavailable"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="store-catalog-unavailable"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="store-catalog-unavailable"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"no-quorum"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="store-catalog-unavailable"}
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"no-quorum"}
         for: 2m
         labels: {condition: store-catalog-unavailable, severity: error}
         annotations:
@@ -578,8 +896,11 @@ groups:
           description: 'A broker cannot create, read or write `__remote_log_metadata`. Start the brokers that `vltava cluster describe --fenced` shows as fenced, and correct the ACLs; only while the controller quorum has a leader, and if its replicas are lost for good and all brokers run Vltava, `vltava topics delete __remote_log_metadata -X client.id=__admin_client` has it rebuilt from the store. `vltava cluster conditions --name store-catalog-unavailable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-catalog-unavailable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-catalog-unavailable'
+
       - alert: VltavaTieringStalled
-        expr: '(count by (namespace, job, cluster) (vltava_condition{job!="",name="tiering-stalled"} > 0 unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="tiering-stalled"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"store-failing|denied-store"})'
+        expr: |
+          count by (namespace, job, cluster) (instance:vltava_condition:unexplained{name="tiering-stalled"})
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"store-failing|denied-store"}
         for: 2m
         labels: {condition: tiering-stalled, severity: warning}
         annotations:
@@ -587,8 +908,10 @@ groups:
           description: 'A replica''s segments are not copied, compacted or deleted, so its disk fills. Remove the cause, and the broker continues by itself. `vltava cluster conditions --name tiering-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name tiering-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/bucket-outage.md'
+
       - alert: VltavaGapUnconfirmed
-        expr: '(vltava_condition_problem{job!="",name="gap-unconfirmed"}) or (vltava_condition{job!="",name="gap-unconfirmed"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="gap-unconfirmed"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="gap-unconfirmed"}
         for: 2m
         labels: {condition: gap-unconfirmed, severity: warning}
         annotations:
@@ -596,8 +919,11 @@ groups:
           description: 'A segment has a gap that may be a loss, so it and the later ones are not uploaded. `vltava cluster conditions --name gap-unconfirmed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name gap-unconfirmed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#gap-unconfirmed'
+
       - alert: VltavaDisklessBacklog
-        expr: '(count by (namespace, job, cluster) (vltava_condition{job!="",name="diskless-backlog"} > 0 unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="diskless-backlog"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"store-failing|denied-store"})'
+        expr: |
+          count by (namespace, job, cluster) (instance:vltava_condition:unexplained{name="diskless-backlog"})
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"store-failing|denied-store"}
         for: 2m
         labels: {condition: diskless-backlog, severity: error}
         annotations:
@@ -605,8 +931,11 @@ groups:
           description: 'Records of a diskless topic in mode `never` have waited over 5 s for their upload, and `acks=all` waits with them. `vltava cluster conditions --name diskless-backlog` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name diskless-backlog` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/bucket-outage.md'
+
       - alert: VltavaBackupBehind
-        expr: '(count by (namespace, job, cluster) (vltava_condition{job!="",name="backup-behind"} > 0 unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="backup-behind"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"store-failing|denied-store"})'
+        expr: |
+          count by (namespace, job, cluster) (instance:vltava_condition:unexplained{name="backup-behind"})
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"store-failing|denied-store"}
         for: 2m
         labels: {condition: backup-behind, severity: warning}
         annotations:
@@ -614,8 +943,11 @@ groups:
           description: 'Metadata, group offsets or records do not reach the bucket, so a restore would lose more than it should. Remove the cause, and the broker continues by itself. `vltava cluster conditions --name backup-behind` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name backup-behind` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/bucket-outage.md'
+
       - alert: VltavaRebuildStalled
-        expr: '(count by (namespace, job, cluster) (vltava_condition{job!="",name="rebuild-stalled"} > 0 unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="rebuild-stalled"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"store-failing|denied-store"})'
+        expr: |
+          count by (namespace, job, cluster) (instance:vltava_condition:unexplained{name="rebuild-stalled"})
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"store-failing|denied-store"}
         for: 2m
         labels: {condition: rebuild-stalled, severity: error}
         annotations:
@@ -623,8 +955,11 @@ groups:
           description: 'An elected replica cannot recover its records from the bucket, so its partition is unavailable. Remove the cause, and the broker continues by itself. `vltava cluster conditions --name rebuild-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name rebuild-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#rebuild-stalled'
+
       - alert: VltavaStoreCleanupFailing
-        expr: '(count by (namespace, job, cluster) (vltava_condition{job!="",name="store-cleanup-failing"} > 0 unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="store-cleanup-failing"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"store-failing|denied-store"})'
+        expr: |
+          count by (namespace, job, cluster) (instance:vltava_condition:unexplained{name="store-cleanup-failing"})
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"store-failing|denied-store"}
         for: 2m
         labels: {condition: store-cleanup-failing, severity: warning}
         annotations:
@@ -632,8 +967,13 @@ groups:
           description: 'Objects that are no longer needed cannot be deleted, such as those of a deleted topic. Remove the cause, and the broker continues by itself. `vltava cluster conditions --name store-cleanup-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-cleanup-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/bucket-outage.md'
+
+      # Mirrors
+
       - alert: VltavaMirrorFailed
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-failed"}) or (vltava_condition{job!="",name="mirror-failed"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-failed"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="mirror-failed",problem!=""})
+          or instance:vltava_problem:unexplained{name="mirror-failed",problem=""}
         for: 0s
         labels: {condition: mirror-failed, severity: error}
         annotations:
@@ -641,8 +981,11 @@ groups:
           description: 'The copy of a mirrored topic would be wrong if it continued. `vltava cluster conditions --name mirror-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-failed'
+
       - alert: VltavaMirrorTopicNotCopied
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-topic-not-copied"}) or (vltava_condition{job!="",name="mirror-topic-not-copied"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-topic-not-copied"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="mirror-topic-not-copied",problem!=""})
+          or instance:vltava_problem:unexplained{name="mirror-topic-not-copied",problem=""}
         for: 2m
         labels: {condition: mirror-topic-not-copied, severity: error}
         annotations:
@@ -650,8 +993,11 @@ groups:
           description: 'A topic of the source matches a mirror, but is not being copied. A failover would lose all of it. `vltava cluster conditions --name mirror-topic-not-copied` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-topic-not-copied` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-topic-not-copied'
+
       - alert: VltavaMirrorPatternUnmatched
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-pattern-unmatched"}) or (vltava_condition{job!="",name="mirror-pattern-unmatched"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-pattern-unmatched"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="mirror-pattern-unmatched",problem!=""})
+          or instance:vltava_problem:unexplained{name="mirror-pattern-unmatched",problem=""}
         for: 2m
         labels: {condition: mirror-pattern-unmatched, severity: warning}
         annotations:
@@ -659,8 +1005,11 @@ groups:
           description: 'A pattern in `topics.include` or `groups.include` matches nothing at the source. `vltava cluster conditions --name mirror-pattern-unmatched` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-pattern-unmatched` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-pattern-unmatched'
+
       - alert: VltavaMirrorStalled
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-stalled"}) or (vltava_condition{job!="",name="mirror-stalled"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-stalled"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="mirror-stalled",problem!=""})
+          or instance:vltava_problem:unexplained{name="mirror-stalled",problem=""}
         for: 2m
         labels: {condition: mirror-stalled, severity: warning}
         annotations:
@@ -668,8 +1017,11 @@ groups:
           description: 'A mirror does not fetch. It keeps trying. Correct the cause. `vltava cluster conditions --name mirror-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/fail-over.md'
+
       - alert: VltavaMirrorPaused
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-paused"}) or (vltava_condition{job!="",name="mirror-paused"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-paused"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="mirror-paused",problem!=""})
+          or instance:vltava_problem:unexplained{name="mirror-paused",problem=""}
         for: 2m
         labels: {condition: mirror-paused, severity: warning}
         annotations:
@@ -677,8 +1029,11 @@ groups:
           description: 'A mirror is paused. `vltava cluster conditions --name mirror-paused` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-paused` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-paused'
+
       - alert: VltavaMirrorLag
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-lag"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="mirror-lag"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="mirror-lag"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-lag"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="mirror-lag"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="mirror-lag",problem!=""})
+          or instance:vltava_problem:unexplained{name="mirror-lag",problem=""}
         for: 2m
         labels: {condition: mirror-lag, severity: warning}
         annotations:
@@ -686,8 +1041,11 @@ groups:
           description: 'A mirror is over a minute behind. `vltava cluster conditions --name mirror-lag` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-lag` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-lag'
+
       - alert: VltavaMirrorSync
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-sync"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="mirror-sync"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="mirror-sync"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-sync"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="mirror-sync"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="mirror-sync",problem!=""})
+          or instance:vltava_problem:unexplained{name="mirror-sync",problem=""}
         for: 2m
         labels: {condition: mirror-sync, severity: warning}
         annotations:
@@ -695,8 +1053,11 @@ groups:
           description: 'A mirror cannot copy configs, group offsets or ACLs, cannot check for missed tombstones, or has suspended retention after a failover. Or a user that its source has deleted still has a password here. `vltava cluster conditions --name mirror-sync` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-sync` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-sync'
+
       - alert: VltavaMirrorWaiting
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-waiting"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="mirror-waiting"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="mirror-waiting"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-waiting"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="mirror-waiting"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="mirror-waiting",problem!=""})
+          or instance:vltava_problem:unexplained{name="mirror-waiting",problem=""}
         for: 2m
         labels: {condition: mirror-waiting, severity: warning}
         annotations:
@@ -704,8 +1065,11 @@ groups:
           description: 'A switch, or the truncation on the way back, waits for a broker or a group. The topics are read-only until then. `vltava cluster conditions --name mirror-waiting` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-waiting` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-waiting'
+
       - alert: VltavaMirrorLeftBehind
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-left-behind"}) or (vltava_condition{job!="",name="mirror-left-behind"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-left-behind"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="mirror-left-behind",problem!=""})
+          or instance:vltava_problem:unexplained{name="mirror-left-behind",problem=""}
         for: 0s
         labels: {condition: mirror-left-behind, severity: warning}
         annotations:
@@ -713,8 +1077,11 @@ groups:
           description: 'After a switch, the source has records that are not here. `vltava cluster conditions --name mirror-left-behind` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-left-behind` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-left-behind'
+
       - alert: VltavaMirrorRecordsSkipped
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-records-skipped"}) or (vltava_condition{job!="",name="mirror-records-skipped"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-records-skipped"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="mirror-records-skipped",problem!=""})
+          or instance:vltava_problem:unexplained{name="mirror-records-skipped",problem=""}
         for: 0s
         labels: {condition: mirror-records-skipped, severity: warning}
         annotations:
@@ -722,8 +1089,11 @@ groups:
           description: 'The source has deleted records before they were copied. The copy continues after them. `vltava cluster conditions --name mirror-records-skipped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-records-skipped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-records-skipped'
+
       - alert: VltavaMirrorRehearsal
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="mirror-rehearsal"}) or (vltava_condition{job!="",name="mirror-rehearsal"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="mirror-rehearsal"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="mirror-rehearsal",problem!=""})
+          or instance:vltava_problem:unexplained{name="mirror-rehearsal",problem=""}
         for: 2m
         labels: {condition: mirror-rehearsal, severity: warning}
         annotations:
@@ -731,8 +1101,13 @@ groups:
           description: 'A failover is being rehearsed, so the standby does not follow the primary. `vltava cluster conditions --name mirror-rehearsal` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-rehearsal` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#mirror-rehearsal'
+
+      # State in backups and mirrors
+
       - alert: VltavaStateNotBackedUp
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="state-not-backed-up"}) or (vltava_condition{job!="",name="state-not-backed-up"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="state-not-backed-up"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="state-not-backed-up",problem!=""})
+          or instance:vltava_problem:unexplained{name="state-not-backed-up",problem=""}
         for: 2m
         labels: {condition: state-not-backed-up, severity: warning}
         annotations:
@@ -740,8 +1115,11 @@ groups:
           description: 'The cluster has a backup, but a topic with a service''s or an application''s state is not in it. `vltava cluster conditions --name state-not-backed-up` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name state-not-backed-up` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#state-not-backed-up'
+
       - alert: VltavaTopicNotBackedUp
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="topic-not-backed-up"}) or (vltava_condition{job!="",name="topic-not-backed-up"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="topic-not-backed-up"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="topic-not-backed-up",problem!=""})
+          or instance:vltava_problem:unexplained{name="topic-not-backed-up",problem=""}
         for: 2m
         labels: {condition: topic-not-backed-up, severity: warning}
         annotations:
@@ -749,8 +1127,11 @@ groups:
           description: 'The cluster backs up all topics, but the controller could not add this one. `vltava cluster conditions --name topic-not-backed-up` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name topic-not-backed-up` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#topic-not-backed-up'
+
       - alert: VltavaStateNotMirrored
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="state-not-mirrored"}) or (vltava_condition{job!="",name="state-not-mirrored"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="state-not-mirrored"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="state-not-mirrored",problem!=""})
+          or instance:vltava_problem:unexplained{name="state-not-mirrored",problem=""}
         for: 2m
         labels: {condition: state-not-mirrored, severity: warning}
         annotations:
@@ -758,8 +1139,11 @@ groups:
           description: 'A mirror copies a group''s offsets, but not a topic that the group''s application needs. `vltava cluster conditions --name state-not-mirrored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name state-not-mirrored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#state-not-mirrored'
+
       - alert: VltavaGroupConfigsNotMirrored
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="group-configs-not-mirrored"}) or (vltava_condition{job!="",name="group-configs-not-mirrored"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="group-configs-not-mirrored"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="group-configs-not-mirrored",problem!=""})
+          or instance:vltava_problem:unexplained{name="group-configs-not-mirrored",problem=""}
         for: 2m
         labels: {condition: group-configs-not-mirrored, severity: warning}
         annotations:
@@ -767,8 +1151,13 @@ groups:
           description: 'A mirror cannot copy a group''s configs, such as a queue''s dead letter topic. `vltava cluster conditions --name group-configs-not-mirrored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name group-configs-not-mirrored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#group-configs-not-mirrored'
+
+      # Connect and the Schema Registry
+
       - alert: VltavaConnectorFailed
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="connector-failed"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="connector-failed"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="connector-failed"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="connector-failed"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="connector-failed"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="connector-failed",problem!=""})
+          or instance:vltava_problem:unexplained{name="connector-failed",problem=""}
         for: 2m
         labels: {condition: connector-failed, severity: error}
         annotations:
@@ -776,8 +1165,11 @@ groups:
           description: 'A connector cannot divide its work into tasks, or cannot store their configurations. `vltava cluster conditions --name connector-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name connector-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#connector-failed'
+
       - alert: VltavaTaskFailed
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="task-failed"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="task-failed"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="task-failed"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="task-failed"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="task-failed"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="task-failed",problem!=""})
+          or instance:vltava_problem:unexplained{name="task-failed",problem=""}
         for: 2m
         labels: {condition: task-failed, severity: error}
         annotations:
@@ -785,8 +1177,11 @@ groups:
           description: 'A connector''s task has failed. The condition lasts through automatic restarts until the task works again. `vltava cluster conditions --name task-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name task-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#task-failed'
+
       - alert: VltavaTaskStalled
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="task-stalled"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="task-stalled"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="task-stalled"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="task-stalled"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="task-stalled"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="task-stalled",problem!=""})
+          or instance:vltava_problem:unexplained{name="task-stalled",problem=""}
         for: 2m
         labels: {condition: task-stalled, severity: error}
         annotations:
@@ -794,8 +1189,11 @@ groups:
           description: 'A task is `RUNNING`, but keeps retrying or waiting for Kafka or for the other system. Remove the cause, and the task continues. `vltava cluster conditions --name task-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name task-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#task-stalled'
+
       - alert: VltavaTaskDegraded
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="task-degraded"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="task-degraded"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="task-degraded"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="task-degraded"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="task-degraded"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="task-degraded",problem!=""})
+          or instance:vltava_problem:unexplained{name="task-degraded",problem=""}
         for: 2m
         labels: {condition: task-degraded, severity: warning}
         annotations:
@@ -803,8 +1201,11 @@ groups:
           description: 'A task runs, but a side job of it keeps failing, such as reading signals or copying topic configurations. Remove the cause, and the task continues. `vltava cluster conditions --name task-degraded` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name task-degraded` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#task-degraded'
+
       - alert: VltavaCopyDiffers
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="copy-differs"}) or (vltava_condition{job!="",name="copy-differs"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="copy-differs"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="copy-differs",problem!=""})
+          or instance:vltava_problem:unexplained{name="copy-differs",problem=""}
         for: 0s
         labels: {condition: copy-differs, severity: warning}
         annotations:
@@ -812,8 +1213,11 @@ groups:
           description: 'Rows of a captured table changed without records, as in a skipped TRUNCATE. This is stored until a snapshot of the table or a dismissal. `vltava cluster conditions --name copy-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name copy-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#copy-differs'
+
       - alert: VltavaCopyUnverified
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="copy-unverified"}) or (vltava_condition{job!="",name="copy-unverified"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="copy-unverified"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="copy-unverified",problem!=""})
+          or instance:vltava_problem:unexplained{name="copy-unverified",problem=""}
         for: 0s
         labels: {condition: copy-unverified, severity: warning}
         annotations:
@@ -821,8 +1225,12 @@ groups:
           description: 'A connector has missed or misapplied changes, and no snapshot of one table repairs that. This is stored until a dismissal. `vltava cluster conditions --name copy-unverified` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name copy-unverified` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#copy-unverified'
+
       - alert: VltavaWorkerStalled
-        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="worker-stalled"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="worker-stalled"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="worker-stalled"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="worker-stalled"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="worker-stalled"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"no-quorum"})'
+        expr: |
+          (max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="worker-stalled",problem!=""})
+          or instance:vltava_problem:unexplained{name="worker-stalled",problem=""})
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"no-quorum"}
         for: 2m
         labels: {condition: worker-stalled, severity: error}
         annotations:
@@ -830,8 +1238,11 @@ groups:
           description: 'A Connect worker cannot reach the cluster, use an internal topic, or join its group. Correct the worker''s address, credentials or ACLs, or what `vltava cluster health` finds; the worker keeps retrying. `vltava cluster conditions --name worker-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name worker-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#worker-stalled'
+
       - alert: VltavaWorkerOnStandby
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="worker-on-standby"}) or (vltava_condition{job!="",name="worker-on-standby"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="worker-on-standby"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="worker-on-standby",problem!=""})
+          or instance:vltava_problem:unexplained{name="worker-on-standby",problem=""}
         for: 2m
         labels: {condition: worker-on-standby, severity: warning}
         annotations:
@@ -839,8 +1250,11 @@ groups:
           description: 'A worker''s internal topics are read-only copies, so it runs no connector before the switch. Nothing, while this cluster is the standby. `vltava cluster conditions --name worker-on-standby` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name worker-on-standby` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#worker-on-standby'
+
       - alert: VltavaRegistryFailing
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="registry-failing"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="registry-failing"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="registry-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="registry-failing"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="registry-failing"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="registry-failing",problem!=""})
+          or instance:vltava_problem:unexplained{name="registry-failing",problem=""}
         for: 2m
         labels: {condition: registry-failing, severity: error}
         annotations:
@@ -848,8 +1262,11 @@ groups:
           description: 'A Schema Registry cannot read its topic, or its last write has failed. It still serves the schemas that it has loaded. `vltava cluster conditions --name registry-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name registry-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#registry-failing'
+
       - alert: VltavaProxyFailing
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="proxy-failing"}) or (vltava_condition{job!="",name="proxy-failing"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="proxy-failing"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="proxy-failing",problem!=""})
+          or instance:vltava_problem:unexplained{name="proxy-failing",problem=""}
         for: 2m
         labels: {condition: proxy-failing, severity: error}
         annotations:
@@ -857,8 +1274,11 @@ groups:
           description: 'A REST proxy cannot deliver records, or cannot join the group in which proxies find each other. Correct the proxy''s address, credentials or ACLs, or what `vltava cluster health` finds. `vltava cluster conditions --name proxy-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name proxy-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#proxy-failing'
+
       - alert: VltavaProxyAtLimit
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="proxy-at-limit"}) or (vltava_condition{job!="",name="proxy-at-limit"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="proxy-at-limit"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="proxy-at-limit",problem!=""})
+          or instance:vltava_problem:unexplained{name="proxy-at-limit",problem=""}
         for: 2m
         labels: {condition: proxy-at-limit, severity: warning}
         annotations:
@@ -866,17 +1286,22 @@ groups:
           description: 'A REST proxy has just rejected requests with status 429. `vltava cluster conditions --name proxy-at-limit` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name proxy-at-limit` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#proxy-at-limit'
+
       - alert: VltavaServiceOpen
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="service-open"}) or (vltava_condition{job!="",name="service-open"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="service-open"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="service-open",problem!=""})
+          or instance:vltava_problem:unexplained{name="service-open",problem=""}
         for: 0s
         labels: {condition: service-open, severity: error}
         annotations:
           summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''service-open''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}service-open on {{ $labels.instance }}{{ end }}'
-          description: 'The cluster has authentication or ACLs, but a service lets anyone on the network use its own permissions. Make the service authenticate its callers, or accept the risk by setting its key http.authentication=none; restart it, and run `vltava cluster conditions --name service-open`. `vltava cluster conditions --name service-open` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'The cluster has authentication or ACLs, but a service lets anyone on the network use its own permissions. Make the service authenticate its callers, or accept the risk by setting its key http.authentication=none; restart it, and run `vltava cluster conditions --name service-open`; if it runs in a node, stopping that can take partitions offline. `vltava cluster conditions --name service-open` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name service-open` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#service-open'
+
       - alert: VltavaServiceStopped
-        expr: '(vltava_condition_problem{job!="",name="service-stopped"}) or (vltava_condition{job!="",name="service-stopped"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="service-stopped"})'
+        expr: |
+          instance:vltava_problem:unexplained{name="service-stopped"}
         for: 2m
         labels: {condition: service-stopped, severity: error}
         annotations:
@@ -884,8 +1309,13 @@ groups:
           description: 'A service is configured in a node, but could not start or has ended. `vltava cluster conditions --name service-stopped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name service-stopped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#service-stopped'
+
+      # Iceberg tables
+
       - alert: VltavaTableStopped
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="table-stopped"}) or (vltava_condition{job!="",name="table-stopped"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="table-stopped"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="table-stopped",problem!=""})
+          or instance:vltava_problem:unexplained{name="table-stopped",problem=""}
         for: 0s
         labels: {condition: table-stopped, severity: error}
         annotations:
@@ -893,8 +1323,11 @@ groups:
           description: 'A table cannot continue without a gap: its topic was recreated, or records were deleted before they were written. `vltava cluster conditions --name table-stopped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-stopped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-stopped'
+
       - alert: VltavaTableStalled
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="table-stalled"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="table-stalled"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="table-stalled"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="table-stalled"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="table-stalled"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="table-stalled",problem!=""})
+          or instance:vltava_problem:unexplained{name="table-stalled",problem=""}
         for: 2m
         labels: {condition: table-stalled, severity: error}
         annotations:
@@ -902,8 +1335,11 @@ groups:
           description: 'A table''s writer keeps retrying the catalog, the store, the Schema Registry or the topic. Remove the cause, and the table continues. `vltava cluster conditions --name table-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-stalled'
+
       - alert: VltavaTableDiffers
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="table-differs"}) or (vltava_condition{job!="",name="table-differs"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="table-differs"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="table-differs",problem!=""})
+          or instance:vltava_problem:unexplained{name="table-differs",problem=""}
         for: 0s
         labels: {condition: table-differs, severity: warning}
         annotations:
@@ -911,8 +1347,11 @@ groups:
           description: 'A table continues, but may have rows that its topic lacks, as after a failover. This is stored until a dismissal, or until a connector has read its source again. The repair is a rebuild from the topic, or that read if the topic''s own records are wrong. `vltava cluster conditions --name table-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-differs` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-differs'
+
       - alert: VltavaTableColumnErrors
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="table-column-errors"}) or (vltava_condition{job!="",name="table-column-errors"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="table-column-errors"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="table-column-errors",problem!=""})
+          or instance:vltava_problem:unexplained{name="table-column-errors",problem=""}
         for: 2m
         labels: {condition: table-column-errors, severity: warning}
         annotations:
@@ -920,8 +1359,11 @@ groups:
           description: 'The values of one field keep failing to fit their column. `vltava cluster conditions --name table-column-errors` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-column-errors` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-column-errors'
+
       - alert: VltavaTableRecordErrors
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="table-record-errors"}) or (vltava_condition{job!="",name="table-record-errors"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="table-record-errors"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="table-record-errors",problem!=""})
+          or instance:vltava_problem:unexplained{name="table-record-errors",problem=""}
         for: 2m
         labels: {condition: table-record-errors, severity: warning}
         annotations:
@@ -929,8 +1371,11 @@ groups:
           description: 'Records keep having errors that concern no single column, as when they cannot be decoded or have no key. `vltava cluster conditions --name table-record-errors` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-record-errors` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-record-errors'
+
       - alert: VltavaTableFull
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="table-full"}) or (vltava_condition{job!="",name="table-full"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="table-full"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="table-full",problem!=""})
+          or instance:vltava_problem:unexplained{name="table-full",problem=""}
         for: 2m
         labels: {condition: table-full, severity: warning}
         annotations:
@@ -938,8 +1383,11 @@ groups:
           description: 'A table has 1,000 columns, so new fields get none. Mostly, a JSON object is used as a map. `vltava cluster conditions --name table-full` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-full` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-full'
+
       - alert: VltavaTableUnmaintained
-        expr: 'max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="table-unmaintained"}) or (vltava_condition{job!="",name="table-unmaintained"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="table-unmaintained"})'
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="table-unmaintained",problem!=""})
+          or instance:vltava_problem:unexplained{name="table-unmaintained",problem=""}
         for: 2m
         labels: {condition: table-unmaintained, severity: warning}
         annotations:
@@ -947,8 +1395,12 @@ groups:
           description: 'Merging a table''s files or deleting its old ones fails. Remove the cause, and it continues. `vltava cluster conditions --name table-unmaintained` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-unmaintained` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-unmaintained'
+
       - alert: VltavaTableWriterStalled
-        expr: '(max by (namespace, job, cluster, problem) (vltava_condition_problem{job!="",name="table-writer-stalled"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="table-writer-stalled"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)"))) or (vltava_condition{job!="",name="table-writer-stalled"} > 0 unless on (namespace, job, cluster, instance) vltava_condition_problem{job!="",name="table-writer-stalled"} unless on (namespace, job, cluster, instance) (vltava_problem_effect{job!="",name="table-writer-stalled"} and on (namespace, job, cluster, cause) label_replace((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3), "cause", "$1", "condition", "(.+)")))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition=~"no-quorum"})'
+        expr: |
+          (max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="table-writer-stalled",problem!=""})
+          or instance:vltava_problem:unexplained{name="table-writer-stalled",problem=""})
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause=~"no-quorum"}
         for: 2m
         labels: {condition: table-writer-stalled, severity: error}
         annotations:
@@ -956,8 +1408,13 @@ groups:
           description: 'A process that writes tables cannot list the topics or join its group. Correct its address, credentials or ACLs, or what `vltava cluster health` finds; it keeps retrying. `vltava cluster conditions --name table-writer-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-writer-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-writer-stalled'
+
+      # Alerts without a condition
+
       - alert: VltavaNodeDown
-        expr: '((up{job!=""} == 0 and on (namespace, job, cluster, instance) label_replace(last_over_time(kafka_server_app_info{job!=""}[1d]), "broker", "$1", "id", "(.+)") unless on (namespace, job, cluster, instance) (label_replace(last_over_time(kafka_server_app_info{job!=""}[1d]), "broker", "$1", "id", "(.+)") and on (namespace, job, cluster, broker) max by (namespace, job, cluster, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10 or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6) unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1)))) or (up{job!="",job="vltava"} == 0 unless on (namespace, job, cluster, instance) label_replace(last_over_time(kafka_server_app_info{job!=""}[1d]), "broker", "$1", "id", "(.+)") unless on (namespace, job, cluster) (count by (namespace, job, cluster) (up{job!=""} == 0) <= count by (namespace, job, cluster) (max by (namespace, job, cluster, broker) ((kafka_controller_kafkacontroller_brokerregistrationstate{job!=""} == 10 or changes(kafka_controller_kafkacontroller_brokerregistrationstate{job!=""}[10m]) > 6) unless on (namespace, job, cluster, instance) (kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 0 and on (namespace, job, cluster) kafka_controller_kafkacontroller_activecontrollercount{job!=""} == 1)))))) unless on (namespace, job, cluster) ((ALERTS{condition!="",alertstate="firing"} or ALERTS_FOR_STATE{condition!=""} and changes(ALERTS_FOR_STATE{condition!=""}[15m]) < 3) and on (condition) ALERTS{condition="no-quorum"})'
+        expr: |
+          (instance:vltava_unreachable:up or instance:vltava_never_scraped:up)
+          unless on (namespace, job, cluster) cause:vltava_alerting:count{cause="no-quorum"}
         for: 2m
         labels: {severity: error}
         annotations:
@@ -965,8 +1422,11 @@ groups:
           description: 'Prometheus cannot scrape the node. Start it, or correct the network or its vltava.metrics.listener. If its machine is lost for good, format a new one with the same node.id. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/replace-a-machine.md'
+
       - alert: VltavaGroupLagging
-        expr: 'max by (namespace, job, cluster, group, topic, type) (vltava_group_lag_seconds{job!=""} unless vltava_group_lag_predates_assignment{job!=""}) > 300'
+        expr: |
+          max by (namespace, job, cluster, group, topic, type) (
+            vltava_group_lag_seconds{job!=""} unless vltava_group_lag_predates_assignment{job!=""}) > 300
         for: 5m
         labels: {severity: warning}
         annotations:
