@@ -67,7 +67,7 @@ def test_each_denial_of_a_connector_names_its_permission(sql, folder, monkeypatc
     with Worker(folder, sql.node, group, settings) as worker:
         monkeypatch.setenv("VLTAVA_CONNECT_URL", worker.url)
         create = [f'SELECT _value FROM "{source}"', "--every", "1s", "--from", "earliest", "--into", target]
-        assert "--connect-user" in sql.error(*create)
+        assert "--http-user" in sql.error(*create)
         create += ["--connect-password-file", str(password), "--connect-user"]
         command(sql.node, "acls", "add", "--principal", "User:team", "--operation", "describe",
                 "--group", f"connect-{target}")

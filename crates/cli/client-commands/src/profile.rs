@@ -5,8 +5,9 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
-use terminal::connect::settings::{self, URL_KEY, is_registry_key};
+use terminal::connect::settings::{self, URL_KEY, is_registry_key, is_service_key};
 use terminal::exit::Failure;
+use terminal::http::{CONNECT_URL_KEY, TABLES_URL_KEY};
 use terminal::output::{Report, Table, dash};
 use terminal::pairs::{self, Pairs};
 use terminal::profiles::{self, Store, is_secret};
@@ -34,7 +35,8 @@ enum Verb {
     Create(Changes),
     /// Change the settings of a profile.
     #[command(after_help = "Examples:
-  vltava profile set prod -X client.id=operations --unset request.timeout.ms")]
+  vltava profile set prod -X client.id=operations --unset request.timeout.ms
+  vltava profile set prod --connect-url https://worker-1:8083,https://worker-2:8083")]
     Set {
         #[command(flatten)]
         changes: Changes,
@@ -87,6 +89,12 @@ struct Changes {
     /// The URLs of the cluster's Schema Registry, separated by commas.
     #[arg(long, value_name = "URL")]
     registry: Option<String>,
+    /// The URLs of the cluster's Connect workers, separated by commas. Those with https get the Kafka login.
+    #[arg(long, value_name = "URL")]
+    connect_url: Option<String>,
+    /// The same for the table service.
+    #[arg(long, value_name = "URL")]
+    tables_url: Option<String>,
     /// Copy the settings of this client properties file.
     #[arg(long, value_name = "FILE")]
     command_config: Option<PathBuf>,
@@ -157,7 +165,11 @@ impl Changes {
         }
         let mut given = self.setting.clone();
         given.extend(self.bootstrap_server.iter().map(|servers| ("bootstrap.servers".to_owned(), servers.clone())));
-        given.extend(self.registry.iter().map(|urls| (URL_KEY.to_owned(), urls.clone())));
+        for (key, urls) in
+            [(URL_KEY, &self.registry), (CONNECT_URL_KEY, &self.connect_url), (TABLES_URL_KEY, &self.tables_url)]
+        {
+            given.extend(urls.iter().map(|urls| (key.to_owned(), urls.clone())));
+        }
         if let Some(file) = &self.password_file {
             given.push(("sasl.password".to_owned(), password::in_file(file)?));
         }
@@ -168,9 +180,9 @@ impl Changes {
             if is_path && !value.is_empty() && !config::has_variable(value) {
                 *value = std::path::absolute(value.trim())?.display().to_string();
             }
-            if let Some(nearest) =
-                config::nearest_of(known_keys(), key).filter(|_| !is_known_key(key) && !is_registry_key(key))
-            {
+            let is_known = is_known_key(key) || is_registry_key(key) || is_service_key(key);
+            let names = known_keys().chain([CONNECT_URL_KEY, TABLES_URL_KEY]);
+            if let Some(nearest) = config::nearest_of(names, key).filter(|_| !is_known) {
                 terminal::warn(&format!("the key `{key}` is unknown; did you mean `{nearest}`?"));
             }
         }
@@ -198,8 +210,7 @@ fn show(store: &Store, name: Option<String>, report: &mut Report) -> Result<(), 
     let file = store.file(&name).display().to_string();
     let (mut table, mut document) = (Table::new(&["KEY", "VALUE"]), Map::new());
     for (key, value) in store.read(&name)? {
-        let value =
-            Some(value).filter(|value| !is_secret(&key, value) || (key == URL_KEY && !value.contains(['@', '?'])));
+        let value = Some(value).filter(|value| !is_secret(&key, value));
         table.row([key.as_str(), value.as_deref().unwrap_or("(hidden)")]);
         document.insert(key, value.into());
     }

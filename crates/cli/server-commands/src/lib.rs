@@ -4,8 +4,6 @@
 
 pub mod dev;
 pub mod format;
-#[cfg(any(feature = "connect", feature = "tables"))]
-mod http_login;
 pub mod log;
 #[cfg(feature = "proxy")]
 pub mod proxy;

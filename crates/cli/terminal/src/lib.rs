@@ -4,6 +4,7 @@ pub mod conditions;
 pub mod config_file;
 pub mod connect;
 pub mod exit;
+pub mod http;
 pub mod input;
 pub mod java_options;
 pub mod keys;

@@ -14,7 +14,9 @@ use config::{Properties, text};
 use runtime::Disk;
 use vltava_client::config::is_known_key;
 
+use crate::connect::settings::{URL_KEY, is_service_key};
 use crate::exit::Failure;
+use crate::http::CREDENTIALS_SOURCE_KEY;
 use crate::{input, pairs, screen};
 
 const EXTENSION: &str = ".properties";
@@ -34,6 +36,9 @@ pub fn name(text: &str) -> Result<String, String> {
 
 /// True for the settings whose values are never displayed. An unknown key may be a misspelt secret.
 pub fn is_secret(key: &str, value: &str) -> bool {
+    if key == URL_KEY || is_service_key(key) || key == CREDENTIALS_SOURCE_KEY {
+        return value.contains(['@', '?', '#']);
+    }
     let masker = config::secrets::Masker::default();
     !is_known_key(key) || masker.is_secret(key) || !masker.find(key, value).is_empty()
 }

@@ -29,6 +29,7 @@ pub struct ConnectClient {
     http: reqwest::Client,
     url: Url,
     login: Option<(String, String)>,
+    token: Option<String>,
 }
 
 impl ConnectClient {
@@ -44,7 +45,13 @@ impl ConnectClient {
         let url =
             url.ok_or_else(|| Problem::new("expected a URL without credentials, such as http://localhost:8083"))?;
         let http = http_client::Builder::new(tls).connect_timeout(CONNECT_TIMEOUT).build();
-        Ok(ConnectClient { http: http.map_err(|error| Problem::new(error.to_string()))?, url, login })
+        Ok(ConnectClient { http: http.map_err(|error| Problem::new(error.to_string()))?, url, login, token: None })
+    }
+
+    /// The same client, which authenticates with a bearer token.
+    #[must_use]
+    pub fn with_token(self, token: &str) -> ConnectClient {
+        ConnectClient { login: None, token: Some(token.to_owned()), ..self }
     }
 
     /// The status of a connector and its tasks, or `None` if the worker has none.
@@ -324,6 +331,9 @@ impl ConnectClient {
         request = request.header("content-type", "application/json").header("accept", "application/json");
         if let Some((user, password)) = &self.login {
             request = request.basic_auth(user, Some(password));
+        }
+        if let Some(token) = &self.token {
+            request = request.bearer_auth(token);
         }
         if let Some(body) = body {
             request = request.body(body.to_string());

@@ -35,7 +35,10 @@ pub(super) fn compare(
     snapshot: &Snapshot,
 ) -> Option<String> {
     if snapshot.connect_url.is_none() {
-        step.reject("no Connect worker is known; give its URL with --connect-url".to_owned());
+        step.reject(
+            "no Connect worker is known; give its URL with --connect-url, or as `connect.url` in the profile"
+                .to_owned(),
+        );
         return None;
     }
     let status = snapshot.connectors.get(&id.name);

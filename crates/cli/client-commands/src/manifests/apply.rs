@@ -94,6 +94,7 @@ impl Apply {
     pub fn run(mut self) -> Result<ExitCode, Failure> {
         self.connect.is_destructive = !self.dry_run;
         let request = self.request()?;
+        self.worker.is_needed = request.documents.iter().any(|it| it.id.kind == manifests::Kind::Connector);
         block_on(async {
             let mut cluster = super::open(&self.connect, &self.worker)?;
             cluster.throttle = self.throttle.0;

@@ -13,7 +13,8 @@ use super::{ConnectFlags, Labels};
 
 /// Print the topics, users and connectors as files for `vltava apply`.
 #[derive(Debug, Args)]
-#[command(after_help = "The output has Strimzi's resources, without passwords. Connectors need --connect-url.
+#[command(after_help = "The output has Strimzi's resources, without passwords. Connectors need --connect-url,
+or connect.url in the profile.
 The operator ignores a resource without the label that --cluster adds.
 
 Examples:

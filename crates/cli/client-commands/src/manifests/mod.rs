@@ -13,6 +13,7 @@ pub use export::Export;
 use manifests::{Cluster, Document, Kind};
 pub use owners::Owners;
 use terminal::connect::Connect;
+use terminal::connect::settings::Settings;
 use terminal::exit::Failure;
 use terminal::output::explain;
 use vltava_client::AdminConfig;
@@ -22,13 +23,17 @@ const MAX_OWNER_BYTES: usize = 249;
 
 /// The cluster and the Connect worker that the flags name. Must be called within a runtime.
 pub fn open(connect: &Connect, worker: &ConnectFlags) -> Result<Cluster, Failure> {
-    let mut cluster = open_cluster(connect)?;
-    cluster.connect = worker.client()?;
+    let settings = connect.settings(&[])?;
+    let mut cluster = open_with(connect, &settings)?;
+    cluster.connect = worker.client(&settings)?;
     Ok(cluster)
 }
 
 fn open_cluster(connect: &Connect) -> Result<Cluster, Failure> {
-    let settings = connect.settings(&[])?;
+    open_with(connect, &connect.settings(&[])?)
+}
+
+fn open_with(connect: &Connect, settings: &Settings) -> Result<Cluster, Failure> {
     let (config, warnings) =
         AdminConfig::from_properties(settings.pairs.clone()).map_err(|error| connect.explain(&error))?;
     settings.warn(&warnings);
@@ -38,7 +43,7 @@ fn open_cluster(connect: &Connect) -> Result<Cluster, Failure> {
 
     let mut cluster = Cluster::new(settings.admin(config.client.clone())?, config.client);
     cluster.explain = explain;
-    cluster.client_settings = settings.pairs;
+    cluster.client_settings = settings.pairs.clone();
     Ok(cluster)
 }
 

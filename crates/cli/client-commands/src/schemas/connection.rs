@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
-use formats::client::{Client, ClientOptions};
+use formats::client::{Client, ClientOptions, Credentials};
 use terminal::connect::settings::{Settings, URL_KEY};
 use terminal::connect::{Connect, DEFAULT_TIMEOUT_MS};
 use terminal::exit::Failure;
+use terminal::http::{self, HttpCredential, Inherited};
 use terminal::pairs;
 
 /// The registry of a node without a configuration file.
@@ -82,5 +83,42 @@ fn client(settings: &Settings, urls: &str) -> Result<Client, Failure> {
     let keys = defaults.into_iter().chain(given).chain([(URL_KEY, urls.as_str())]);
     let mut options = ClientOptions::from_properties(keys).map_err(Failure::usage)?;
     options.timeout = settings.timeout_ms.map_or(options.timeout, Duration::from_millis);
+    options.ssl = http::with_java_stores(std::mem::take(&mut options.ssl))?;
+    if let Some(inherited) = inherited(settings, &urls) {
+        inherit(&mut options, &inherited)?;
+    }
     Client::new(options).map_err(Failure::usage)
+}
+
+/// Whether the named registry may get the Kafka login.
+#[cfg(feature = "sql")]
+pub(crate) fn inherits_login(settings: &Settings) -> bool {
+    pairs::value(&settings.registry, URL_KEY).is_some_and(|urls| inherited(settings, urls).is_some())
+}
+
+fn inherited<'a>(settings: &'a Settings, urls: &str) -> Option<Inherited<'a>> {
+    let urls: Vec<&str> = urls.split(',').map(str::trim).collect();
+    Inherited::of(settings, URL_KEY, &urls)
+}
+
+/// Adds the CA and the login of the Kafka connection, unless the registry has its own.
+fn inherit(options: &mut ClientOptions, inherited: &Inherited<'_>) -> Result<(), Failure> {
+    let has_store = |prefix: &str| options.ssl.keys().any(|key| key.starts_with(prefix));
+    let has_trust = has_store("ssl.truststore.");
+    let has_login =
+        has_store("ssl.keystore.") || options.credentials.is_some() || options.urls.iter().any(|url| url.contains('@'));
+
+    if !has_trust {
+        for (key, value) in inherited.trust() {
+            options.ssl.entry(key).or_insert(value);
+        }
+    }
+    if !has_login {
+        options.ssl.extend(inherited.certificate()?);
+        options.credentials = inherited.credential()?.map(|credential| match credential {
+            HttpCredential::Password { user, password } => Credentials::Basic { user, password },
+            HttpCredential::Token(token) => Credentials::Bearer(token),
+        });
+    }
+    Ok(())
 }

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use manifests::{ConnectClient, Problem};
 use terminal::connect::settings::{Settings, URL_KEY};
 use terminal::exit::Failure;
+use terminal::http::{self, CONNECT_URL_KEY};
 use terminal::output::Report;
 use terminal::pairs;
 use topic_sql::{Event, Options, Schedule, Task};
@@ -62,7 +63,7 @@ fn without_credentials(urls: &str) -> String {
 
 fn explain_first_request(problem: Problem) -> Failure {
     Failure::new(if problem.message.contains("401 Unauthorized") {
-        format!("{problem}; authenticate to it with --connect-user and --connect-password-file")
+        format!("{problem}; {}", http::login_remedy(CONNECT_URL_KEY))
     } else {
         format!("{problem}. Name the worker with --connect-url; {START_WORKER}")
     })
@@ -97,7 +98,7 @@ impl Sql {
         config.extend(optional.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
 
         let inputs = self.check_query(settings, options, text, schedule, topic).await?;
-        let worker = self.worker_of_cluster().await?;
+        let worker = self.worker_of_cluster(settings).await?;
         let existing = worker.config(name).await.map_err(explain_denial)?;
         if let Some(existing) = &existing {
             if existing.get("query").is_none() || existing.get("every.ms").is_none() {
@@ -152,6 +153,10 @@ impl Sql {
 
     /// Gives the connector the caller's registry, without the credentials.
     fn set_registry(&self, settings: &Settings, config: &mut BTreeMap<String, String>) {
+        // Such a registry needs a login, which a connector inherits only for its worker's own URL.
+        if !self.registry.is_given() && connection::inherits_login(settings) {
+            return;
+        }
         let stored = config.get(URL_KEY).map(|urls| without_credentials(urls));
         let is_local = connection::is_local(settings) && stored.is_none();
         let own = pairs::value(&settings.registry, URL_KEY).or(is_local.then_some(connection::LOCAL_URL));
@@ -226,8 +231,8 @@ impl Sql {
     }
 
     /// A worker of another cluster would run the query over other topics.
-    async fn worker_of_cluster(&self) -> Result<ConnectClient, Failure> {
-        let worker = self.worker.client_or_default()?;
+    async fn worker_of_cluster(&self, settings: &Settings) -> Result<ConnectClient, Failure> {
+        let worker = self.worker.client_or_default(settings)?;
         let of_worker = worker.cluster_id().await.map_err(explain_first_request)?;
         let of_brokers = self.connect.admin()?.describe_cluster(false).await?.cluster_id;
         if of_worker.is_some_and(|id| id != of_brokers) {

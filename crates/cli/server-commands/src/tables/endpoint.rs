@@ -3,23 +3,25 @@
 use std::time::Duration;
 
 use clap::Args;
-use reqwest::{Method, Url};
+use reqwest::{Method, StatusCode, Url};
 use serde_json::Value;
 use terminal::connect::block_on;
+use terminal::connect::settings::Settings;
 use terminal::exit::Failure;
+use terminal::http::{self, Access, HttpLogin, TABLES_URL_KEY};
 
-use crate::http_login::HttpLogin;
-
-const URL_VARIABLE: &str = "VLTAVA_TABLES_URL";
 const DEFAULT_URL: &str = "http://localhost:8181";
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Table writer")]
+#[command(next_help_heading = "Table writer", mut_args = http::with_short_aliases)]
 pub(super) struct Endpoint {
-    /// The URL of any process that writes the tables [default: $VLTAVA_TABLES_URL, or http://localhost:8181].
+    /// The URL of any process that writes the tables [default: $VLTAVA_TABLES_URL, the profile's tables.url, or
+    /// http://localhost:8181].
     #[arg(long)]
     url: Option<String>,
+    #[command(flatten)]
+    source: http::Source,
     #[command(flatten)]
     login: HttpLogin,
     /// Timeout for the request, in milliseconds or with a unit.
@@ -27,44 +29,70 @@ pub(super) struct Endpoint {
     timeout_ms: u32,
 }
 
-/// Describes a topic's table at the default URL, if the service allows that without a login.
+/// Describes a topic's table with the login of the settings. `None` if the topic has no table, or if no service is
+/// configured and none runs on this machine.
 #[cfg(feature = "connect")]
-pub(crate) async fn describe_without_login(topic: &str) -> Option<Value> {
-    let endpoint = Endpoint { url: None, login: HttpLogin::default(), timeout_ms: 5000 };
-    endpoint.request(Method::GET, &[topic], None).await.ok()
+pub(crate) async fn describe(settings: &Settings, topic: &str) -> Result<Option<Value>, Failure> {
+    let endpoint =
+        Endpoint { url: None, source: http::Source::default(), login: HttpLogin::default(), timeout_ms: 5000 };
+    let base = endpoint.named_url(settings)?;
+    match endpoint.request(settings, base.as_deref(), Method::GET, &[topic], None).await {
+        Ok(Ok(table)) => Ok(Some(table)),
+        Ok(Err((StatusCode::NOT_FOUND, _))) => Ok(None),
+        Err(_) if base.is_none() => Ok(None),
+        Ok(Err((_, failure))) | Err(failure) => Err(failure),
+    }
 }
+
+/// The body of a successful response, or the status and the message of another one.
+type Response = Result<Value, (StatusCode, Failure)>;
 
 impl Endpoint {
     /// `path` is that below `/tables`, and starts with a topic.
     pub(super) fn call(&self, method: Method, path: &[&str], query: Option<&str>) -> Result<Value, Failure> {
-        block_on(self.request(method, path, query))
+        let settings = self.source.settings()?;
+        let base = self.named_url(&settings)?;
+        block_on(self.request(&settings, base.as_deref(), method, path, query))?.map_err(|(_, failure)| failure)
     }
 
-    async fn request(&self, method: Method, path: &[&str], query: Option<&str>) -> Result<Value, Failure> {
+    fn named_url(&self, settings: &Settings) -> Result<Option<String>, Failure> {
+        match self.url.clone().or_else(|| http::url_in_variable(TABLES_URL_KEY)) {
+            None => http::url_in_settings(settings, TABLES_URL_KEY),
+            given => Ok(given),
+        }
+    }
+
+    async fn request(
+        &self,
+        settings: &Settings,
+        base: Option<&str>,
+        method: Method,
+        path: &[&str],
+        query: Option<&str>,
+    ) -> Result<Response, Failure> {
         path.first()
             .map(|topic| types::validate_topic_name(topic))
             .transpose()
             .map_err(|it| Failure::usage(it.to_string()))?;
-        let variable = || std::env::var_os(URL_VARIABLE)?.into_string().ok().filter(|url| !url.is_empty());
-        let base = self.url.clone().or_else(variable).unwrap_or_else(|| DEFAULT_URL.to_owned());
+        let base = base.unwrap_or(DEFAULT_URL);
         let is_valid = |url: &Url| matches!(url.scheme(), "http" | "https") && url.username().is_empty();
-        let url = Url::parse(&if base.contains("://") { base.clone() } else { format!("http://{base}") })
+        let url = Url::parse(&if base.contains("://") { base.to_owned() } else { format!("http://{base}") })
             .ok()
             .filter(is_valid);
         let mut url = url.ok_or_else(|| Failure::usage("--url must be an http or https URL without a user"))?;
         url.path_segments_mut().iter_mut().for_each(|segments| _ = segments.pop_if_empty().push("tables").extend(path));
         url.set_query(query);
-        let http = http_client::Builder::new(self.login.tls(url.scheme() == "https")?);
-        let mut request = http.timeout(Duration::from_millis(self.timeout_ms.into())).build()?.request(method, url);
-        if let Some((user, password)) = self.login.credentials()? {
-            request = request.basic_auth(user, Some(password));
-        }
+
+        let Access { tls, credential } = self.login.access(settings, TABLES_URL_KEY, &[url.as_str()])?;
+        let client = http_client::Builder::new(tls).timeout(Duration::from_millis(self.timeout_ms.into())).build()?;
+        let request = http::authorize(client.request(method, url), credential.as_ref());
 
         let unreachable = |error: http_client::Error| {
-            Failure::new(format!(
-                "cannot reach the table writer at {base}: {error}; name it with --url, or start one with \
-                     `vltava.tables.listener` or `vltava tables serve`"
-            ))
+            let remedy = match error.to_string().contains("certificate") {
+                true => "list its URL in the profile's `tables.url`, or name its CA with --http-ca-file",
+                false => "name it with --url, or start one with `vltava.tables.listener` or `vltava tables serve`",
+            };
+            Failure::new(format!("cannot reach the table writer at {base}: {error}; {remedy}"))
         };
         let sent = terminal::waiting::explained("the table writer has not responded", request.send());
         let mut response = sent.await.map_err(|error| unreachable(error.into()))?;
@@ -72,11 +100,15 @@ impl Endpoint {
         let status = response.status();
         let foreign = |_| Failure::new(format!("{base} is no table writer: it returned {status} without JSON"));
         let body: Value = serde_json::from_slice(&body).map_err(foreign)?;
-        let hint = if status.as_u16() == 401 { "; use --user with --password-file or --password-env" } else { "" };
-        match body["message"].as_str() {
-            _ if status.is_success() => Ok(body),
-            Some(message) => Err(Failure::new(format!("{message}{hint}"))),
-            None => Err(Failure::new(format!("{base} returned {status}"))),
-        }
+
+        let message = match body["message"].as_str() {
+            _ if status.is_success() => return Ok(Ok(body)),
+            Some(message) if status == StatusCode::UNAUTHORIZED && credential.is_none() => {
+                format!("{message}; {}", http::login_remedy(TABLES_URL_KEY))
+            }
+            Some(message) => message.to_owned(),
+            None => format!("{base} returned {status}"),
+        };
+        Ok(Err((status, Failure::new(message))))
     }
 }

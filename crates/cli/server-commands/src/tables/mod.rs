@@ -4,7 +4,7 @@ mod endpoint;
 pub(crate) mod serve;
 
 #[cfg(feature = "connect")]
-pub(crate) use endpoint::describe_without_login;
+pub(crate) use endpoint::describe;
 
 use std::process::ExitCode;
 

@@ -25,7 +25,7 @@ impl Copy {
     /// The result of its last read, if that is the signal's.
     async fn result(&self, rest: &Rest, signal: &Value) -> Option<Value> {
         let results = match self {
-            Copy::Table(topic) => vec![describe_table(topic).await?["last_read"].take()],
+            Copy::Table(topic) => vec![describe_table(&rest.settings, topic).await.ok()??["last_read"].take()],
             Copy::Sink(name, topic) => {
                 let status = rest.get(&["connectors", name, "status"], "").await.ok()?;
                 status["tasks"].as_array()?.iter().map(|task| task["details"]["last_reads"][topic].clone()).collect()
@@ -56,19 +56,22 @@ impl Copy {
 }
 
 #[cfg(feature = "tables")]
-use crate::tables::describe_without_login as describe_table;
+use crate::tables::describe as describe_table;
 
 #[cfg(not(feature = "tables"))]
-async fn describe_table(_: &str) -> Option<Value> {
-    None
+async fn describe_table(_: &terminal::connect::settings::Settings, _: &str) -> Result<Option<Value>, Failure> {
+    Ok(None)
 }
 
 /// The copies that the caller can see. A failure only leaves some out, because the snapshot itself has succeeded.
 async fn find(rest: &Rest, topics: &[String]) -> Vec<Copy> {
     let mut copies = Vec::new();
     for topic in topics {
-        let is_upsert =
-            describe_table(topic).await.is_some_and(|table| table["mode"] == "upsert" && table["state"] == "running");
+        let table = describe_table(&rest.settings, topic).await.unwrap_or_else(|failure| {
+            terminal::warn(&terminal::visible(&format!("cannot check an Iceberg table of {topic}: {failure}")));
+            None
+        });
+        let is_upsert = table.is_some_and(|table| table["mode"] == "upsert" && table["state"] == "running");
         copies.extend(is_upsert.then(|| Copy::Table(topic.clone())));
     }
 

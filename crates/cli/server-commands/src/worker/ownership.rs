@@ -4,8 +4,8 @@
 
 use activity::owners::{CONNECTOR, Owners};
 use reqwest::Method;
-use terminal::connect::Connect;
-use vltava_client::Admin;
+use terminal::connect::settings::Settings;
+use vltava_client::{Admin, AdminConfig};
 
 use super::rest::Rest;
 
@@ -13,7 +13,7 @@ const DEFAULT_SERVERS: &str = "localhost:9092";
 
 /// It prints nothing if no cluster is configured, or if the workers use another one.
 pub(super) async fn warn(rest: &Rest, names: &[&str]) {
-    let Some(admin) = configured_cluster().filter(|_| !names.is_empty()) else { return };
+    let Some(admin) = configured_cluster(&rest.settings).filter(|_| !names.is_empty()) else { return };
     let owners = Owners::visible(&admin).await;
     let claims = names.iter().filter_map(|name| owners.claim_on(CONNECTOR, name)?.warning(CONNECTOR, name));
     let warnings: Vec<String> = claims.collect();
@@ -22,11 +22,10 @@ pub(super) async fn warn(rest: &Rest, names: &[&str]) {
     }
 }
 
-fn configured_cluster() -> Option<Admin> {
-    let connect = Connect::default();
-    let pairs = connect.pairs().ok()?;
-    let is_configured = terminal::pairs::value(&pairs, "bootstrap.servers").is_some_and(|it| it != DEFAULT_SERVERS);
-    if is_configured { connect.admin().ok() } else { None }
+fn configured_cluster(settings: &Settings) -> Option<Admin> {
+    terminal::pairs::value(&settings.pairs, "bootstrap.servers").filter(|servers| *servers != DEFAULT_SERVERS)?;
+    let (config, _) = AdminConfig::from_properties(settings.pairs.clone()).ok()?;
+    settings.admin(config.client).ok()
 }
 
 async fn is_used_by_workers(admin: &Admin, rest: &Rest) -> bool {

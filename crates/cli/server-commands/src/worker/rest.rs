@@ -6,30 +6,32 @@ use clap::Args;
 use reqwest::{Method, StatusCode, Url};
 use serde_json::Value;
 use terminal::connect::block_on;
+use terminal::connect::settings::Settings;
 use terminal::exit::Failure;
+use terminal::http::{self, Access, CONNECT_URL_KEY, HttpCredential, HttpLogin};
 use terminal::output::Report;
 use tokio::time::Instant;
 
 use super::clusters::{Cluster, DEFAULT_URL, names};
-use crate::http_login::HttpLogin;
 
-const URL_VARIABLE: &str = "VLTAVA_CONNECT_URL";
 const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
 /// The wait before a request is repeated that has met a rebalance or a starting worker.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Which worker to call, and as whom.
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Worker")]
+#[command(next_help_heading = "Worker", mut_args = http::with_short_aliases)]
 pub(super) struct Endpoint {
     /// The URL of any worker of a Connect cluster. For several clusters, give NAME=URL for each, separated by commas
-    /// [default: $VLTAVA_CONNECT_URL, or http://localhost:8083].
+    /// [default: $VLTAVA_CONNECT_URL, the profile's connect.url, or http://localhost:8083].
     #[arg(long)]
     url: Option<String>,
-    /// Use only these of several Connect clusters, separated by commas. Only they get the password of --user
+    /// Use only these of several Connect clusters, separated by commas. Only they get the password of --http-user
     /// [default: the one that has the connector].
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     cluster: Vec<String>,
+    #[command(flatten)]
+    source: http::Source,
     #[command(flatten)]
     login: HttpLogin,
     /// Timeout for a request with its retries, in milliseconds or with a unit.
@@ -49,23 +51,27 @@ impl Endpoint {
     }
 
     fn client(&self) -> Result<Rest, Failure> {
-        let variable = || std::env::var_os(URL_VARIABLE)?.into_string().ok().filter(|url| !url.is_empty());
-        let url = self.url.clone().or_else(variable).unwrap_or_else(|| DEFAULT_URL.to_owned());
-        let mut clusters = Cluster::parse_all(&url)?;
+        let settings = self.source.settings()?;
+        let url = match self.url.clone().or_else(|| http::url_in_variable(CONNECT_URL_KEY)) {
+            None => http::url_in_settings(&settings, CONNECT_URL_KEY)?,
+            given => given,
+        };
+        let mut clusters = Cluster::parse_all(url.as_deref().unwrap_or(DEFAULT_URL))?;
         if let Some(name) = self.cluster.iter().find(|name| clusters.iter().all(|it| it.name != **name)) {
             return Err(Failure::usage(format!("--url has no cluster {name}; it has {}", names(&clusters))));
         }
         if !self.cluster.is_empty() {
             clusters.retain(|cluster| self.cluster.contains(&cluster.name));
-        } else if clusters.len() > 1 && self.login.user.is_some() {
+        } else if clusters.len() > 1 && self.login.has_user() {
             // The list may come from the environment, and its clusters may have different operators.
             let all = names(&clusters);
             return Err(Failure::usage(format!("name the clusters that may get the password with --cluster: {all}")));
         }
-        let login = self.login.credentials()?;
-        let is_https = clusters.iter().any(|cluster| cluster.url.scheme() != "http");
-        let http = http_client::Builder::new(self.login.tls(is_https)?).build()?;
-        Ok(Rest { http, clusters, login, timeout: Duration::from_millis(self.timeout_ms.into()) })
+
+        let urls: Vec<&str> = clusters.iter().map(|cluster| cluster.url.as_str()).collect();
+        let Access { tls, credential } = self.login.access(&settings, CONNECT_URL_KEY, &urls)?;
+        let http = http_client::Builder::new(tls).build()?;
+        Ok(Rest { http, clusters, settings, credential, timeout: Duration::from_millis(self.timeout_ms.into()) })
     }
 }
 
@@ -94,7 +100,9 @@ pub(super) struct Rest {
     http: reqwest::Client,
     /// At least one.
     pub(super) clusters: Vec<Cluster>,
-    login: Option<(String, String)>,
+    /// They also lead to the brokers and the table service.
+    pub(super) settings: Settings,
+    credential: Option<HttpCredential>,
     timeout: Duration,
 }
 
@@ -179,9 +187,7 @@ impl Rest {
     ) -> Result<(StatusCode, Value), Failure> {
         let mut request = self.http.request(method.clone(), url.clone()).timeout(deadline - Instant::now());
         request = request.header("content-type", "application/json").header("accept", "application/json");
-        if let Some((user, password)) = &self.login {
-            request = request.basic_auth(user, Some(password));
-        }
+        request = http::authorize(request, self.credential.as_ref());
         if let Some(body) = body {
             request = request.body(body.to_string());
         }
@@ -200,7 +206,9 @@ impl Rest {
         let http_client::Error::Request(error) = error else { return Failure::new(cause) };
         let remedy = match () {
             () if error.is_timeout() => "raise --timeout-ms, or check the worker's log",
-            () if cause.contains("certificate") => "name the worker's CA with --ca-file",
+            () if cause.contains("certificate") => {
+                "list its URL in the profile's `connect.url`, or name its CA with --http-ca-file"
+            }
             () => "start one with `vltava connect serve`, or name another with --url",
         };
         Failure::new(format!("no response from the Connect worker at {base}: {cause}; {remedy}"))
@@ -209,8 +217,8 @@ impl Rest {
     fn rejection(&self, base: &Url, status: StatusCode, message: &str) -> Failure {
         let message = message.lines().map(terminal::visible).collect::<Vec<_>>().join("\n");
         Failure::new(match status {
-            StatusCode::UNAUTHORIZED if self.login.is_none() => {
-                "the worker requires authentication; use --user with --password-file or --password-env".to_owned()
+            StatusCode::UNAUTHORIZED if self.credential.is_none() => {
+                format!("the worker requires authentication; {}", http::login_remedy(CONNECT_URL_KEY))
             }
             _ if message.is_empty() => format!("{base} responded with {status}"),
             _ => message,

@@ -26,7 +26,7 @@ fn items(value: &Value) -> &[Value] {
 #[command(after_help = "Examples:
   vltava connect list
   vltava connect list --url native=localhost:8083,apache=localhost:8084
-  vltava connect list --url https://connect.example.com:8083 --user alice --password-env PASSWORD")]
+  vltava connect list --url https://connect.example.com:8083 --http-user alice --http-password-env PASSWORD")]
 pub(super) struct List {
     #[command(flatten)]
     endpoint: Endpoint,

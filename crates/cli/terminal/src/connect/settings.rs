@@ -14,6 +14,7 @@ use vltava_client::config::{is_known_key, known_keys, with_java_names};
 
 use crate::connect::Connect;
 use crate::exit::Failure;
+use crate::http::{self, CONNECT_URL_KEY, Origins, TABLES_URL_KEY};
 use crate::pairs::{Pairs, default, properties, resolved, set, value};
 use crate::profiles::{self, Store};
 use crate::{parse, screen};
@@ -33,6 +34,10 @@ pub struct Settings {
     pub pairs: Pairs,
     /// The keys of the Schema Registry's client, which are not in `pairs`.
     pub registry: Pairs,
+    /// `connect.url` and `tables.url`, which are not in `pairs` either.
+    pub(crate) services: Pairs,
+    /// The URLs that may get the Kafka login.
+    pub(crate) origins: Origins,
     /// `--timeout-ms` or `VLTAVA_TIMEOUT_MS`.
     pub timeout_ms: Option<u64>,
     /// True if the user has set a timeout. The command then waits that long for a cluster that is not ready.
@@ -91,6 +96,11 @@ fn warn_of_misspelling(variable: &str, key: &str) {
 /// True for the keys that configure the registry's client, and not Kafka's.
 pub fn is_registry_key(key: &str) -> bool {
     ["schema.registry.", "basic.auth.", "bearer.auth."].iter().any(|prefix| key.starts_with(prefix))
+}
+
+/// True for the keys with the URLs of Connect and of the table service.
+pub fn is_service_key(key: &str) -> bool {
+    key == CONNECT_URL_KEY || key == TABLES_URL_KEY
 }
 
 /// Applies a further source. It also replaces the keys of earlier sources that exclude its own.
@@ -155,8 +165,10 @@ impl Settings {
         };
         let saved = profile.as_ref().map(|name| resolved(Store::find()?.read(name)?)).transpose()?;
         let mut pairs = with_java_names(saved.unwrap_or_default());
+        let origins = Origins::of(&pairs, &sources[0], &sources[1], &sources[2..].concat());
         // The profile's credentials must not go to another registry.
-        if sources.iter().filter_map(|source| value(source, URL_KEY)).any(|url| value(&pairs, URL_KEY) != Some(url)) {
+        let is_saved = |url: &str| http::split(value(&pairs, URL_KEY).unwrap_or_default()).any(|own| own == url);
+        if !sources.iter().filter_map(|source| value(source, URL_KEY)).flat_map(http::split).all(is_saved) {
             pairs.retain(|(key, _)| !is_registry_key(key));
         }
         let shared_keys = pairs.iter().chain(&sources[0]).map(|(key, _)| key.clone()).collect();
@@ -164,8 +176,10 @@ impl Settings {
         let timeout_ms = flags.timeout_ms.or(environment.timeout_ms);
         let is_patient =
             timeout_ms.is_some() || [API_TIMEOUT, "max.block.ms"].iter().any(|key| value(&pairs, key).is_some());
-        let (registry, pairs) = pairs.into_iter().partition(|(key, _)| !flags.is_kafka_tool && is_registry_key(key));
-        let mut settings = Settings { pairs, registry, timeout_ms, is_patient, shared_keys };
+        let (registry, pairs): (Pairs, Pairs) =
+            pairs.into_iter().partition(|(key, _)| !flags.is_kafka_tool && is_registry_key(key));
+        let (services, pairs) = pairs.into_iter().partition(|(key, _)| !flags.is_kafka_tool && is_service_key(key));
+        let mut settings = Settings { pairs, registry, services, origins, timeout_ms, is_patient, shared_keys };
         settings.add_defaults(flags.is_kafka_tool);
         if let Some(name) = profile.filter(|_| flags.is_destructive && !is_named) {
             let address = value(&settings.pairs, SERVERS).or(value(&settings.pairs, CONTROLLERS)).unwrap_or_default();

@@ -44,6 +44,37 @@ pub(crate) enum Credential {
     Msk(Arc<aws::MskLogin>),
 }
 
+/// A SASL login in the form that Vltava's HTTP services accept.
+#[doc(hidden)]
+#[derive(Clone)]
+pub enum HttpCredential {
+    /// For Basic authentication.
+    Password { user: String, password: String },
+    /// A bearer token.
+    Token(String),
+}
+
+impl ClientConfig {
+    /// The password or the current OAuth token. Kerberos, AWS IAM and delegation tokens have no such form.
+    #[doc(hidden)]
+    pub async fn http_credential(&self) -> Result<Option<HttpCredential>, String> {
+        if !self.security_protocol.has_sasl() {
+            return Ok(None);
+        }
+        Ok(match Login::of(self)?.credential {
+            Credential::Password { user, password, by_token: false } => {
+                Some(HttpCredential::Password { user, password: password.reveal().to_owned() })
+            }
+            Credential::Token(token) => Some(HttpCredential::Token(token.reveal().to_owned())),
+            Credential::Bearer { tokens, .. } => {
+                let token = tokens.get().await.map_err(|error| error.to_string())?;
+                Some(HttpCredential::Token(token))
+            }
+            Credential::Password { .. } | Credential::Kerberos(_) | Credential::Msk(_) => None,
+        })
+    }
+}
+
 impl fmt::Debug for Login {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.credential {

@@ -24,6 +24,7 @@ pub use client::{ClientConfig, RecoveryStrategy, SecurityProtocol};
 pub use consumer::{AssignmentStrategy, ConsumerConfig, GroupProtocol, OffsetReset};
 pub use identity::{ProcessLogin, is_listed_server, kerberos_file};
 pub use librdkafka::with_java_names;
+pub use login::HttpCredential;
 pub(crate) use login::{Credential, Login};
 pub use login_keys::LoginConfig;
 pub use producer::{Acks, CompressionType, Partitioner, ProducerConfig};

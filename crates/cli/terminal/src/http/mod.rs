@@ -1,0 +1,106 @@
+//! How a command reaches the HTTP API of Connect, the table service or the Schema Registry: at which URL, as whom, and
+//! with which CA.
+//!
+//! By default it uses its Kafka login and CA. `origins.rs` decides which URLs may get them, `inherited.rs` converts
+//! them, and `flags.rs` has the explicit login, which wins. No client follows a redirect.
+
+mod flags;
+mod inherited;
+mod origins;
+
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use reqwest::{RequestBuilder, Url};
+pub use vltava_client::config::HttpCredential;
+
+pub use self::flags::{Access, HttpLogin, with_connect_aliases, with_short_aliases};
+pub use self::inherited::{Inherited, with_java_stores};
+pub(crate) use self::origins::Origins;
+use crate::connect::Connect;
+use crate::connect::settings::Settings;
+use crate::exit::Failure;
+use crate::{pairs, profiles};
+
+/// The key with the URLs of one Connect cluster's workers.
+pub const CONNECT_URL_KEY: &str = "connect.url";
+/// The key with the URLs of the processes that write tables.
+pub const TABLES_URL_KEY: &str = "tables.url";
+/// With the value [`SASL_INHERIT`], the Schema Registry gets the Kafka login.
+pub const CREDENTIALS_SOURCE_KEY: &str = "basic.auth.credentials.source";
+/// Confluent's name for that.
+pub const SASL_INHERIT: &str = "SASL_INHERIT";
+
+/// How long a command tries one of several instances before the next.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The flags that choose the settings of a command that only calls an HTTP API.
+#[derive(Debug, Default, Args)]
+pub struct Source {
+    /// Take the URL, the login and the CA from this saved profile; see `vltava profile`.
+    #[arg(long, value_name = "NAME", value_parser = profiles::name)]
+    profile: Option<String>,
+    /// Take them from this file with Kafka client properties.
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<PathBuf>,
+}
+
+impl Source {
+    /// The settings, as any other command would have them.
+    pub fn settings(&self) -> Result<Settings, Failure> {
+        let Source { profile, command_config } = self;
+        Connect { profile: profile.clone(), command_config: command_config.clone(), ..Connect::default() }.settings(&[])
+    }
+}
+
+/// The variable that overrides a URL's key, such as `VLTAVA_CONNECT_URL`.
+pub fn variable_name(key: &str) -> String {
+    format!("VLTAVA_{}", key.to_ascii_uppercase().replace('.', "_"))
+}
+
+/// Its value, unless that is empty.
+pub fn url_in_variable(key: &str) -> Option<String> {
+    std::env::var_os(variable_name(key))?.into_string().ok().filter(|url| !url.is_empty())
+}
+
+/// The URL that the settings have under `key`. Of several, it is the first that accepts a connection, or else the first.
+pub fn url_in_settings(settings: &Settings, key: &str) -> Result<Option<String>, Failure> {
+    let mut urls = Vec::new();
+    for text in split(pairs::value(&settings.services, key).unwrap_or_default()) {
+        let is_plain = |url: &Url| matches!(url.scheme(), "http" | "https") && !url.authority().contains('@');
+        let wrong = || Failure::usage(format!("`{key}` must list http or https URLs without credentials"));
+        urls.push(Url::parse(text).ok().filter(is_plain).ok_or_else(wrong)?);
+    }
+
+    let reachable = urls.iter().find(|url| urls.len() == 1 || accepts_connections(url));
+    Ok(reachable.or(urls.first()).map(|url| url.as_str().trim_end_matches('/').to_owned()))
+}
+
+fn accepts_connections(url: &Url) -> bool {
+    let addresses = url.socket_addrs(|| None).unwrap_or_default();
+    addresses.iter().any(|address| TcpStream::connect_timeout(address, PROBE_TIMEOUT).is_ok())
+}
+
+/// The entries of a list of URLs.
+pub(crate) fn split(urls: &str) -> impl Iterator<Item = &str> {
+    urls.split(',').map(str::trim).filter(|url| !url.is_empty())
+}
+
+/// Adds the `Authorization` header to a request.
+pub fn authorize(request: RequestBuilder, credential: Option<&HttpCredential>) -> RequestBuilder {
+    match credential {
+        Some(HttpCredential::Password { user, password }) => request.basic_auth(user, Some(password)),
+        Some(HttpCredential::Token(token)) => request.bearer_auth(token),
+        None => request,
+    }
+}
+
+/// The remedy if the service at `key` requires a login, and the command has sent none.
+pub fn login_remedy(key: &str) -> String {
+    format!(
+        "a profile's login goes only to the https URLs in its `{key}`, so list the URL there, or use --http-user with \
+         --http-password-file or --http-password-env"
+    )
+}
