@@ -42,21 +42,22 @@ impl LogOutline {
     pub fn read(disk: &Disk, directory: &Path) -> io::Result<LogOutline> {
         let name = directory.file_name().and_then(|name| name.to_str());
         let partition = name.and_then(names::parse_partition);
-        let checkpoint = |file: &str| read_checkpoint(disk, directory, file, partition.as_ref()).unwrap_or(0);
+        let checkpoint =
+            |file: &str| read_checkpoint(disk, directory, file, partition.as_ref()).map(|offset| offset.unwrap_or(0));
 
         // A running broker only adds to the log, so the high watermark is read before the names.
-        let committed_end = if relies_on_journal(disk, directory) { 0 } else { checkpoint(names::HIGH_WATERMARKS) };
+        let committed_end = if relies_on_journal(disk, directory) { 0 } else { checkpoint(names::HIGH_WATERMARKS)? };
         let entries = disk.list(directory)?;
         let mut base_offsets: Vec<Offset> = entries.iter().filter_map(|entry| segment_base(&entry.name)).collect();
         base_offsets.sort_unstable();
 
         let mut limits = GapLimits::in_files(&entries).unwrap_or(GapLimits::UNRECORDED);
-        let mut log_start = checkpoint(names::LOG_STARTS);
+        let mut log_start = checkpoint(names::LOG_STARTS)?;
         if partition.as_ref().is_some_and(|partition| *partition.topic == *CLUSTER_METADATA) {
             // The metadata log has no gaps after its newest snapshot.
             limits = GapLimits::default();
             log_start = entries.iter().filter_map(|entry| snapshot_end(&entry.name)).fold(log_start, Offset::max);
-        } else if checkpoint(names::CLEANED_TO) > 0 || entries.iter().any(|entry| entry.name == names::PURGED) {
+        } else if checkpoint(names::CLEANED_TO)? > 0 || entries.iter().any(|entry| entry.name == names::PURGED) {
             limits = limits.after_compaction();
         }
 
@@ -64,9 +65,11 @@ impl LogOutline {
         let is_swapping = entries.iter().any(|entry| entry.name.ends_with(names::SWAP));
         let has_records = entries.iter().any(|entry| segment_base(&entry.name).is_some() && entry.length > 0);
         let first = base_offsets.first().copied().filter(|first| *first > log_start && has_records && !is_swapping);
-        let missing_start = first.zip(partition).and_then(|(first, partition)| {
-            Some(max_first_segment(disk, directory, &partition)?..first).filter(|offsets| !offsets.is_empty())
-        });
+        let mut missing_start = None;
+        if let Some((first, partition)) = first.zip(partition) {
+            let recorded = max_first_segment(disk, directory, &partition)?;
+            missing_start = recorded.map(|start| start..first).filter(|offsets| !offsets.is_empty());
+        }
         Ok(LogOutline { base_offsets, limits, log_start, committed_end, missing_start })
     }
 
@@ -115,30 +118,58 @@ fn snapshot_end(name: &str) -> Option<Offset> {
 
 /// The highest base offset that the first segment can have, by the files that the broker checks at its start. The
 /// broker raises it before it removes a segment, so it must be read after the names.
-fn max_first_segment(disk: &Disk, directory: &Path, partition: &TopicPartition) -> Option<Offset> {
+///
+/// A power failure can leave these files incomplete. The broker then ignores their content, and so does this function.
+fn max_first_segment(disk: &Disk, directory: &Path, partition: &TopicPartition) -> io::Result<Option<Offset>> {
     if *partition.topic == *CLUSTER_METADATA {
-        return None;
+        return Ok(None);
     }
-    let read = |file: &str| disk.read(&directory.parent()?.join(file)).ok();
-    let recorded = match read(names::CLEAN_SHUTDOWN).and_then(|content| clean_shutdown::decode(&content)) {
-        Some(broker_epoch) => read(names::LOGS).and_then(|content| {
+    let read = |file: &str| read_beside(disk, directory, file);
+    let recorded = match read(names::CLEAN_SHUTDOWN)?.and_then(|content| clean_shutdown::decode(&content)) {
+        Some(broker_epoch) => read(names::LOGS)?.and_then(|content| {
             let logs = logs_checkpoint::decode(&content, broker_epoch)?;
             let closed = logs.iter().find(|closed| closed.partition == *partition)?;
             closed.summary.segments.first().map(|(base_offset, _)| *base_offset)
         }),
-        None => read(names::RUN).or_else(|| read(names::FAILED_RUN)).and_then(|content| {
-            let (_, logs) = run_file::decode(&content)?;
-            logs.max_first_segments.get(partition).copied()
-        }),
+        None => {
+            let run = match read(names::RUN)? {
+                Some(content) => Some(content),
+                None => read(names::FAILED_RUN)?,
+            };
+            run.and_then(|content| {
+                let (_, logs) = run_file::decode(&content)?;
+                logs.max_first_segments.get(partition).copied()
+            })
+        }
     };
 
     // A start replaces those files, and lists what it has missed.
-    let missed = read_checkpoint(disk, directory, names::MISSING_SEGMENTS, Some(partition));
-    recorded.into_iter().chain(missed).min()
+    let missed = read_checkpoint(disk, directory, names::MISSING_SEGMENTS, Some(partition))?;
+    Ok(recorded.into_iter().chain(missed).min())
 }
 
 /// A partition's offset in a checkpoint file. `None` if the file is absent or corrupt, which its own check reports.
-fn read_checkpoint(disk: &Disk, directory: &Path, file: &str, partition: Option<&TopicPartition>) -> Option<Offset> {
-    let content = disk.read(&directory.parent()?.join(file)).ok()?;
-    offset_checkpoint::decode(&content).ok()?.get(partition?).copied()
+fn read_checkpoint(
+    disk: &Disk,
+    directory: &Path,
+    file: &str,
+    partition: Option<&TopicPartition>,
+) -> io::Result<Option<Offset>> {
+    let Some(partition) = partition else { return Ok(None) };
+    let content = read_beside(disk, directory, file)?;
+    Ok(content.and_then(|content| offset_checkpoint::decode(&content).ok()?.get(partition).copied()))
+}
+
+/// A file of the log directory that contains this partition directory. `None` only if it does not exist: one that
+/// cannot be read may be the only record of lost segments.
+fn read_beside(disk: &Disk, directory: &Path, file: &str) -> io::Result<Option<Vec<u8>>> {
+    let Some(path) = directory.parent().map(|log_dir| log_dir.join(file)) else { return Ok(None) };
+    match disk.read(&path) {
+        Ok(content) => Ok(Some(content)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => {
+            let message = format!("the check for missing offsets needs {}: {error}", path.display());
+            Err(io::Error::new(error.kind(), message))
+        }
+    }
 }
