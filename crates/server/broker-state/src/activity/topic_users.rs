@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
-use activity_reports::usage::{Save, UsageTracker};
+use activity_reports::usage::{LastUse, Save, UsageTracker};
 use metadata::ClusterImage;
 use parking_lot::{Mutex, MutexGuard};
 use replica_manager::cluster::MetadataCache;
@@ -32,12 +32,28 @@ pub struct TopicUsers {
     disk: Disk,
     path: PathBuf,
     tracker: Mutex<UsageTracker>,
-    /// The image whose topics the tracker has.
-    followed: Mutex<Weak<ClusterImage>>,
+    followed: Mutex<Followed>,
     /// Keeps the saves in order.
     writing: Mutex<()>,
     /// The number of the sample interval in which the tracker was last maintained.
     interval: AtomicI64,
+}
+
+/// The image whose topics the tracker has.
+#[derive(Debug, Default)]
+struct Followed {
+    image: Weak<ClusterImage>,
+    /// The topics that a mirror writes in that image.
+    mirrored: Vec<Uuid>,
+}
+
+impl Followed {
+    /// A mirror writes through its fetchers, which are no clients. Its topic counts as written while it is mirrored.
+    fn note_mirrored_writes(&self, tracker: &mut UsageTracker, now_ms: TimestampMs) {
+        for topic in &self.mirrored {
+            tracker.note_use(*topic, LastUse { written_ms: Some(now_ms), read_ms: None });
+        }
+    }
 }
 
 impl TopicUsers {
@@ -115,10 +131,16 @@ impl TopicUsers {
         let image = cluster.image();
 
         let mut followed = self.followed.lock();
-        if followed.as_ptr() != Arc::as_ptr(&image) {
+        if followed.image.as_ptr() != Arc::as_ptr(&image) {
+            // A mirror that the new image stops has written until now.
+            followed.note_mirrored_writes(&mut tracker, now_ms);
             tracker.set_topics(&mut image.topics().map(|topic| topic.id), now_ms);
-            *followed = Arc::downgrade(&image);
+
+            let copies = image.mirrored_topics().map(|(topic, _)| topic);
+            let mirrored = copies.filter(|topic| image.read_only_topic(&topic.name).is_some());
+            *followed = Followed { image: Arc::downgrade(&image), mirrored: mirrored.map(|topic| topic.id).collect() };
         }
+        followed.note_mirrored_writes(&mut tracker, now_ms);
         for broker in image.brokers().values().filter(|broker| !broker.fenced && broker.id != self.node) {
             tracker.note_broker(broker.id, broker.epoch, now_ms);
         }

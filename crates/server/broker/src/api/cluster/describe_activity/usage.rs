@@ -47,10 +47,6 @@ pub(super) fn report(context: &Context, query: &UsageQuery, mut dependents: Foun
             let found = dependents.of_topics.remove(topic.name.as_str()).unwrap_or_default();
             used.dependents = dependents::visible(context, &image, &topic.name, found);
         }
-        // A mirror writes through its fetchers, which are no clients.
-        if image.read_only_topic(&topic.name).is_some() {
-            used.last.written_ms = Some(now_ms);
-        }
         if !query.only_busy || used.rates != Values::default() {
             used.topic = topic.name.to_string();
             report.topics.push(used);
