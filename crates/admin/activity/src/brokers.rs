@@ -79,7 +79,13 @@ pub(crate) async fn ask(
             Ok(response) => {
                 reports.now_ms = reports.now_ms.max(response.now_at_ms);
                 let json = response.traffic_report();
-                if let Some(report) = json.and_then(|json| serde_json::from_str(json).ok()).filter(has_section) {
+                let report: Option<ActivityReport> = json.and_then(|json| serde_json::from_str(json).ok());
+                // A broker leaves this section out without an error.
+                if query.load.is_some() && report.as_ref().is_some_and(|report| report.load.is_none()) {
+                    let needs = "Describe on the cluster, and a version of Vltava that reports it";
+                    admin.unknowns().note(format!("the brokers' load is unknown: it needs {needs}"));
+                }
+                if let Some(report) = report.filter(has_section) {
                     reports.of_brokers.insert(id, report);
                     continue;
                 }

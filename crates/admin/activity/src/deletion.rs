@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use config::units::format_duration;
 use types::ErrorCode;
-use vltava_client::{Admin, ConfigEntry, ConfigResource, DescribeConfigs};
+use vltava_client::{Admin, ConfigEntry, ConfigResource, DescribeConfigs, Unknowns};
 
 use crate::topics::{self, Doubt, IN_USE_MS, TopicUsage, Use};
 
@@ -45,7 +45,8 @@ pub fn is_protected(config: &[ConfigEntry]) -> bool {
 pub async fn preview(admin: &Admin, names: &[String]) -> Preview {
     let resources: Vec<ConfigResource> = names.iter().map(ConfigResource::topic).collect();
     let mut is_protected = BTreeMap::new();
-    for (resource, entries) in admin.describe_configs(resources, DescribeConfigs::default()).await {
+    // A topic whose settings cannot be read counts as unprotected. It then gets a preview, and the controller decides.
+    for (resource, entries) in admin.unrecorded().describe_configs(resources, DescribeConfigs::default()).await {
         if entries.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
             continue;
         }
@@ -56,7 +57,9 @@ pub async fn preview(admin: &Admin, names: &[String]) -> Preview {
         return Preview::default();
     }
 
-    let mut usage = topics::before_loss(admin, &names).await;
+    let unknowns = Unknowns::default();
+    let mut usage = topics::before_loss(&admin.recording(&unknowns), &names).await;
+    crate::add_unknowns(&mut usage.notes, &unknowns);
     let mut preview = Preview { topics: BTreeMap::new(), notes: usage.notes };
     for (name, is_protected) in is_protected {
         let topic = usage.topics.remove(&name).unwrap_or_default();

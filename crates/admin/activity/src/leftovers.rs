@@ -81,6 +81,8 @@ impl Leftovers {
 /// Never fails. It finds what the caller may describe. The topics are those that the user has written, or that its ACLs
 /// name for more than reading. The groups are those that its ACLs name.
 pub async fn of_user(admin: &Admin, name: &str) -> Leftovers {
+    // Each kind that cannot be read gets a note of its own.
+    let admin = &admin.unrecorded();
     let principal = format!("User:{name}");
     let filter = AclFilter { principal: Some(principal.clone()), ..AclFilter::default() };
     let acls = admin.describe_acls(&filter).await;
@@ -95,8 +97,11 @@ pub async fn of_user(admin: &Admin, name: &str) -> Leftovers {
     leftovers.add("topics", "topics", topics(admin, &principal, allowed).await);
     leftovers.add("groups", "groups", groups(admin, allowed).await);
 
-    let has_groups = async || admin.list_groups(&GroupFilter::default()).await.is_ok_and(|it| !it.found.is_empty());
-    if acls.as_ref().is_ok_and(|acls| acls.is_empty()) && has_groups().await {
+    let has_no_groups = async || {
+        let listed = admin.list_groups(&GroupFilter::default()).await;
+        listed.is_ok_and(|listed| listed.found.is_empty() && listed.failed.is_empty())
+    };
+    if acls.as_ref().is_ok_and(|acls| acls.is_empty()) && !has_no_groups().await {
         let note = "the user's groups and unwritten topics are unknown, because only ACLs show them and it has none";
         leftovers.notes.push(note.to_owned());
     }

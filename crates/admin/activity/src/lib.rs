@@ -18,6 +18,14 @@ mod readers;
 pub mod rebalances;
 pub mod reporter;
 pub mod retention;
+pub mod stopped;
 pub mod topics;
 
 pub use brokers::{Reports, ask_all, principal};
+
+/// Adds a sentence for each failed read that the notes do not name yet.
+fn add_unknowns(notes: &mut Vec<String>, unknowns: &vltava_client::Unknowns) {
+    let reported: Vec<&str> = notes.iter().map(String::as_str).collect();
+    let sentences = unknowns.sentences(&reported, vltava_client::AdminError::to_string);
+    notes.extend(sentences);
+}

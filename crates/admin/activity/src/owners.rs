@@ -221,11 +221,20 @@ pub struct Owners {
 }
 
 impl Owners {
-    /// Reads the log to show owners. It is empty for a caller that may not read it, and if it is unavailable.
+    /// Reads the log to show owners. It is empty for a caller that may not read it, and if it is unavailable. A
+    /// recording client then gets a note.
     pub async fn visible(admin: &Admin) -> Owners {
         let mut owners = Owners::default();
-        let result = Box::pin(owners.refresh(&admin.within(LOOKUP_TIMEOUT))).await;
-        if result.is_ok() { owners } else { Owners::default() }
+        let result = Box::pin(owners.refresh(&admin.unrecorded().within(LOOKUP_TIMEOUT))).await;
+        match result {
+            Ok(()) => owners,
+            Err(error) => {
+                admin
+                    .unknowns()
+                    .note(format!("the owners are unknown, because {OWNERS_TOPIC} cannot be read ({error})"));
+                Owners::default()
+            }
+        }
     }
 
     /// The claim that counts on each object, with the object's kind and name.

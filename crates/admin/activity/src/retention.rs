@@ -9,7 +9,7 @@ use std::ops::Range;
 use types::{NodeId, Offset, TimestampMs, TopicPartition};
 use vltava_client::{
     Admin, AdminError, ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, ConfigResourceKind, ConfigSource,
-    DescribeConfigs, IsolationLevel, OffsetSpec,
+    DescribeConfigs, IsolationLevel, OffsetSpec, Unknowns,
 };
 use wire::DescribeActivityRequest;
 
@@ -77,10 +77,22 @@ struct Lowered {
 
 /// What these changes of topics or brokers would delete. Invalid changes delete nothing, because the cluster rejects them.
 pub async fn preview(admin: &Admin, resources: &[ConfigResource], changes: &[ConfigChange], now_ms: i64) -> Preview {
+    // The preview is shown before a question, so it cannot leave its missing parts to the end of the command.
+    let unknowns = Unknowns::default();
+    let mut preview = read_preview(&admin.recording(&unknowns), resources, changes, now_ms).await;
+
+    // A note makes the command ask. Without a loss or another note, only sizes can be missing, which do not matter.
+    if !preview.topics.is_empty() || !preview.notes.is_empty() {
+        crate::add_unknowns(&mut preview.notes, &unknowns);
+    }
+    preview
+}
+
+async fn read_preview(admin: &Admin, resources: &[ConfigResource], changes: &[ConfigChange], now_ms: i64) -> Preview {
     let mut preview = Preview::default();
     let mut lowered = BTreeMap::new();
     for resource in resources {
-        if let Err(error) = find_lowered(admin, resource, changes, &mut lowered).await {
+        if let Err(error) = find_lowered(&admin.unrecorded(), resource, changes, &mut lowered).await {
             preview.notes.push(format!("the change may delete records: the present retention is unknown ({error})"));
         }
     }

@@ -17,6 +17,7 @@ pub mod remedies;
 pub mod safe_to_stop;
 pub mod snapshot;
 pub mod tiers;
+pub mod unchecked;
 pub mod voters;
 
 pub use ::conditions::finding;

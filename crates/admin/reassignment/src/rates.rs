@@ -13,8 +13,8 @@ use vltava_client::{Admin, IsolationLevel, OffsetSpec};
 
 const ESTIMATED_SECONDS: u64 = 3_600;
 
-/// Adds the rates to a snapshot that has the log directories. Those that cannot be read stay zero. The same
-/// request returns the brokers that the balancer drains, which a plan must not fill.
+/// Adds the rates to a snapshot that has the log directories. Those that cannot be read stay zero, and a
+/// recording client gets a note about estimates. The same request returns the brokers that the balancer drains, which a plan must not fill.
 pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
     let query = ActivityQuery {
         load: Some(LoadQuery { limit: usize::MAX, for_plan: true }),
@@ -40,6 +40,13 @@ pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
     if sizes.is_empty() {
         return;
     }
+
+    let leaders = snapshot.partitions.iter().filter(|it| sizes.contains_key(&it.key)).filter_map(|it| it.leader);
+    let leaders: Vec<NodeId> = Vec::from_iter(BTreeSet::from_iter(leaders));
+    admin.unknowns().note(format!(
+        "the traffic of {} is not reported, so it is estimated from the offsets of the last hour",
+        health::finding::named("broker", &leaders)
+    ));
 
     let since = OffsetSpec::Timestamp(now_ms - 1_000 * ESTIMATED_SECONDS as TimestampMs);
     let starts = offsets(admin, &sizes, OffsetSpec::Earliest).await;

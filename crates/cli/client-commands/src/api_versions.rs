@@ -49,6 +49,9 @@ impl ApiVersions {
             for id in wanted.iter().filter(|id| !known.contains(id)) {
                 report.refuse("node", id, "the node does not exist: `vltava cluster describe` lists the nodes");
             }
+            if wanted.is_empty() {
+                activity::stopped::note(&admin, "its APIs are unknown").await;
+            }
             report.set("nodes", Value::Array(nodes));
             Ok(report)
         })

@@ -90,6 +90,9 @@ impl Describe {
                 }
             }
         }
+        if self.broker.is_empty() {
+            activity::stopped::note(admin, "its log directories are unknown").await;
+        }
         report.table(&directories, "no directories");
         if !self.topic.is_empty() {
             report.line("");

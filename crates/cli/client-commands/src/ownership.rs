@@ -1,4 +1,6 @@
 //! Warns that an object which was changed by hand has an owner, who will undo the change.
+//!
+//! The change has been made by then, and its report is complete without the owners. So a failed lookup is not recorded.
 
 use activity::owners::{Credential, Owners};
 pub use activity::owners::{TOPIC, USER};
@@ -6,7 +8,7 @@ use vltava_client::Admin;
 
 /// Warns of a change that the object's owner does not undo, so that its runs fail. `remedy` continues "until".
 pub async fn warn_of_conflict(admin: &Admin, kind: &'static str, name: &str, remedy: &str) {
-    let owners = Owners::visible(admin).await;
+    let owners = Owners::visible(&admin.unrecorded()).await;
     let Some(claim) = owners.claim_on(kind, name).filter(|claim| !claim.is_orphaned()) else { return };
     let name = name.strip_prefix("User:").unwrap_or(name);
     let warning = format!("{kind} {name} belongs to the owner {}, whose runs can fail until {remedy}", claim.owner);
@@ -16,7 +18,7 @@ pub async fn warn_of_conflict(admin: &Admin, kind: &'static str, name: &str, rem
 /// Warns after a user's password was set by hand. The owner has the password in a Secret, and not in the document.
 pub async fn warn_of_password(admin: &Admin, user: &str) {
     let principal = format!("User:{user}");
-    let owners = Owners::visible(admin).await;
+    let owners = Owners::visible(&admin.unrecorded()).await;
     let Some(claim) = owners.claim_on(USER, &principal) else { return };
     let warning = if claim.credential == Some(Credential::Password) && !claim.is_orphaned() {
         let owner = &claim.owner;
@@ -36,7 +38,7 @@ pub async fn warn(admin: &Admin, kind: &'static str, mut names: Vec<String>) {
     }
     names.sort();
     names.dedup();
-    let owners = Owners::visible(admin).await;
+    let owners = Owners::visible(&admin.unrecorded()).await;
     for warning in names.iter().filter_map(|name| owners.claim_on(kind, name)?.warning(kind, name)) {
         terminal::warn(&terminal::visible(&warning));
     }

@@ -19,7 +19,7 @@ use terminal::keys::Keys;
 use terminal::output::{Report, Table, explain, time};
 use terminal::stop::Stop;
 use types::SharedSort;
-use vltava_client::{Admin, AdminError};
+use vltava_client::{Admin, AdminError, Unknowns};
 
 use crate::load;
 use crate::usage::bytes_cell;
@@ -167,6 +167,7 @@ async fn screen(admin: &Admin, order: Order, rows: Option<u16>) -> Result<Report
         (None, None) => (usize::MAX, DEFAULT_ROWS),
     };
     let (_, rows) = rows_for(1);
+    let admin = &admin.recording(&Unknowns::default());
     let query = ActivityQuery {
         load: activity::load::query(MIN_PARTITIONS_PER_BROKER.max(rows)),
         usage: Some(UsageQuery { only_busy: true, ..UsageQuery::default() }),
@@ -191,7 +192,8 @@ async fn screen(admin: &Admin, order: Order, rows: Option<u16>) -> Result<Report
     print_topics(&mut report, topics, order, rows);
     print_clients(&mut report, activity::clients::combine(&mut reports).all, order, rows);
     print_groups(&mut report, reports, order, rows);
-    Ok(report)
+    activity::stopped::note(admin, "it is not listed").await;
+    Ok(report.read_by(admin))
 }
 
 fn headline(reports: &Reports, topics: &[(String, TopicUsage)]) -> String {

@@ -142,6 +142,7 @@ impl List {
             transactional_id_pattern: self.id_pattern,
         };
         let listed = admin.list_transactions(&filter).await?;
+        activity::stopped::note_coordinators(admin, types::TRANSACTION_STATE, "transactions").await;
         let mut report = Report::new();
         let mut table = Table::new(&["TRANSACTIONAL ID", "PRODUCER", "STATE"]);
         let mut rows = Vec::new();

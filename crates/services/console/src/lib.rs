@@ -17,7 +17,8 @@
 //!   a position with a name: use `/create-topic`, not `/topics/new`.
 //! - `Route::get` changes nothing. `Route::change` is a POST that read-only mode rejects. `Route::check` is a POST that
 //!   changes nothing. Give controls that lead to a change the class `writes`, which read-only mode hides.
-//! - `context.admin()` has a short timeout. Pass a result that the page can do without through `context.partial(..)`.
+//! - `context.admin()` has a short timeout, and the page names each of its reads that fails. Pass any other result
+//!   that the page can do without through `context.partial(..)`.
 //! - An element with an `id` and `data-live` is refreshed every five seconds. Keep forms outside of it.
 //! - The content security policy forbids inline scripts and `style` attributes. `assets/console.css` has the classes,
 //!   `templates/ui.html` the macros, and `frame/assets.rs` the list of style sheets and scripts.

@@ -49,7 +49,7 @@ impl Cluster {
                 return Err(problem.during(&id.to_string()));
             }
 
-            let has_backup = self.backs_up_all_topics().await;
+            let has_backup = self.backs_up_all_topics(&snapshot, &mut export.denied).await?;
             snapshot.topics.iter().for_each(|(name, state)| export.add_topic(name, state, has_backup));
             snapshot.users.iter().for_each(|(principal, state)| export.add_user(principal, state));
             export.separate_user_names();
@@ -63,10 +63,21 @@ impl Cluster {
         })
     }
 
-    /// False for a caller that may not read the brokers' configuration.
-    async fn backs_up_all_topics(&self) -> bool {
-        let entries = self.broker_config().await.unwrap_or_default();
-        entries.iter().any(|it| it.name == "vltava.backup.all.topics" && it.value.as_deref() == Some("true"))
+    /// The brokers' configuration is read only if a topic has the settings that a backup would give it.
+    async fn backs_up_all_topics(&self, snapshot: &Snapshot, denied: &mut Vec<String>) -> Result<bool, Problem> {
+        if !snapshot.topics.values().any(may_be_backed_up) {
+            return Ok(false);
+        }
+        let unread = |error| self.problem(&error).during("cannot read the brokers' configuration");
+        let entries = match self.broker_config().await.map_err(unread) {
+            Err(problem) if problem.is_denial() => {
+                let effect = "topics keep any settings that the cluster's backup has given them";
+                denied.push(format!("{effect}; recognizing those needs DescribeConfigs on the cluster"));
+                return Ok(false);
+            }
+            entries => entries?,
+        };
+        Ok(entries.iter().any(|it| it.name == "vltava.backup.all.topics" && it.value.as_deref() == Some("true")))
     }
 
     async fn read_all_topics(&self, snapshot: &mut Snapshot, denied: &mut Vec<String>) -> Result<(), Problem> {
@@ -94,6 +105,10 @@ impl Cluster {
     }
 }
 
+fn may_be_backed_up(state: &TopicState) -> bool {
+    state.value("vltava.diskless.direct") == Some("always")
+}
+
 impl Export {
     fn add(&mut self, kind: Kind, name: &str, spec: Spec) {
         self.documents.push(Document::of(ObjectId::new(kind, name), spec));
@@ -107,7 +122,7 @@ impl Export {
 
         let replicas = (lowest == highest).then_some(lowest);
         let mut topic = Topic { partitions: Some(state.partitions), replicas, ..Topic::default() };
-        let is_backed_up = has_backup && state.value("vltava.diskless.direct") == Some("always");
+        let is_backed_up = has_backup && may_be_backed_up(state);
         for setting in state.settings.iter().filter(|it| it.is_override) {
             // A throttle names the brokers of this cluster, and the backup needs its object store.
             let is_of_backup = is_backed_up && is_set_by_backup(setting, state);

@@ -103,7 +103,9 @@ impl Cluster {
         self.read_unused(request, snapshot).await;
 
         let mut resized = Vec::new();
-        let mut needs_defaults = false;
+        // The topics that would inherit a watched key, and those among them that would also lose replicas.
+        let mut inheriting = Vec::new();
+        let mut shrinking = Vec::new();
         for document in request.documents.iter().filter(|_| !request.add_only) {
             let (Spec::Topic(desired), Some(state)) = (&document.spec, snapshot.topics.get(&document.id.name)) else {
                 continue;
@@ -112,14 +114,36 @@ impl Cluster {
                 resized.push(document.id.name.clone());
             }
             let is_removed = |it: &Setting| it.is_override && !desired.config.contains_key(&it.key);
-            needs_defaults |= state.settings.iter().any(|it| is_removed(it) && WATCHED_KEYS.contains(&it.key.as_str()));
+            if state.settings.iter().any(|it| is_removed(it) && WATCHED_KEYS.contains(&it.key.as_str())) {
+                inheriting.push(document.id.name.clone());
+            }
+            let loses_replicas = desired.replicas.is_some_and(|replicas| replicas < state.replicas.1);
+            if loses_replicas && state.setting(MIN_ISR).is_some_and(is_removed) {
+                shrinking.push(document.id.name.clone());
+            }
         }
 
         if let Err(error) = self.read_reassignments(&resized, snapshot).await {
             resized.iter().for_each(|name| self.note_failure(name, &error, "cannot list reassignments", snapshot));
         }
-        if needs_defaults {
-            snapshot.topic_defaults = self.read_defaults().await.unwrap_or_default();
+        if inheriting.is_empty() {
+            return;
+        }
+        match self.read_defaults().await {
+            Ok(defaults) => snapshot.topic_defaults = defaults,
+            Err(error) => {
+                // A team may never be allowed to read the defaults. Its plan then marks each removal of a watched key
+                // as a risk, but cannot check fewer replicas against the inherited min.insync.replicas.
+                let blocked = if self.problem(&error).is_denial() { shrinking } else { inheriting };
+                for name in &blocked {
+                    self.note_failure(
+                        name,
+                        &error,
+                        "cannot read the brokers' defaults that it would inherit",
+                        snapshot,
+                    );
+                }
+            }
         }
     }
 
@@ -184,9 +208,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Without them, the plan marks each removal of a watched key.
-    async fn read_defaults(&self) -> Option<BTreeMap<String, String>> {
-        let entries = self.broker_config().await.ok()?;
+    /// The value that a topic inherits for each watched key.
+    async fn read_defaults(&self) -> Result<BTreeMap<String, String>, AdminError> {
+        let entries = self.broker_config().await?;
         let mut defaults = BTreeMap::new();
         for (key, broker_key, factor) in BROKER_KEYS.into_iter().rev() {
             let value = entries.iter().find(|it| it.name == broker_key).and_then(|it| it.value.clone());
@@ -194,7 +218,7 @@ impl Cluster {
             let scaled = value.parse::<i64>().map(|number| number.saturating_mul(factor).max(-1).to_string());
             defaults.insert(key.to_owned(), scaled.unwrap_or(value));
         }
-        Some(defaults)
+        Ok(defaults)
     }
 }
 

@@ -6,7 +6,7 @@ use reassignment::plan::Reason;
 use reassignment::run::Observer;
 use serde_json::json;
 use terminal::exit::Failure;
-use terminal::output::{Report, Table, list, size};
+use terminal::output::{Report, Table, explain, list, size};
 use types::NodeId;
 use vltava_client::Admin;
 
@@ -24,11 +24,13 @@ pub(super) struct Balancer {}
 impl Balancer {
     pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         require_brokers(admin)?;
-        let status = balancer::status(admin).await?.ok_or_else(|| {
-            Failure::new(
-                "no broker reports on a balancer: that needs this version of Vltava, and Describe on the cluster",
-            )
-        })?;
+        let Some(status) = balancer::status(admin).await? else {
+            let mut causes = admin.unknowns().sentences(&[], explain);
+            if causes.is_empty() {
+                causes.push("that needs this version of Vltava, and Describe on the cluster".to_owned());
+            }
+            return Err(Failure::new(format!("no broker reports on a balancer: {}", causes.join("; "))));
+        };
 
         let mut report = Report::new();
         report.line(format!("the balancer is {}", status.state()));
@@ -44,6 +46,7 @@ impl Balancer {
 
         let brokers: Vec<NodeId> = admin.nodes().await?.iter().map(|it| it.id).collect();
         super::print_load(&mut report, admin, &brokers).await;
+        activity::stopped::note(admin, "its load is unknown").await;
         print_moves(&mut report, &status);
         report.set("state", status.state());
         report.set("draining", status.draining);

@@ -9,11 +9,14 @@ use vltava_client::Admin;
 
 use super::snapshot::require_brokers;
 
-/// List what has stopped or is at risk, with the command that ends each condition.
+/// No node raises these problems, so the list alone does not show that the cluster is healthy.
+const SEE_HEALTH: &str = "offline partitions, stopped brokers and the quorum are checked by `vltava cluster health`";
+
+/// List the conditions that nodes and services have raised, with the command that ends each.
 #[derive(Debug, Args)]
 #[command(
     after_help = "It needs only Describe on the subjects. `vltava cluster health` summarizes the same conditions, \
-also checks the cluster as a whole, and has an exit code for scripts.
+also checks the cluster as a whole, for example for offline partitions, and has an exit code for scripts.
 
 Examples:
   vltava cluster conditions
@@ -65,6 +68,10 @@ impl Conditions {
                 }
                 _ => report.fail("broker", broker, error),
             }
+        }
+        activity::stopped::note(admin, "its conditions are unknown; run `vltava cluster health`").await;
+        if name.is_none() && filter == Subject::default() {
+            terminal::note(SEE_HEALTH);
         }
         report.set("conditions", serde_json::to_value(&listing.conditions).unwrap_or_default());
         report.set("unlisted", serde_json::to_value(&listing.unlisted).unwrap_or_default());

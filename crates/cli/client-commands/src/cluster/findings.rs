@@ -12,6 +12,7 @@ use terminal::exit::Failure;
 use terminal::output::{Report, time};
 use tokio::time::Instant;
 use types::SharedSort;
+use vltava_client::Admin;
 
 use super::progress::{self, counted};
 
@@ -38,6 +39,11 @@ impl Outcome {
 
     pub(super) fn interrupted(report: Report) -> Outcome {
         Outcome { report, code: Some(INTERRUPTED) }
+    }
+
+    /// See [`Report::read_by`].
+    pub(super) fn read_by(self, admin: &Admin) -> Outcome {
+        Outcome { report: self.report.read_by(admin), ..self }
     }
 
     pub(super) fn print(self, as_json: bool) -> io::Result<ExitCode> {
@@ -158,20 +164,24 @@ impl CheckFlags {
     /// Runs a check, repeatedly with `--wait`, and reports its last result.
     pub(super) async fn run(
         &self,
+        admin: &Admin,
         verdict: Verdict,
         check: impl AsyncFn() -> Result<Vec<Finding>, Failure>,
     ) -> Result<Outcome, Failure> {
-        self.run_with_figures(verdict, async || Ok((check().await?, Report::new()))).await
+        self.run_with_figures(admin, verdict, async || Ok((check().await?, Report::new()))).await
     }
 
     /// The same for a check that also reports figures, which precede its findings.
     pub(super) async fn run_with_figures(
         &self,
+        admin: &Admin,
         verdict: Verdict,
         check: impl AsyncFn() -> Result<(Vec<Finding>, Report), Failure>,
     ) -> Result<Outcome, Failure> {
         let began = Instant::now();
         let (findings, mut report) = loop {
+            // Only the last attempt is reported.
+            admin.unknowns().clear();
             let result = check().await;
             let reason = match &result {
                 Ok((findings, _)) => self.blocker(findings).map(|it| it.problem.clone()),

@@ -44,7 +44,7 @@ impl Health {
         self.flags.ignore = self.ignore;
         self.flags.groups_by_cause = true;
         let check = async || examine(admin, self.expect_brokers).await;
-        self.flags.run(Verdict { field: "healthy", passed, failed }, check).await
+        self.flags.run(admin, Verdict { field: "healthy", passed, failed }, check).await
     }
 }
 

@@ -31,7 +31,7 @@ use serde_json::{Value, json};
 use terminal::connect::{Connect, block_on};
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, counted, dash};
-use vltava_client::{Admin, AdminError};
+use vltava_client::{Admin, AdminError, Unknowns};
 
 use self::findings::Outcome;
 pub(crate) use self::snapshot::require_brokers;
@@ -83,7 +83,10 @@ impl Cluster {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Cluster { connect, verb } = self;
-        let outcome = block_on(async { verb.run(&connect.admin()?, connect.json).await });
+        let outcome = block_on(async {
+            let admin = connect.admin()?.recording(&Unknowns::default());
+            Ok(verb.run(&admin, connect.json).await?.read_by(&admin))
+        });
         terminal::end_progress();
         Ok(outcome?.print(connect.json)?)
     }
@@ -132,6 +135,9 @@ impl Describe {
         report.set("cluster_id", cluster.cluster_id);
         report.set("controller", cluster.controller);
         report.set("nodes", Value::Array(nodes));
+        if !self.fenced {
+            activity::stopped::note(admin, "it is not listed; --fenced includes it").await;
+        }
         if !admin.is_for_controllers() && active.len() > 1 {
             print_load(&mut report, admin, &active).await;
         }
@@ -144,7 +150,7 @@ impl Describe {
     }
 }
 
-/// Apache Kafka reports no load, and neither does a broker to a caller without Describe on the cluster.
+/// Apache Kafka reports no load. For any other broker without a row, the client records the reason.
 async fn print_load(report: &mut Report, admin: &Admin, brokers: &[i32]) {
     let loads = Vec::from_iter(activity::load::read(admin, brokers, 0).await.brokers);
     if !loads.is_empty() {
@@ -169,7 +175,7 @@ impl Unregister {
         Ok(report)
     }
 
-    /// The broker is unregistered already, so a request that fails only suppresses its warning.
+    /// The broker is unregistered already, so a request that fails only leaves a note instead of its warning.
     async fn warn_if_in_use(&self, admin: &Admin) {
         let id = self.id;
         let topics =

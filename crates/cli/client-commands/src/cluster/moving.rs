@@ -8,7 +8,7 @@ use reassignment::plan::{self, Goal, Move};
 use reassignment::run::{self, Load, Throttle};
 use serde_json::{Value, json};
 use terminal::exit::Failure;
-use terminal::output::{Report, Table, dash, list, size};
+use terminal::output::{Report, Table, dash, list, size, warn_of_unknowns};
 use terminal::stop::Stop;
 use types::{NodeId, TopicPartition};
 use vltava_client::Admin;
@@ -135,6 +135,8 @@ impl<'a> Run<'a> {
 
     /// Adds these brokers to those that the balancer drains, and waits until they are empty.
     pub(super) async fn hand_over(&mut self, admin: &Admin, ids: &[NodeId]) -> Result<Status, Failure> {
+        // A poll that fails is repeated.
+        let admin = &admin.unrecorded();
         let mut stop = Stop::new()?;
         let status = tokio::select! {
             drained = super::balancer::drain(admin, ids) => drained.map(|()| Status::Done)?,
@@ -154,6 +156,13 @@ impl<'a> Run<'a> {
         } else if self.flags.dry_run {
             return Ok(Status::Planned);
         }
+
+        // The moves can take hours, so the operator learns now what the plan lacks. Their own polls are repeated until
+        // they succeed, and leave no hole in the report.
+        terminal::end_progress();
+        warn_of_unknowns(&admin.unknowns(), &[]);
+        let admin = &admin.unrecorded();
+
         let mut stop = Stop::new()?;
         tokio::select! {
             moved = self.move_all(admin) => match moved {

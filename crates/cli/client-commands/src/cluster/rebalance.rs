@@ -23,7 +23,12 @@ pub(super) struct Rebalance {
 
 impl Rebalance {
     pub(super) async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
-        let snapshot = moving::read(admin).await?;
+        let mut snapshot = moving::read(admin).await?;
+        if !self.flags.dry_run && !self.flags.cancel {
+            // Without the balancer's status, the moves could fill a broker that it is draining.
+            let balancer = reassignment::balancer::status_for_drain(admin).await?;
+            snapshot.draining = if balancer.is_enabled { balancer.draining } else { Vec::new() };
+        }
         let mut run = Run::new(&self.flags, Goal::Rebalance, &snapshot)?;
         if self.flags.cancel
             && let Some(warning) = reassignment::balancer::warning_for_cancel(admin).await

@@ -81,6 +81,7 @@ impl List {
             protocol_types: Vec::new(),
         };
         let listed = admin.list_groups(&filter).await?;
+        activity::stopped::note_coordinators(admin, types::CONSUMER_OFFSETS, "groups").await;
         let mut report = Report::new();
         let timeout = self.detail.timeout(admin, as_json);
         let mut header = vec!["GROUP", "KIND", "PROTOCOL", "STATE"];

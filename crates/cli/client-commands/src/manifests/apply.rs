@@ -154,7 +154,7 @@ impl Apply {
                 let outcome = if has_started { Outcome::Failed } else { Outcome::Rejected };
                 return show::end(report, &plan, outcome, self.connect.json);
             } else if self.dry_run {
-                let code = show::end(report, &plan, Outcome::Planned, self.connect.json)?;
+                let code = show::end(report.read_by(cluster.admin()), &plan, Outcome::Planned, self.connect.json)?;
                 return Ok(if plan.steps.values().any(|it| it.differs()) { ExitCode::from(DIFFERS) } else { code });
             }
 

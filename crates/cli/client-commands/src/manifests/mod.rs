@@ -16,7 +16,7 @@ use terminal::connect::Connect;
 use terminal::connect::settings::Settings;
 use terminal::exit::Failure;
 use terminal::output::explain;
-use vltava_client::AdminConfig;
+use vltava_client::{AdminConfig, Unknowns};
 pub use worker::ConnectFlags;
 
 const MAX_OWNER_BYTES: usize = 249;
@@ -41,7 +41,8 @@ fn open_with(connect: &Connect, settings: &Settings) -> Result<Cluster, Failure>
         return Err(Failure::usage("this command needs a broker: use --bootstrap-server, not --bootstrap-controller"));
     }
 
-    let mut cluster = Cluster::new(settings.admin(config.client.clone())?, config.client);
+    let admin = settings.admin(config.client.clone())?.recording(&Unknowns::default());
+    let mut cluster = Cluster::new(admin, config.client);
     cluster.explain = explain;
     cluster.client_settings = settings.pairs.clone();
     Ok(cluster)

@@ -95,7 +95,7 @@ impl Owners {
         let report = block_on(async {
             let mut cluster = super::open_cluster(&connect)?;
             match verb {
-                Verb::List(verb) => verb.run(&mut cluster).await,
+                Verb::List(verb) => Ok(verb.run(&mut cluster).await?.read_by(cluster.admin())),
                 Verb::Transfer(verb) => verb.run(&mut cluster).await,
             }
         })?;

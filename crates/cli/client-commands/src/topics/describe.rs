@@ -60,7 +60,7 @@ pub(crate) struct Describe {
 pub struct DescribedTopic {
     /// Its id and partitions.
     pub topic: TopicDescription,
-    /// Its configuration, with defaults.
+    /// Its configuration, with defaults. It is empty if it could not be read.
     pub configs: Vec<ConfigEntry>,
     /// Its reassignments in progress.
     pub moves: BTreeMap<TopicPartition, Reassignment>,
@@ -100,6 +100,10 @@ impl DescribedTopic {
     fn wanted_replicas(&self, partition: &PartitionDescription) -> usize {
         let adding = self.moved(partition).map_or(0, |moved| moved.adding.len());
         partition.replicas.len().saturating_sub(adding)
+    }
+
+    fn has_configs(&self) -> bool {
+        !self.configs.is_empty()
     }
 
     fn min_isr(&self) -> usize {
@@ -146,7 +150,11 @@ async fn complete(
 ) -> Result<Each<String, DescribedTopic>, AdminError> {
     let found = described.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(name, _)| ConfigResource::topic(name));
     let mut configs = admin.describe_configs(found, DescribeConfigs::default()).await;
-    let moves = match admin.list_partition_reassignments(None).await {
+    // A replica that a move adds is outside the ISR until the move ends. With full ISRs, the moves change nothing.
+    let mut partitions = described.values().flatten().flat_map(|topic| &topic.partitions);
+    let needs_moves = partitions.any(|partition| partition.isr.len() < partition.replicas.len());
+    let lister = if needs_moves { admin.clone() } else { admin.unrecorded() };
+    let moves = match lister.list_partition_reassignments(None).await {
         Ok(moves) => moves,
         // A user who may not list reassignments may still describe the topics.
         Err(AdminError::Refused {
@@ -189,6 +197,9 @@ impl Describe {
         let owners = if unwell.asked() || found.is_empty() { Owners::default() } else { Owners::visible(admin).await };
         for (name, outcome) in gathered {
             match outcome {
+                Ok(described) if !described.has_configs() && (unwell.under_min_isr || unwell.at_min_isr) => {
+                    report.refuse("topic", name, "it was not checked, because its min.insync.replicas is unknown");
+                }
                 Ok(described) => {
                     let chosen: Vec<&PartitionDescription> =
                         described.topic.partitions.iter().filter(|it| described.is_chosen(it, unwell)).collect();
@@ -214,7 +225,7 @@ impl Describe {
                 Err(error) => report.fail("topic", name, &error),
             }
         }
-        if unwell.asked() && topics.is_empty() {
+        if unwell.asked() && topics.is_empty() && !report.has_failures() {
             report.line("no matching partitions");
         }
         report.set("topics", Value::Array(topics));
@@ -256,6 +267,9 @@ fn add_to_report(
     ));
     if let Some(claim) = claim {
         report.line(format!("  owner: {}", claim.summary()));
+    }
+    if !described.has_configs() {
+        report.line("  (settings unknown)");
     }
     for entry in described.overrides() {
         report.line(format!("  {}={}", entry.name, entry.value.as_deref().unwrap_or_default()));
@@ -318,6 +332,7 @@ fn document(
     }
     let configs: BTreeMap<&str, Option<&str>> =
         described.overrides().map(|entry| (entry.name.as_str(), entry.value.as_deref())).collect();
+    let configs = described.has_configs().then_some(configs);
     json!({
         "name": topic.name, "id": topic.id.to_string(), "internal": topic.is_internal,
         "replication_factor": described.replication_factor(), "configs": configs, "partitions": partitions,

@@ -14,7 +14,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// `configs` are those that a topic has just been given.
 pub(crate) async fn warn_if_missing(admin: &Admin, configs: &[(String, String)]) {
     let enables = configs.iter().any(|(key, value)| key == ENABLE_KEY && value.trim().eq_ignore_ascii_case("true"));
-    if enables && tokio::time::timeout(LOOKUP_TIMEOUT, has_service(admin)).await == Ok(Some(false)) {
+    if enables && tokio::time::timeout(LOOKUP_TIMEOUT, has_service(&admin.unrecorded())).await == Ok(Some(false)) {
         // A process of its own joins the group only when it has found its first topic.
         terminal::warn(&format!(
             "no broker runs the table service, and no other process writes tables yet: unless one runs, add \

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tokio::runtime::Builder;
-use vltava_client::{Admin, AdminConfig, ClientConfig, ConfigError, LongWait};
+use vltava_client::{Admin, AdminConfig, ClientConfig, ConfigError, LongWait, Unknowns};
 
 use crate::connect::settings::Settings;
 use crate::exit::Failure;
@@ -56,9 +56,12 @@ pub struct Connect {
 }
 
 impl Connect {
-    /// Runs a subcommand against the cluster and prints its report.
+    /// Runs a subcommand against the cluster and prints its report, which names every read that has failed.
     pub fn run(&self, verb: impl AsyncFnOnce(Admin) -> Result<Report, Failure>) -> Result<ExitCode, Failure> {
-        let report = block_on(async { verb(self.admin()?).await })?;
+        let report = block_on(async {
+            let admin = self.admin()?.recording(&Unknowns::default());
+            Ok(verb(admin.clone()).await?.read_by(&admin))
+        })?;
         Ok(report.print(self.json)?)
     }
 

@@ -11,7 +11,7 @@ pub mod time;
 
 pub use advice::{explain, meaning};
 pub use detail::Detail;
-pub use report::Report;
+pub use report::{Report, warn_of_unknowns};
 pub use table::Table;
 
 /// Numbers in a row, as Kafka's tools write them: `1,2,3`.

@@ -1,12 +1,15 @@
 //! A subcommand's result: a JSON document for programs, a text for people, and a list of the items that failed.
 
+mod unknown;
+
 use std::fmt::Display;
 use std::io;
 use std::process::ExitCode;
 
 use serde_json::{Map, Value, json};
-use vltava_client::AdminError;
+use vltava_client::{AdminError, Unknowns};
 
+pub use self::unknown::warn_of_unknowns;
 use super::{Table, explain};
 use crate::screen;
 
@@ -19,6 +22,7 @@ pub struct Report {
     document: Map<String, Value>,
     text: String,
     failures: Vec<Trouble>,
+    unknowns: Unknowns,
 }
 
 /// One thing that failed.
@@ -111,6 +115,7 @@ impl Report {
     /// Prints the report, and returns the exit code.
     pub fn print(mut self, as_json: bool) -> io::Result<ExitCode> {
         if as_json {
+            self.add_unknowns(as_json);
             let errors = self
                 .failures
                 .iter()
@@ -120,6 +125,7 @@ impl Report {
             screen::print(&screen::json(format!("{document}\n")))?;
         } else {
             screen::print(&self.text)?;
+            self.add_unknowns(as_json);
             for alike in self.failures.chunk_by(Trouble::is_repeated_by) {
                 screen::error(&screen::visible(&Trouble::merged(alike).text()));
             }

@@ -5,6 +5,7 @@ use types::NodeId;
 use wire::{DescribeActivityRequest, DescribeActivityResponse};
 
 use super::collect::CollectMap;
+use super::unknowns::Part;
 use super::{Admin, AdminError, Each};
 use crate::cluster::{Purpose, error_of};
 use crate::join_all::{Boxed, join_all};
@@ -33,6 +34,11 @@ impl Admin {
                 Box::pin(self.activity_of(id, request, deadline))
             });
             let responses = join_all(attempts.collect()).await;
+            for (id, response) in brokers.iter().zip(&responses) {
+                if let Err(error) = response {
+                    self.record(part_of(request), Some(&format!("broker {id}")), error);
+                }
+            }
             brokers.iter().copied().zip(responses).collect_map()
         })
     }
@@ -59,4 +65,17 @@ impl Admin {
             None => Ok(response),
         }
     }
+}
+
+/// The main section that a request asks for.
+fn part_of(request: &DescribeActivityRequest) -> Part {
+    let sections = [
+        (request.include_status, "the status"),
+        (request.include_groups, "the groups"),
+        (request.include_topics, "the sizes and rates"),
+        (request.has_mirror_request(), "the mirrors"),
+        (request.conditions_filter().is_some(), "the conditions"),
+    ];
+    let section = sections.into_iter().find(|(is_requested, _)| *is_requested);
+    Part::described(section.map_or("the activity", |(_, noun)| noun))
 }

@@ -10,6 +10,7 @@ use wire::{DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigRes
 
 use super::collect::CollectMap;
 use super::rounds::{Call, Route, is_controller_retry, key_result};
+use super::unknowns::Part;
 use super::{Admin, AdminError, Each, Execution, only};
 use crate::join_all::Boxed;
 
@@ -276,7 +277,17 @@ impl Admin {
         resources: Vec<ConfigResource>,
         options: DescribeConfigs,
     ) -> Boxed<'_, Each<ConfigResource, Vec<ConfigEntry>>> {
-        Box::pin(async move { self.describe_configs_of(resources.into_iter().collect(), options).await })
+        Box::pin(async move {
+            // The route of a request does not name its resources, so the failures are recorded here.
+            let described = self.unrecorded().describe_configs_of(resources, options).await;
+            for (resource, entries) in &described {
+                if let Err(error) = entries {
+                    let name = format!("{:?} ", resource.kind).to_lowercase() + resource.name.as_str();
+                    self.record(Part::SETTINGS, Some(&name.trim_end()), error);
+                }
+            }
+            described
+        })
     }
 
     async fn describe_configs_of(

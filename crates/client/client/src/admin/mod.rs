@@ -34,6 +34,7 @@ mod timestamps;
 mod tokens;
 mod topics;
 mod transactions;
+mod unknowns;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,6 +64,7 @@ pub use streams_groups::{StreamsGroupDescription, StreamsGroupMember, StreamsSub
 pub use tokens::{DelegationToken, NewDelegationToken};
 pub use topics::{CreatedTopic, NewPartitions, NewTopic, PartitionDescription, TopicDescription, TopicListing};
 pub use transactions::{ActiveProducer, TransactionDescription, TransactionFilter, TransactionListing};
+pub use unknowns::Unknowns;
 
 use crate::cluster::Cluster;
 use crate::config::{AdminConfig, ConfigError};
@@ -133,6 +135,7 @@ pub enum Execution {
 pub struct Admin {
     shared: Arc<Shared>,
     timeout: Duration,
+    unknowns: Option<Unknowns>,
 }
 
 #[derive(Debug)]
@@ -151,19 +154,19 @@ impl Admin {
         };
         let cluster = Cluster::new(&config.client, bootstrap, kind, false);
         let timeout = config.api_timeout;
-        Ok(Admin { shared: Arc::new(Shared { config, cluster }), timeout })
+        Ok(Admin { shared: Arc::new(Shared { config, cluster }), timeout, unknowns: None })
     }
 
     /// Creates an admin client that shares the connections of another client.
     pub(crate) fn with_cluster(cluster: Cluster, config: AdminConfig) -> Admin {
         let timeout = config.api_timeout;
-        Admin { shared: Arc::new(Shared { config, cluster }), timeout }
+        Admin { shared: Arc::new(Shared { config, cluster }), timeout, unknowns: None }
     }
 
     /// Returns a clone whose calls have this timeout, like Java's `timeoutMs` option.
     #[must_use]
     pub fn within(&self, timeout: Duration) -> Admin {
-        Admin { shared: self.shared.clone(), timeout }
+        Admin { timeout, ..self.clone() }
     }
 
     /// Returns a client with the same credentials and its own connections. They name a service's caller, as JSON, for

@@ -9,6 +9,7 @@
 //! A [`Route`] selects the node for a key: a partition leader, a coordinator, the controller, or any broker.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -17,6 +18,7 @@ use types::{ErrorCode, Str, TopicPartition};
 use wire::Request;
 
 use super::error::AdminError;
+use super::unknowns::Part;
 use super::{Admin, Each};
 use crate::cluster::{Broker, CoordinatorKind, Metadata, Purpose, error_of};
 use crate::connection::{Connection, RequestError, ServerKind};
@@ -116,6 +118,18 @@ enum Targets {
     Node(Vec<Option<i32>>),
     Leader(Vec<TopicPartition>),
     Coordinator(CoordinatorKind, Vec<String>),
+}
+
+impl Targets {
+    /// What the key with this index is about, for a message.
+    fn name(&self, index: usize) -> Option<String> {
+        match self {
+            Targets::Any | Targets::Controller => None,
+            Targets::Node(nodes) => nodes[index].map(|id| format!("broker {id}")),
+            Targets::Leader(partitions) => Some(partitions[index].to_string()),
+            Targets::Coordinator(_, names) => Some(names[index].clone()),
+        }
+    }
 }
 
 impl<K> Route<K> {
@@ -225,9 +239,18 @@ impl Admin {
                     tokio::time::sleep_until(next).await;
                 }
             }
+            self.record_failures(call, &targets, &failed);
             failed
         });
         Box::pin(long_wait::report_if_slow(call.name, all_rounds))
+    }
+
+    fn record_failures(&self, call: Call, targets: &Targets, failures: &[(usize, AdminError)]) {
+        let Some(part) = Part::of_call(call.name) else { return };
+        for (index, error) in failures {
+            let name = targets.name(*index);
+            self.record(part, name.as_ref().map(|name| name as &dyn Display), error);
+        }
     }
 
     fn timed_out(&self, call: &'static str, last: AdminError) -> AdminError {

@@ -16,6 +16,7 @@ use wire::{
 
 use super::collect::CollectMap;
 use super::rounds::{Call, KeyResult, Route, is_controller_retry, key_result};
+use super::unknowns::Part;
 use super::{Admin, AdminError, Each, Execution, only};
 use crate::cluster::Node;
 use crate::join_all::Boxed;
@@ -359,7 +360,16 @@ impl Admin {
     }
 
     fn describe_topics_boxed(&self, names: Vec<String>) -> Boxed<'_, Each<String, TopicDescription>> {
-        Box::pin(async move { self.describe_named_topics(names).await })
+        Box::pin(async move {
+            // A page succeeds although some of its topics fail, so the failures are recorded here.
+            let described = self.unrecorded().describe_named_topics(names).await;
+            for (name, topic) in &described {
+                if let Err(error) = topic {
+                    self.record(Part::described("the partitions"), Some(&format!("topic {name}")), error);
+                }
+            }
+            described
+        })
     }
 
     async fn describe_named_topics(&self, mut names: Vec<String>) -> Each<String, TopicDescription> {
@@ -474,7 +484,9 @@ impl Admin {
     /// Returns the nodes of the cluster, from fresh metadata.
     pub async fn nodes(&self) -> Result<Vec<Node>, AdminError> {
         let deadline = tokio::time::Instant::now() + self.timeout();
-        let metadata = self.cluster().fresh_metadata(deadline).await?;
+        let metadata = self.cluster().fresh_metadata(deadline).await.map_err(AdminError::from);
+        let metadata =
+            metadata.inspect_err(|error| self.record(Part::described("the list of brokers"), None, error))?;
         Ok(metadata.nodes.values().cloned().collect())
     }
 }

@@ -190,6 +190,10 @@ pub(super) async fn start(context: Context) -> Outcome {
     if goal == Goal::Cancel {
         runs.interrupt().await;
     }
+    if goal != Goal::Cancel {
+        // A plan that was made without the balancer's status could fill a broker that it is draining.
+        reassignment::balancer::status_for_drain(&context.admin()).await?;
+    }
     let parts = Parts { disks: true, broker_configs: true, reassignments: true };
     let snapshot = Snapshot::read(&context.admin(), parts, STYLE).await?;
     let (snapshot, current, mut findings) = make_plan(&goal, snapshot, &mut form).await?;

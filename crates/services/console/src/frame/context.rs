@@ -18,18 +18,18 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
-use vltava_client::{Admin, AdminConfig, ClientConfig};
+use vltava_client::{Admin, AdminConfig, AdminError, ClientConfig, Unknowns};
 
 use super::config::ConsoleConfig;
 use super::request::{CONNECT_SCOPE, Visit};
 use super::session::Session;
 use super::{Connect, Error, Form, Link, Outcome, RestClient, access, layout, services};
+use crate::findings::capitalized;
 
 /// The time limit of a call that changes the cluster.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Keeps a quiet event stream open, and detects a browser that has left.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
-const MAX_NOTICES: usize = 8;
 
 /// One request of an authenticated user.
 pub(crate) struct Context {
@@ -38,7 +38,8 @@ pub(crate) struct Context {
     changing_admin: Option<Admin>,
     names: Vec<(String, String)>,
     body: Body,
-    missing: Mutex<Vec<String>>,
+    /// What the page lacks. The clients of this request add their failed reads.
+    unknowns: Unknowns,
     appended: Mutex<Appended>,
 }
 
@@ -52,8 +53,8 @@ struct Appended {
 /// The request.
 impl Context {
     pub(super) fn new(visit: Visit, session: Arc<Session>, names: Vec<(String, String)>, body: Body) -> Context {
-        let (missing, appended) = Default::default();
-        Context { visit, session, changing_admin: None, names, body, missing, appended }
+        let unknowns = Unknowns::default();
+        Context { visit, session, changing_admin: None, names, body, unknowns, appended: Mutex::default() }
     }
 
     /// The same for a request that changes something.
@@ -142,8 +143,10 @@ impl Context {
 
     /// The session's admin client. Calls of a GET request time out early, so that a page appears while nodes are down.
     /// A request that changes something has other connections, which name the browser's address for the history.
+    /// Each read that fails appears in the page's notice about missing information.
     pub(crate) fn admin(&self) -> Admin {
-        self.changing_admin.as_ref().unwrap_or(&self.session.admin).within(self.admin_timeout())
+        let admin = self.changing_admin.as_ref().unwrap_or(&self.session.admin);
+        admin.within(self.admin_timeout()).recording(&self.unknowns)
     }
 
     /// Adds to the history that the user looks at a topic's records.
@@ -164,7 +167,7 @@ impl Context {
                 kept.0.get_or_init(|| admin)
             }
         };
-        Ok(admin.within(self.admin_timeout()))
+        Ok(admin.within(self.admin_timeout()).recording(&self.unknowns))
     }
 
     fn admin_timeout(&self) -> Duration {
@@ -225,10 +228,13 @@ impl Context {
 impl Context {
     /// Adds a sentence to the page's notice about missing information.
     pub(crate) fn missing(&self, sentence: impl Into<String>) {
-        let (mut missing, sentence) = (self.missing.lock(), sentence.into());
-        if missing.len() < MAX_NOTICES && !missing.contains(&sentence) {
-            missing.push(sentence);
-        }
+        self.unknowns.note(sentence);
+    }
+
+    /// The sentences of that notice, with one for each failed read that the handler has not named itself.
+    fn all_missing(&self) -> Vec<String> {
+        let sentences = self.unknowns.sentences(&[], AdminError::to_string);
+        sentences.iter().map(|sentence| capitalized(sentence)).collect()
     }
 
     /// The value of a result that the page can do without. An error becomes the notice "`what`: cause".
@@ -282,14 +288,14 @@ impl Context {
     }
 
     fn html(&self, title: &str, content: &str) -> Outcome {
-        layout::page(&self.visit, Some(&self.session), title, content, &self.missing.lock())
+        layout::page(&self.visit, Some(&self.session), title, content, &self.all_missing())
     }
 
     fn json(&self, value: serde_json::Result<Value>) -> Outcome {
         let mut value = value.map_err(|error| Error::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
         if let Some(fields) = value.as_object_mut() {
             fields.append(&mut self.appended.lock().fields);
-            fields.entry("missing").or_insert_with(|| self.missing.lock().clone().into());
+            fields.entry("missing").or_insert_with(|| self.all_missing().into());
         }
         Ok(json_response(StatusCode::OK, &value))
     }

@@ -59,8 +59,11 @@ pub(super) async fn safe_to_stop(context: Context) -> Outcome {
             let ids: BTreeSet<i32> =
                 snapshot.brokers.keys().copied().chain(voters.members.iter().map(|it| it.id)).collect();
             let nodes = ids.into_iter().map(|id| {
-                let findings =
-                    Findings::new(&context, health::safe_to_stop::findings(&snapshot, &voters, id, Severity::Error));
+                let mut findings = health::safe_to_stop::findings(&snapshot, &voters, id, Severity::Error);
+                if findings.iter().all(|finding| finding.severity != Severity::Error) {
+                    findings.extend(health::unchecked::finding(&admin, id, STYLE));
+                }
+                let findings = Findings::new(&context, findings);
                 let is_down = snapshot.brokers.contains_key(&id) && !snapshot.is_alive(id);
                 Node { id, is_down, is_safe: !findings.has_error(), findings }
             });

@@ -37,7 +37,9 @@ impl CheckMigration {
     pub(super) async fn run(self, admin: &Admin) -> Result<Outcome, Failure> {
         let subject = if admin.is_for_controllers() { "the controllers are" } else { "the cluster is" };
         let (passed, failed) = (format!("{subject} ready for Vltava"), format!("{subject} not ready for Vltava"));
-        self.flags.run_with_figures(Verdict { field: "ready", passed, failed }, async || examine(admin).await).await
+        self.flags
+            .run_with_figures(admin, Verdict { field: "ready", passed, failed }, async || examine(admin).await)
+            .await
     }
 }
 

@@ -1,0 +1,39 @@
+//! Notes what an answer lacks because a broker is down.
+//!
+//! A fenced broker is absent from the cluster's metadata. A request to "all brokers" therefore skips it, and no call
+//! fails.
+
+use types::NodeId;
+use vltava_client::Admin;
+
+/// The fenced brokers. Apache Kafka before 4.0 does not list them. A recording client records any other failure.
+async fn fenced(admin: &Admin) -> Vec<NodeId> {
+    if admin.is_for_controllers() {
+        return Vec::new();
+    }
+    let Ok(cluster) = admin.describe_cluster(true).await else { return Vec::new() };
+    cluster.nodes.iter().filter(|it| it.is_fenced).map(|it| it.node.id).collect()
+}
+
+/// Notes "broker 2 is down, so " and the consequence, for each such broker.
+pub async fn note(admin: &Admin, consequence: &str) {
+    for id in fenced(admin).await {
+        admin.unknowns().note(format!("broker {id} is down, so {consequence}"));
+    }
+}
+
+/// Notes that a list may lack the `items` of a coordinator whose partition of the internal `topic` has no leader.
+pub async fn note_coordinators(admin: &Admin, topic: &str, items: &str) {
+    let stopped = fenced(admin).await;
+    let Some(id) = stopped.first() else { return };
+
+    // Most callers may not describe an internal topic. The note then says "may".
+    let described = admin.unrecorded().describe_topics([topic]).await.remove(topic);
+    let sentence = match described {
+        Some(Ok(description)) if description.partitions.iter().all(|it| it.leader.is_some()) => return,
+        Some(Err(error)) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => return,
+        Some(Ok(_)) => format!("partitions of {topic} have no leader, so their {items} are missing"),
+        _ => format!("broker {id} is down, so {items} are missing if it has the only replica of their coordinator"),
+    };
+    admin.unknowns().note(sentence);
+}
