@@ -136,6 +136,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.mirror.allowed.locations" List = Is(""), Any, Medium, ReadOnly, Yes;
         "The token endpoint URLs and local files that a mirror may name, and the `host:port` addresses to which it may \
          authenticate with this broker's AWS role or keytabs."
+    "vltava.ssl.crl.location" Str = Is(""), Any, Medium, ReadOnly, Yes;
+        "A PEM file with certificate revocation lists. They apply to all TLS listeners and clients of the node, and of \
+         the services in it. The file is reloaded when it changes. An empty value disables this."
     "vltava.acl.groups.claim" Str = Is(""), Any, Medium, ReadOnly, Yes;
         "The OAuth token claim whose groups ACLs for `Group:NAME` apply to. An empty value disables this."
     "vltava.offset.memory.bytes" Long = Is("1073741824"), AtLeast(1048576), Medium, ReadOnly, Yes;

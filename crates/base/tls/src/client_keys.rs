@@ -5,10 +5,30 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 
-use crate::{Choice, ClientTls, Identity, Roots, StoreKind, client_config, store};
+use crate::{Choice, ClientTls, Identity, Roots, StoreKind, TlsError, client_config, store};
 
 const TRUSTSTORE_LOCATION: &str = "ssl.truststore.location";
 const KEYSTORE_LOCATION: &str = "ssl.keystore.location";
+
+/// The keys that [`ClientKeys`] reads.
+pub(crate) const KEYS: [&str; 11] = [
+    "ssl.endpoint.identification.algorithm",
+    "ssl.key.password",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    KEYSTORE_LOCATION,
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    "ssl.truststore.certificates",
+    TRUSTSTORE_LOCATION,
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+];
+
+/// The message for stores that can be read, but not used.
+pub(crate) fn unusable(error: TlsError) -> String {
+    format!("`ssl.keystore.*`, `ssl.truststore.*`: {error}")
+}
 
 /// The source of a client's `ssl.*` keys. No error shows a password or a private key.
 pub struct ClientKeys<V, R> {
@@ -30,6 +50,14 @@ where
         choice: Choice,
         default_roots: impl FnOnce() -> Option<Roots>,
     ) -> Result<Arc<ClientConfig>, String> {
+        client_config(self.client_tls(choice, default_roots)?).map_err(unusable)
+    }
+
+    pub(crate) fn client_tls(
+        &self,
+        choice: Choice,
+        default_roots: impl FnOnce() -> Option<Roots>,
+    ) -> Result<ClientTls, String> {
         let identification = (self.value)("ssl.endpoint.identification.algorithm");
         // Only Java's empty string and librdkafka's `none` disable host name verification.
         let checks_name =
@@ -40,8 +68,7 @@ where
                 format!("`{TRUSTSTORE_LOCATION}` is not set: a TLS client needs trusted CA certificates")
             })?,
         };
-        let tls = ClientTls { identity: self.identity()?, roots, checks_name, choice };
-        client_config(tls).map_err(|error| format!("`ssl.keystore.*`, `ssl.truststore.*`: {error}"))
+        Ok(ClientTls { identity: self.identity()?, roots, checks_name, choice })
     }
 
     fn roots(&self) -> Result<Option<Roots>, String> {

@@ -10,8 +10,10 @@
 //! | protocols and cipher suites | `names.rs` |
 //! | mapping a certificate to a user name | `distinguished_name.rs`, `mapping.rs` |
 //! | certificate expiry and its messages | `validity.rs` |
+//! | reloading files that have changed | `reload/` |
+//! | revocation lists | `revocation/` |
 //!
-//! The crate does no I/O: it turns bytes into rustls configurations. The cryptography comes from aws-lc-rs.
+//! Only `reload/` reads files. The rest turns bytes into rustls configurations. The cryptography comes from aws-lc-rs.
 
 mod client;
 mod client_keys;
@@ -19,6 +21,8 @@ mod der;
 mod distinguished_name;
 mod mapping;
 mod names;
+mod reload;
+mod revocation;
 mod server;
 pub mod store;
 mod trust;
@@ -30,10 +34,13 @@ pub use client_keys::ClientKeys;
 pub use distinguished_name::subject;
 pub use mapping::{MappingRules, MappingRulesError};
 pub use names::{Choice, NamesError};
+pub use reload::{Files, RELOAD_INTERVAL, ReloadingKeys, ReloadingServer};
+pub use reload::{may_reuse_connections, presented_certificates, reload_now};
+pub use revocation::{CRL_LOCATION, PeerWatch, RevocationFile, StaleList, close_when_revoked, stale_lists};
 pub use rustls;
 pub use server::{ClientAuth, ServerTls, Shared, server_config};
 pub use store::{Identity, Roots, StoreError, StoreKind};
-pub use validity::{day, first_expiring_issuer, reason, valid_until};
+pub use validity::{Expiry, day, first_expiring_issuer, reason, valid_until};
 
 /// Settings from which no rustls configuration can be built.
 #[derive(Debug, thiserror::Error)]

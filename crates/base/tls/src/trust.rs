@@ -1,5 +1,5 @@
 //! Certificate verification. A certificate is accepted if a trusted CA signed it, or if it is in the trust store
-//! itself.
+//! itself, unless it is revoked.
 //!
 //! Java accepts a certificate from the trust store even if it is not a CA, and users put the self-signed certificates
 //! of clients and brokers there. The webpki verifier requires a CA, so when it fails, the certificate is looked up in
@@ -18,6 +18,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use x509_parser::certificate::X509Certificate;
 use x509_parser::parse_x509_certificate;
 
+use crate::revocation::{self, remember_trust_store};
 use crate::validity::check_dates;
 use crate::version_1::Version1;
 use crate::{Roots, TlsError};
@@ -54,7 +55,7 @@ pub(crate) fn client_verifier(
     let builder = WebPkiClientVerifier::builder_with_provider(root_store(roots)?, provider);
     let builder = if required { builder } else { builder.allow_unauthenticated() };
     let webpki = builder.build().map_err(|error| TlsError::Identity(Error::General(error.to_string())))?;
-    Ok(Arc::new(ClientVerifier { webpki, trusted: roots.clone(), supported }))
+    Ok(Arc::new(ClientVerifier { webpki, trusted: remember_trust_store(roots.clone()), supported }))
 }
 
 /// Builds the verifier of server certificates. With `checks_name`, it also verifies the host name.
@@ -66,12 +67,12 @@ pub(crate) fn server_verifier(
     let supported = provider.signature_verification_algorithms;
     let builder = WebPkiServerVerifier::builder_with_provider(root_store(roots)?, provider);
     let webpki = builder.build().map_err(|error| TlsError::Identity(Error::General(error.to_string())))?;
-    Ok(Arc::new(ServerVerifier { webpki, trusted: roots.clone(), supported, checks_name }))
+    Ok(Arc::new(ServerVerifier { webpki, trusted: remember_trust_store(roots.clone()), supported, checks_name }))
 }
 
 struct ClientVerifier {
     webpki: Arc<dyn ClientCertVerifier>,
-    trusted: Roots,
+    trusted: Arc<Roots>,
     supported: WebPkiSupportedAlgorithms,
 }
 
@@ -104,10 +105,12 @@ impl ClientCertVerifier for ClientVerifier {
             Some(leaf) => leaf.verify(&self.trusted, &self.supported, now).map(|()| ClientCertVerified::assertion()),
             None => self.webpki.verify_client_cert(leaf, intermediates, now),
         };
-        match verdict {
-            Err(_) if is_trusted_itself(leaf, &self.trusted, now) => Ok(ClientCertVerified::assertion()),
-            verdict => verdict,
-        }
+        let verified = match verdict {
+            Err(_) if is_trusted_itself(leaf, &self.trusted, now) => ClientCertVerified::assertion(),
+            verdict => verdict?,
+        };
+        revocation::check(leaf, intermediates, &self.trusted)?;
+        Ok(verified)
     }
 
     fn verify_tls12_signature(
@@ -142,7 +145,7 @@ impl ClientCertVerifier for ClientVerifier {
 #[derive(Debug)]
 struct ServerVerifier {
     webpki: Arc<WebPkiServerVerifier>,
-    trusted: Roots,
+    trusted: Arc<Roots>,
     supported: WebPkiSupportedAlgorithms,
     checks_name: bool,
 }
@@ -163,13 +166,18 @@ impl ServerCertVerifier for ServerVerifier {
             }),
             None => self.webpki.verify_server_cert(leaf, intermediates, name, ocsp, now),
         };
-        let Err(error) = verdict else { return verdict };
-        let is_accepted = match &error {
-            // The chain is valid. The name is irrelevant if `ssl.endpoint.identification.algorithm` is empty.
-            error if is_name_mismatch(error) => !self.checks_name,
-            _ => is_trusted_itself(leaf, &self.trusted, now) && (!self.checks_name || is_named(leaf, name)),
-        };
-        if is_accepted { Ok(ServerCertVerified::assertion()) } else { Err(error) }
+        if let Err(error) = verdict {
+            let is_accepted = match &error {
+                // The chain is valid. The name is irrelevant if `ssl.endpoint.identification.algorithm` is empty.
+                error if is_name_mismatch(error) => !self.checks_name,
+                _ => is_trusted_itself(leaf, &self.trusted, now) && (!self.checks_name || is_named(leaf, name)),
+            };
+            if !is_accepted {
+                return Err(error);
+            }
+        }
+        revocation::check(leaf, intermediates, &self.trusted)?;
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

@@ -8,6 +8,51 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::time::ASN1Time;
 
+use crate::{Identity, Roots};
+
+/// A certificate that expires within this many seconds is reported.
+const WARNING_SECONDS: i64 = 30 * 86_400;
+
+/// When peers start to reject a certificate: at its own expiry, or at the earlier one of a CA that has signed it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct Expiry {
+    /// The file or the key that holds the certificate.
+    pub location: String,
+    /// The time, in seconds since 1970.
+    pub end: i64,
+    /// The name of the CA, if that expires first.
+    pub issuer: Option<String>,
+}
+
+impl Expiry {
+    /// The expiry of an identity's certificate. `None` if that cannot be parsed.
+    pub fn of(location: &str, identity: &Identity, trusted: &Roots) -> Option<Expiry> {
+        let own = identity.chain.first()?;
+        let own_end = valid_until(own)?;
+        let known: Vec<&[u8]> = identity.chain.iter().chain(trusted).map(|der| &der[..]).collect();
+        let earlier_issuer = first_expiring_issuer(own, &known).filter(|(_, end)| *end < own_end);
+        let (issuer, end) = earlier_issuer.map_or((None, own_end), |(name, end)| (Some(name), end));
+        Some(Expiry { location: location.to_owned(), end, issuer })
+    }
+
+    /// `expires on DAY` or `expired on DAY`, if the end is less than 30 days after `now`, in seconds since 1970.
+    pub fn warning(&self, now: i64) -> Option<String> {
+        let left = self.end.saturating_sub(now);
+        let verb = if left < 0 { "expired" } else { "expires" };
+        (left < WARNING_SECONDS).then(|| format!("{verb} on {}", day(self.end)))
+    }
+
+    /// Names the certificate that expires, as the subject of a sentence.
+    pub fn subject(&self) -> String {
+        let location = &self.location;
+        match &self.issuer {
+            Some(name) => format!("the CA {name}, which has signed the certificate in {location},"),
+            None => format!("the certificate in {location}"),
+        }
+    }
+}
+
 /// The expiry time of a DER certificate, in seconds since 1970. `None` if it cannot be parsed.
 pub fn valid_until(certificate: &[u8]) -> Option<i64> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
@@ -78,6 +123,12 @@ pub fn reason(error: &Error) -> String {
         }
         Error::AlertReceived(AlertDescription::CertificateExpired) => {
             "the certificate presented to the peer has expired".to_owned()
+        }
+        Error::InvalidCertificate(CertificateError::Revoked) => {
+            format!("the peer's certificate or its CA is revoked by a list in {}", crate::CRL_LOCATION)
+        }
+        Error::AlertReceived(AlertDescription::CertificateRevoked) => {
+            "the certificate presented to the peer is revoked: replace it".to_owned()
         }
         other => other.to_string(),
     }

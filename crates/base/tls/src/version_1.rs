@@ -96,7 +96,8 @@ impl<'a> Version1<'a> {
     }
 }
 
-fn has_signed<'a>(
+/// Whether the key of `owner` has signed the message with one of these algorithms.
+pub(crate) fn has_signed<'a>(
     owner: &X509Certificate<'_>,
     mut algorithms: impl Iterator<Item = &'a &'static dyn SignatureVerificationAlgorithm>,
     message: &[u8],

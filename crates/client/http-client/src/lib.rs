@@ -44,12 +44,15 @@ pub struct Builder(reqwest::ClientBuilder);
 impl Builder {
     /// Without TLS settings the client trusts no server, and so works only with `http` URLs.
     pub fn new(tls: Option<Arc<ClientConfig>>) -> Builder {
+        // reqwest cannot close a pooled connection, so a revoked server could keep it open.
+        let may_reuse = tls.as_deref().is_none_or(tls::may_reuse_connections);
         let tls = tls.map(Arc::unwrap_or_clone).unwrap_or_else(|| {
             let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
             let builder = builder.with_safe_default_protocol_versions().expect("aws-lc supports the default versions");
             builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth()
         });
         let builder = Client::builder().tls_backend_preconfigured(tls).no_proxy().redirect(redirect::Policy::none());
+        let builder = if may_reuse { builder } else { builder.pool_max_idle_per_host(0) };
         Builder(builder.user_agent(USER_AGENT).pool_idle_timeout(IDLE_TIMEOUT))
     }
 

@@ -15,7 +15,7 @@ use reqwest::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, LOCATI
 use reqwest::{Response, Url};
 use runtime::{Clock, Disk};
 use tls::rustls::ClientConfig;
-use tls::{Choice, ClientKeys};
+use tls::{Choice, ClientKeys, ReloadingKeys};
 use tokio::time::timeout;
 
 use crate::proxy::Proxies;
@@ -235,8 +235,13 @@ fn tls_config(
     has_identity: bool,
 ) -> Result<Arc<ClientConfig>, String> {
     let applies = |name: &str| has_identity || !name.starts_with("ssl.key");
+    let value = |name: &str| options.get(name).map(String::as_str).filter(|value| !value.is_empty() && applies(name));
+    // Only the operating system's files are watched.
+    if !disk.is_memory() {
+        return ReloadingKeys::new(value).client_config(Choice::all(), http_client::system_roots);
+    }
     let keys = ClientKeys {
-        value: |name: &str| options.get(name).map(String::as_str).filter(|value| !value.is_empty() && applies(name)),
+        value,
         read: |path: &str| {
             disk.read_bounded(Path::new(path), tls::store::MAX_STORE_BYTES).map_err(|error| error.to_string())
         },

@@ -216,7 +216,7 @@ impl Listener {
 
         let connection = async move {
             let accepted = Instant::now();
-            let end = match establish_transport(stream, tls, limits.unauthenticated.timeout, &stops).await {
+            let end = match establish_transport(stream, tls, &info, &limits, &stops).await {
                 Ok(established) => {
                     // The handshake counts towards the authentication timeout.
                     limits.unauthenticated.timeout = limits.unauthenticated.timeout.saturating_sub(accepted.elapsed());
@@ -272,17 +272,27 @@ async fn sleep_unless_stopped(duration: Duration, stop: &CancellationToken) {
     }
 }
 
-/// The connection's transport, and the client's certificate.
-type Established = (Transport, Option<Bytes>);
+/// A connection after its TLS handshake, if it has one.
+struct Established {
+    transport: Transport,
+    /// The client's certificate.
+    certificate: Option<Bytes>,
+    /// Closes the connection if that certificate is revoked.
+    watch: Option<tls::PeerWatch>,
+}
 
 /// Performs the TLS handshake, if the listener uses TLS.
 async fn establish_transport(
     stream: Interruptible,
     tls: Option<Arc<tls::rustls::ServerConfig>>,
-    timeout: Duration,
+    info: &ConnectionInfo,
+    limits: &Limits,
     stops: &Stops,
 ) -> Result<Established, End> {
-    let Some(config) = tls else { return Ok((Transport::Plain(stream), None)) };
+    let Some(config) = tls else {
+        return Ok(Established { transport: Transport::Plain(stream), certificate: None, watch: None });
+    };
+    let timeout = limits.unauthenticated.timeout;
     let handshake = tokio::time::timeout(timeout, TlsAcceptor::from(config).accept(BufferedReads::new(stream)));
     let done = tokio::select! {
         biased;
@@ -297,19 +307,23 @@ async fn establish_transport(
             stream.get_mut().0.enable();
             let chain = stream.get_ref().1.peer_certificates();
             let certificate = chain.and_then(|chain| chain.first()).map(|leaf| Bytes::copy_from_slice(leaf));
-            Ok((Transport::encrypted(stream), certificate))
+            let id = info.id;
+            let connections = limits.connections.clone();
+            let watch = tls::close_when_revoked(chain, &info.peer, move || _ = connections.close(id));
+            Ok(Established { transport: Transport::encrypted(stream), certificate, watch })
         }
     }
 }
 
 async fn serve<S: Service>(
-    (stream, certificate): Established,
+    established: Established,
     info: ConnectionInfo,
     limits: Limits,
     service: Arc<S>,
     stops: Stops,
     registration: &Registration,
 ) -> End {
+    let Established { transport, certificate, watch: _watch } = established;
     let session = service.connected(ConnectionInfo { certificate, ..info });
     let bounds = Bounds {
         frame_bytes: limits.frame_bytes,
@@ -320,7 +334,7 @@ async fn serve<S: Service>(
         request_budget: limits.budget,
         response_budget: limits.responses,
     };
-    Connection::new(service, session, stream, bounds, registration).serve(stops.stop, stops.abort).await
+    Connection::new(service, session, transport, bounds, registration).serve(stops.stop, stops.abort).await
 }
 
 /// Records a rejection if the connection was closed because of a limit.

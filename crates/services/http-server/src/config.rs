@@ -110,6 +110,8 @@ pub struct ServerConfig {
     pub listeners: Vec<Listener>,
     /// The TLS settings of its `https` listeners.
     pub tls: Option<ServerTls>,
+    /// The revocation lists, which the process enforces for as long as these settings exist.
+    pub revocations: Option<tls::RevocationFile>,
     /// Its limits.
     pub limits: Limits,
     /// Names other than `localhost` that the checks of `Host` accept, or `*`
@@ -148,6 +150,7 @@ impl ServerConfig {
         Ok(ServerConfig {
             listeners,
             tls,
+            revocations: crate::revocation_file(properties)?,
             limits,
             allowed_hosts: list(properties, "http.allowed.hosts"),
             allowed_origins: list(properties, "access.control.allow.origin"),

@@ -20,6 +20,7 @@ use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
 
 use crate::delivery::{TrackedSocket, lock};
 use crate::server::Shared;
@@ -33,6 +34,9 @@ const MIN_HEADER_BYTES: usize = 8 << 10;
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+
+/// A connection's stream, and the watch on its client's certificate.
+type Established = (Box<dyn Stream>, Option<tls::PeerWatch>);
 
 /// The state of a connection. Extractors find it in the request's extensions.
 pub(crate) struct Connection {
@@ -94,11 +98,15 @@ pub(crate) async fn serve(connection: Arc<Connection>, socket: TcpStream, is_htt
     let socket = TrackedSocket::new(socket, connection.clone());
     let mut timed_out = pin!(connection.timed_out());
     let mut stopping = pin!(connection.server.stopping.cancelled());
-    let stream: Box<dyn Stream> = match is_https {
-        false => Box::new(socket),
+    let revoked = CancellationToken::new();
+    let (stream, _watch): Established = match is_https {
+        false => (Box::new(socket), None),
         true => tokio::select! {
             // Unboxed, the handshake's state would be part of every connection's task.
-            stream = Box::pin(handshake(&connection, socket)) => match stream { Some(stream) => stream, None => return },
+            done = Box::pin(handshake(&connection, socket, revoked.clone())) => match done {
+                Some(established) => established,
+                None => return,
+            },
             () = &mut timed_out => return,
             () = &mut stopping => return,
         },
@@ -110,23 +118,27 @@ pub(crate) async fn serve(connection: Arc<Connection>, socket: TcpStream, is_htt
     tokio::select! {
         _ = &mut requests => return,
         () = &mut timed_out => return,
+        () = revoked.cancelled() => return,
         () = &mut stopping => requests.as_mut().graceful_shutdown(),
     }
     // An error here means that the client has left.
     let _ = requests.await;
 }
 
-async fn handshake(connection: &Connection, socket: TrackedSocket) -> Option<Box<dyn Stream>> {
+/// Cancels `revoked` if the client's certificate is revoked later.
+async fn handshake(connection: &Connection, socket: TrackedSocket, revoked: CancellationToken) -> Option<Established> {
     let tls = connection.server.config.tls.as_ref()?;
-    let stream = TlsAcceptor::from(tls.config.clone()).accept(socket).await;
+    let stream = TlsAcceptor::from(tls.config.now()).accept(socket).await;
     let stream =
         stream.inspect_err(|error| tracing::debug!(client = %connection.address, %error, "TLS handshake failed"));
     let stream = stream.ok()?;
-    let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+    let chain = stream.get_ref().1.peer_certificates();
+    let certificate = chain.and_then(|chain| chain.first());
     if let Some(principal) = certificate.and_then(|certificate| tls.principal(certificate)) {
         connection.certificate.get_or_init(|| principal);
     }
-    Some(Box::new(stream))
+    let watch = tls::close_when_revoked(chain, &connection.address, move || revoked.cancel());
+    Some((Box::new(stream), watch))
 }
 
 async fn respond(connection: Arc<Connection>, request: Request<Incoming>) -> Result<Response, Infallible> {

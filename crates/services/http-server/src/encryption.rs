@@ -1,12 +1,12 @@
 //! TLS from Kafka's `ssl.*` keys. As in Connect, if any key starts with `listeners.https.`, only such keys count.
 //! As in Confluent's services, a key that starts with `listener.name.https.` overrides the other forms.
+//! The stores are reloaded when their files change.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use runtime::Disk;
 use tls::rustls::{self, ClientConfig};
-use tls::{Choice, ClientAuth, ClientKeys, Identity, MappingRules, Roots, StoreKind, store};
+use tls::{Choice, ClientAuth, Expiry, Files, Identity, MappingRules, Roots, StoreKind, store};
+use tls::{ReloadingKeys, ReloadingServer, RevocationFile};
 
 use crate::config::split_list;
 use crate::{ConfigError, Principal, Properties};
@@ -17,7 +17,7 @@ const OVERRIDE_PREFIX: &str = "listener.name.https.";
 /// The TLS settings of a server.
 #[derive(Clone, Debug)]
 pub struct ServerTls {
-    pub(crate) config: Arc<rustls::ServerConfig>,
+    pub(crate) config: ReloadingServer,
     rules: MappingRules,
     client_auth: ClientAuth,
 }
@@ -26,9 +26,9 @@ impl ServerTls {
     pub(crate) fn from_properties(properties: &Properties) -> Result<ServerTls, ConfigError> {
         let keys = Keys::of(properties);
         let client_auth = keys.client_auth()?;
-        let roots = if client_auth == ClientAuth::None { Roots::new() } else { keys.roots()? };
-        let settings = tls::ServerTls { identity: keys.identity()?, roots, client_auth, choice: keys.choice()? };
-        let config = tls::server_config(settings).map_err(|error| keys.error("ssl.keystore.*", &error))?;
+        let own = properties.clone();
+        let config = ReloadingServer::open(move |files| Keys::of(&own).load(files).map_err(|error| error.0));
+        let config = config.map_err(ConfigError)?;
         let rules = MappingRules::parse(keys.get("ssl.principal.mapping.rules").unwrap_or("DEFAULT"));
         let rules = rules.map_err(|error| keys.error("ssl.principal.mapping.rules", &error))?;
         Ok(ServerTls { config, rules, client_auth })
@@ -57,12 +57,15 @@ pub fn peer_tls(
     default_roots: fn() -> Option<Roots>,
 ) -> Result<Arc<ClientConfig>, ConfigError> {
     let keys = Keys::of(properties);
-    let client = ClientKeys { value: |key: &str| keys.get(key), read: read_store };
-    client.client_config(keys.choice()?, default_roots).map_err(ConfigError)
+    ReloadingKeys::new(|key| keys.get(key)).client_config(keys.choice()?, default_roots).map_err(ConfigError)
 }
 
-fn read_store(location: &str) -> Result<Vec<u8>, String> {
-    Disk::os().read_bounded(Path::new(location), store::MAX_STORE_BYTES).map_err(|error| error.to_string())
+/// Makes the process enforce the revocation lists that these keys name, for as long as the result exists.
+pub fn revocation_file(properties: &Properties) -> Result<Option<RevocationFile>, ConfigError> {
+    let keys = Keys::of(properties);
+    let Some(location) = keys.value(tls::CRL_LOCATION) else { return Ok(None) };
+    let trusted = keys.roots(&Files::default()).unwrap_or_default();
+    RevocationFile::open(location, trusted).map(Some).map_err(ConfigError)
 }
 
 struct Keys<'a> {
@@ -121,33 +124,61 @@ impl<'a> Keys<'a> {
         Choice::read(&protocols, &ciphers).map_err(|error| self.error("ssl.enabled.protocols", &error))
     }
 
-    fn identity(&self) -> Result<Identity, ConfigError> {
+    /// Builds a listener's configuration, and finds when its certificate expires.
+    fn load(&self, files: &Files) -> Result<(Arc<rustls::ServerConfig>, Option<Expiry>), ConfigError> {
+        let client_auth = self.client_auth()?;
+        let roots = match client_auth {
+            // The trust store then only shows when the listener's own CA expires.
+            ClientAuth::None => self.roots(files).unwrap_or_default(),
+            _ => self.roots(files)?,
+        };
+        let identity = self.identity(files)?;
+        let expiry = Expiry::of(&self.certificate_location(), &identity, &roots);
+
+        let settings = tls::ServerTls { identity, roots, client_auth, choice: self.choice()? };
+        let config = tls::server_config(settings).map_err(|error| self.error("ssl.keystore.*", &error))?;
+        Ok((config, expiry))
+    }
+
+    /// The private key and the certificates, if they are inline in the configuration.
+    fn inline_identity(&self) -> Option<(&'a str, &'a str)> {
+        self.get("ssl.keystore.key").zip(self.get("ssl.keystore.certificate.chain"))
+    }
+
+    /// The file or the key that holds the listener's certificate.
+    fn certificate_location(&self) -> String {
+        let file = self.get("ssl.keystore.location").filter(|_| self.inline_identity().is_none());
+        file.map_or_else(|| self.name("ssl.keystore.certificate.chain"), str::to_owned)
+    }
+
+    fn identity(&self, files: &Files) -> Result<Identity, ConfigError> {
         let key_password = self.get("ssl.key.password");
-        if let (Some(key), Some(chain)) = (self.get("ssl.keystore.key"), self.get("ssl.keystore.certificate.chain")) {
+        if let Some((key, chain)) = self.inline_identity() {
             let identity = store::identity_of_pem(key.as_bytes(), chain.as_bytes(), key_password);
             return identity.map_err(|error| self.error("ssl.keystore.key", &error));
         }
-        let (bytes, kind) = self.store("ssl.keystore", "an https listener needs a key store")?;
+        let (bytes, kind) = self.store(files, "ssl.keystore", "an https listener needs a key store")?;
         let identity = store::identity(&bytes, kind, self.get("ssl.keystore.password"), key_password);
         identity.map_err(|error| self.error("ssl.keystore.location", &error))
     }
 
-    fn roots(&self) -> Result<Roots, ConfigError> {
+    fn roots(&self, files: &Files) -> Result<Roots, ConfigError> {
         if let Some(text) = self.get("ssl.truststore.certificates") {
             let roots = store::roots_of_pem(text.as_bytes());
             return roots.map_err(|error| self.error("ssl.truststore.certificates", &error));
         }
-        let (bytes, kind) = self.store("ssl.truststore", "client certificates need a trust store")?;
+        let (bytes, kind) = self.store(files, "ssl.truststore", "client certificates need a trust store")?;
         let roots = store::roots(&bytes, kind, self.get("ssl.truststore.password"));
         roots.map_err(|error| self.error("ssl.truststore.location", &error))
     }
 
-    fn store(&self, name: &str, need: &str) -> Result<(Vec<u8>, StoreKind), ConfigError> {
+    fn store(&self, files: &Files, name: &str, need: &str) -> Result<(Vec<u8>, StoreKind), ConfigError> {
         let (location_key, type_key) = (format!("{name}.location"), format!("{name}.type"));
         let location = self.get(&location_key).ok_or_else(|| self.error(&location_key, &format!("not set: {need}")))?;
         let kind = StoreKind::parse(self.get(&type_key).unwrap_or("JKS"));
         let kind = kind.ok_or_else(|| self.error(&type_key, &"PEM, PKCS12 and JKS are supported"))?;
-        let bytes = read_store(location)
+        let bytes = files
+            .read(location)
             .map_err(|error| self.error(&location_key, &format!("{}: {error}", store::shown_location(location))))?;
         Ok((bytes, kind))
     }

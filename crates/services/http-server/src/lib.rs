@@ -31,7 +31,7 @@ pub use caller::{Access, Caller, Credentials, Grant, OpenAccess};
 pub use config::{ConfigError, Limits, Listener, Properties, ServerConfig};
 pub use connection::client_address;
 pub use delivery::{Delivery, Outcome, Tracker};
-pub use encryption::{ServerTls, peer_tls};
+pub use encryption::{ServerTls, peer_tls, revocation_file};
 pub use error::HttpError;
 pub use extract::{Body, MAX_JSON_DEPTH, Query, encode_segment, json_response};
 pub use security::{Operation, Principal, Resource};

@@ -10,8 +10,10 @@ const ROWS: &[Row] = rows! {
     "listeners" = Derived("the service's");
         "`http://` and `https://` URLs."
     "ssl.*" = Unset;
-        "Kafka's keys for stores, protocols, `ssl.client.auth` and `ssl.principal.mapping.rules`. The stores are read \
-         at the start."
+        "Kafka's keys for stores, protocols, `ssl.client.auth` and `ssl.principal.mapping.rules`. The stores are \
+         reloaded when their files change."
+    "vltava.ssl.crl.location" = Unset;
+        "A PEM file with certificate revocation lists, for all TLS listeners and clients of the process."
     "listeners.https.*" = Unset;
         "The prefix for `ssl.*` keys of the `https` listeners."
     "listener.name.https.ssl.*" = Unset;

@@ -4,7 +4,7 @@ mod effort;
 mod jks;
 mod location;
 mod pem;
-mod pem_blocks;
+pub(crate) mod pem_blocks;
 mod pkcs12;
 
 use std::fmt;

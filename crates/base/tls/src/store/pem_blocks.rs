@@ -24,7 +24,7 @@ struct Open<'a> {
 }
 
 /// The blocks whose label ends with `wanted`, with the markers and the Base64 on a line each. Other text is dropped.
-pub(super) fn normalized(bytes: &[u8], wanted: &str) -> Result<String, StoreError> {
+pub(crate) fn normalized(bytes: &[u8], wanted: &str) -> Result<String, StoreError> {
     let text = config::text::decode(bytes).map_err(StoreError::Encoding)?;
     let mut blocks = String::new();
     let mut open: Option<Open<'_>> = None;

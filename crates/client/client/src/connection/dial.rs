@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use runtime::BufferedReads;
+use runtime::{BufferedReads, Interruptible};
 use tls::rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -26,6 +26,7 @@ use super::failover_watch::{FailoverCheck, LATE_AFTER, REPLACED};
 use super::handshake::{api_versions_request, handshake};
 use super::raw::{RawConnection, Stream};
 use super::renewal::Renewal;
+use super::revocable::Revocable;
 use super::versions::Versions;
 use super::{Connection, Peer, Traffic};
 use crate::config::{ClientConfig, Login, Security};
@@ -163,6 +164,8 @@ impl Dialer {
     async fn secure(&self, stream: TcpStream, address: &str) -> Result<Box<dyn Stream>, ConnectFailure> {
         let Some(config) = &self.security()?.tls else { return Ok(Box::new(stream)) };
         let name = server_name(address)?;
+        let stream = Interruptible::new(stream);
+        let socket = stream.interrupter();
         let stream = BufferedReads::new(stream);
         match timeout(self.config.request_timeout, TlsConnector::from(config.clone()).connect(name, stream)).await {
             Err(_) => Err(ConnectFailure::Silent(self.config.request_timeout)),
@@ -170,7 +173,9 @@ impl Dialer {
             Ok(Err(error)) => Err(tls_failure(&error)),
             Ok(Ok(mut stream)) => {
                 stream.get_mut().0.enable();
-                Ok(Box::new(stream))
+                let chain = stream.get_ref().1.peer_certificates();
+                let watch = tls::close_when_revoked(chain, &address, move || socket.shut_down());
+                Ok(Box::new(Revocable { stream, _watch: watch }))
             }
         }
     }

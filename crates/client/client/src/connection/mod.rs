@@ -13,6 +13,7 @@ mod inbox;
 mod outbox;
 pub mod raw;
 mod renewal;
+mod revocable;
 mod task;
 mod throttle;
 mod traffic;

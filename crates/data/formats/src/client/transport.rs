@@ -1,6 +1,5 @@
 //! Sends requests to the first URL that works, with authentication, TLS and retries.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -179,13 +178,7 @@ fn rejection(status: StatusCode, body: &[u8]) -> Error {
 
 fn tls_config(options: &ClientOptions) -> Result<Arc<ClientConfig>, String> {
     let is_set = |key: &str, value: &str| !value.is_empty() || key == "ssl.endpoint.identification.algorithm";
-    let keys = tls::ClientKeys {
-        value: |key: &str| options.ssl.get(key).map(String::as_str).filter(|value| is_set(key, value)),
-        read: |path: &str| {
-            runtime::Disk::os()
-                .read_bounded(Path::new(path), tls::store::MAX_STORE_BYTES)
-                .map_err(|error| error.to_string())
-        },
-    };
+    let keys =
+        tls::ReloadingKeys::new(|key| options.ssl.get(key).map(String::as_str).filter(|value| is_set(key, value)));
     keys.client_config(tls::Choice::all(), http_client::system_roots)
 }

@@ -10,11 +10,8 @@ use std::sync::Arc;
 use config::{Settings, Value};
 use parking_lot::Mutex;
 use runtime::Disk;
-use tls::{Choice, ClientAuth, ServerTls, StoreKind, server_config, store};
+use tls::{Choice, ClientAuth, Expiry, RevocationFile, ServerTls, StoreKind, server_config, store};
 use types::TimestampMs;
-
-/// A certificate that expires within this many seconds is reported.
-const EXPIRY_WARNING_SECONDS: i64 = 30 * 86_400;
 
 /// The TLS configuration of a listener.
 #[derive(Debug)]
@@ -46,8 +43,8 @@ impl std::fmt::Debug for Loaded {
 /// When certificates expire, in seconds since 1970.
 struct Ends {
     own: Option<i64>,
-    /// The CA that expires first, with its name.
-    issuer: Option<(String, i64)>,
+    /// That of the certificate or of its CA, whichever comes first.
+    first: Option<Expiry>,
 }
 
 /// A certificate that has expired, or will soon.
@@ -57,17 +54,14 @@ pub struct Ending {
     pub issuer: Option<String>,
     /// `expires on DAY` or `expired on DAY`.
     pub end: String,
-    /// The file or the key with the node's certificate.
-    location: String,
+    /// The certificate that expires, as the subject of a sentence.
+    certificate: String,
 }
 
 impl Ending {
     /// The whole message for these listeners.
     pub fn describe(&self, listeners: &str) -> String {
-        let Ending { issuer, end, location } = self;
-        let of_ca =
-            issuer.as_ref().map(|name| format!("the CA {name}, which has signed the certificate in {location},"));
-        let certificate = of_ca.unwrap_or_else(|| format!("the certificate in {location}"));
+        let Ending { end, certificate, .. } = self;
         format!(
             "listener {listeners}: {certificate} {end}; clients reject an expired certificate, so replace it (no \
              restart is needed)"
@@ -116,16 +110,9 @@ impl Encryption {
     /// The node's certificate or its CA, whichever expires first, if that is soon.
     pub fn ending(&self, now_ms: TimestampMs) -> Option<Ending> {
         let loaded = self.loaded.lock();
-        let own = loaded.ends.own?;
-        let earlier_issuer = loaded.ends.issuer.clone().filter(|(_, end)| *end < own);
-        let (issuer, end) = earlier_issuer.map_or((None, own), |(name, end)| (Some(name), end));
-        let left = end.saturating_sub(now_ms / 1000);
-
-        let source = Source { settings: &loaded.settings, listener: &self.listener, with_sasl: self.with_sasl };
-        let verb = if left < 0 { "expired" } else { "expires" };
-        let ending =
-            || Ending { issuer, end: format!("{verb} on {}", tls::day(end)), location: source.certificate_location() };
-        (left < EXPIRY_WARNING_SECONDS).then(ending)
+        let expiry = loaded.ends.first.as_ref()?;
+        let end = expiry.warning(now_ms / 1000)?;
+        Some(Ending { issuer: expiry.issuer.clone(), end, certificate: expiry.subject() })
     }
 
     /// Reloads the files if they have changed, and returns true if it did. Waits for the disk.
@@ -185,6 +172,19 @@ impl Encryption {
         }
         is_renewed
     }
+}
+
+/// Makes the process enforce the revocation lists, if there are any. A listener without TLS does so too, because the
+/// node's clients and services may use TLS.
+pub(super) fn revocation_file(
+    settings: &Settings,
+    listener: &str,
+    disk: &Disk,
+) -> Result<Option<RevocationFile>, String> {
+    let source = Source { settings, listener, with_sasl: false };
+    let Some(location) = source.text(tls::CRL_LOCATION) else { return Ok(None) };
+    let trusted = source.files(disk).and_then(|files| source.roots(&files)).unwrap_or_default();
+    RevocationFile::open(&location, trusted).map(Some)
 }
 
 /// The keys that affect a listener's TLS, besides `ssl.client.auth`. The stores are compared by their content.
@@ -269,11 +269,9 @@ impl Source<'_> {
     fn ends(&self, identity: &tls::Identity, files: &Files) -> Ends {
         // A listener that requests no client certificate needs no trust store.
         let trusted = self.roots(files).unwrap_or_default();
-        let known: Vec<&[u8]> = identity.chain.iter().chain(&trusted).map(|it| &it[..]).collect();
-        let own = identity.chain.first();
         Ends {
-            own: own.and_then(|own| tls::valid_until(own)),
-            issuer: own.and_then(|own| tls::first_expiring_issuer(own, &known)),
+            own: identity.chain.first().and_then(|own| tls::valid_until(own)),
+            first: Expiry::of(&self.certificate_location(), identity, &trusted),
         }
     }
 

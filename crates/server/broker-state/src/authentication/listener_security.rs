@@ -15,7 +15,7 @@ use tls::MappingRules;
 use types::Str;
 
 use super::bearer::{self, Bearer};
-use super::encryption::Encryption;
+use super::encryption::{self, Encryption};
 use super::gssapi::Gssapi;
 use super::reserved_names::ReservedNames;
 
@@ -35,6 +35,8 @@ pub struct ListenerSecurity {
     gssapi: Option<Gssapi>,
     /// Present if the listener uses TLS.
     encryption: Option<Encryption>,
+    /// The process enforces these revocation lists for as long as the listener exists.
+    _revocations: Option<tls::RevocationFile>,
     mapping: MappingRules,
     /// The secret from which the decoy salts of unknown users are derived.
     decoy_secret: [u8; 16],
@@ -71,6 +73,7 @@ impl ListenerSecurity {
             listener: listener.name.clone(),
             protocol,
             encryption,
+            _revocations: encryption::revocation_file(settings, &listener.name, disk)?,
             mapping,
             failure_delay: Duration::from_millis(
                 settings.get_int("connection.failed.authentication.delay.ms").max(0) as u64

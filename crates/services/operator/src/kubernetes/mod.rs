@@ -85,17 +85,25 @@ pub(crate) struct Api {
 
 impl Api {
     pub(crate) fn new(server: ApiServer) -> Result<Api, String> {
-        let roots = match &server.ca_file {
+        let tls = match &server.ca_file {
             Some(file) => {
-                let roots = tls::store::roots_of_pem(&read(file)?);
-                Some(roots.map_err(|error| format!("{}: {error}", file.display()))?)
+                // The errors of the reloading configuration would name Kafka's keys, which the operator does not have.
+                tls::store::roots_of_pem(&read(file)?).map_err(|error| format!("{}: {error}", file.display()))?;
+                let location = file.to_string_lossy();
+                let keys = tls::ReloadingKeys::new(|key| match key {
+                    "ssl.truststore.location" => Some(&*location),
+                    "ssl.truststore.type" => Some("PEM"),
+                    _ => None,
+                });
+                Some(keys.client_config(tls::Choice::all(), || None)?)
             }
-            None if server.url.starts_with("https:") => http_client::system_roots(),
+            None if server.url.starts_with("https:") => {
+                let roots = http_client::system_roots();
+                let keys = tls::ReloadingKeys::new(|_| None);
+                roots.map(|roots| keys.client_config(tls::Choice::all(), || Some(roots))).transpose()?
+            }
             None => None,
         };
-        let settings =
-            roots.map(|roots| tls::ClientTls { identity: None, roots, checks_name: true, choice: tls::Choice::all() });
-        let tls = settings.map(tls::client_config).transpose().map_err(|error| error.to_string())?;
         let client = http_client::Builder::new(tls).connect_timeout(CONNECT_TIMEOUT).build();
 
         if let Some(file) = &server.token_file {
