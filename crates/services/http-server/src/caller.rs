@@ -85,6 +85,11 @@ impl Caller {
         Caller { grant, address, authorization }
     }
 
+    /// Another principal under the same ACLs.
+    pub(crate) fn acting_for(&self, principal: Principal, address: IpAddr) -> Caller {
+        Caller::new(Grant { principal, authorizer: self.grant.authorizer.clone() }, address, None)
+    }
+
     /// The address to which the host of an ACL applies.
     pub fn address(&self) -> IpAddr {
         self.address

@@ -33,13 +33,9 @@ impl Origin {
             address: caller.address().to_string(),
             client: String::from_utf8_lossy(&agent[..agent.len().min(MAX_USER_AGENT_BYTES)]).into_owned(),
         };
-        let forwarded = headers.get(HEADER).and_then(|it| serde_json::from_slice::<[String; 3]>(it.as_bytes()).ok());
-        let Some([user, address, client]) = forwarded else { return origin };
+        let Some([user, address, client]) = forwarded(headers) else { return origin };
 
-        // A password or a token is forwarded. For a caller with a certificate, the instance presents its own.
-        let has_certificate = caller.authorization().is_none() && *caller.principal() != Principal::anonymous();
-        let is_replaced =
-            has_certificate && user != origin.user && caller.may(Operation::Write, Resource::topic(state_topic));
+        let is_replaced = user != origin.user && speaks_for_others(caller, state_topic);
         let claimed = &address[..address.floor_char_boundary(MAX_ADDRESS_BYTES)];
         if is_replaced {
             origin.address = format!("{claimed} via {} at {}", origin.user, origin.address);
@@ -48,6 +44,16 @@ impl Origin {
             origin.address = format!("{claimed} via {}", origin.address);
         }
         Origin { client, ..origin }
+    }
+
+    /// The caller whose permissions decide a forwarded request: the one that a peer names, or else `sender` itself.
+    pub fn caller(sender: Caller, headers: &HeaderMap, state_topic: &str) -> Caller {
+        let named = forwarded(headers).filter(|_| speaks_for_others(&sender, state_topic));
+        let Some([user, address, _]) = named else { return sender };
+        let Ok(principal) = Principal::parse(&user) else { return sender };
+        // Only the last part of `CLAIM via ADDRESS` is an address that the peer has seen.
+        let seen = address.rsplit(' ').next().and_then(|text| text.parse().ok());
+        sender.acting_for(principal, seen.unwrap_or_else(|| sender.address()))
     }
 
     /// The header for a request that is forwarded.
@@ -66,4 +72,16 @@ impl Origin {
         let Origin { user, address, client } = self.clone();
         Change { user, address, client, ..Change::new(action, kind, name) }
     }
+}
+
+/// The user, the address and the client in a request's header.
+fn forwarded(headers: &HeaderMap) -> Option<[String; 3]> {
+    serde_json::from_slice(headers.get(HEADER)?.as_bytes()).ok()
+}
+
+/// A password or a token is forwarded. For a caller with a certificate, an instance presents its own. It gains nothing
+/// by naming another caller, because it could write the change to the topic itself.
+fn speaks_for_others(sender: &Caller, state_topic: &str) -> bool {
+    let has_certificate = sender.authorization().is_none() && *sender.principal() != Principal::anonymous();
+    has_certificate && sender.may(Operation::Write, Resource::topic(state_topic))
 }

@@ -65,6 +65,10 @@ async fn handle(store: &Store, request: Request) -> Result<Vec<u8>> {
     let query = parts.uri.query().map(Query::parse).unwrap_or_default();
     let is_write = matches!(route.handler, Handler::Write(_) | Handler::Forwarded);
     let origin = if is_write { Origin::of(&caller, &parts.headers, &store.config.topic) } else { Origin::default() };
+    let caller = match route.handler {
+        Handler::Forwarded => Origin::caller(caller, &parts.headers, &store.config.topic),
+        _ => caller,
+    };
     let body = Body::from_request(Request::from_parts(parts, body), &()).await?;
     let call = Call { caller, path, query, body, config: store.config.clone() };
     match route.handler {

@@ -1,4 +1,5 @@
-//! Forwards a command to the writer, with the caller's credentials. The writer authorizes it again.
+//! Forwards a command to the writer, with the caller's credentials or, for a certificate, its name. The writer
+//! authorizes it again.
 
 use std::time::Duration;
 
@@ -52,7 +53,7 @@ impl Store {
             return Ok(Ok(result.take()));
         }
         // Only the registry's own five-digit codes are verdicts. The writer may also reject a caller that this registry
-        // has authorized, because it sees another address and another certificate.
+        // has authorized, for example because it sees another address.
         let (code, message) = (body["error_code"].as_u64().unwrap_or(0), body["message"].as_str().unwrap_or_default());
         match code {
             40400..50000 => Ok(Err(HttpError::new(code as u32, message))),
