@@ -67,10 +67,15 @@ impl Serve {
     /// Runs a proxy until it gets a signal.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let variables = if self.from_env { keys_of_environment()? } else { Vec::new() };
-        let pairs = read_properties(Service::Proxy, self.file.as_deref(), variables, &self.set)?;
+        let (pairs, expansion) = read_properties(Service::Proxy, self.file.as_deref(), variables, &self.set)?;
         let (config, warnings) = configure(pairs)?;
-        let process =
-            OwnProcess { thread_name: "proxy", max_threads: MAX_THREADS, log: &self.log, only_checks: self.check };
+        let process = OwnProcess {
+            thread_name: "proxy",
+            max_threads: MAX_THREADS,
+            log: &self.log,
+            only_checks: self.check,
+            expansion,
+        };
         process.run::<rest_proxy::Proxy>(config, &warnings)
     }
 }

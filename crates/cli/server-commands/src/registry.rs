@@ -49,10 +49,15 @@ impl Registry {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Verb::Serve(serve) = self.verb;
-        let pairs = read_properties(Service::Registry, serve.file.as_deref(), Vec::new(), &serve.set)?;
+        let (pairs, expansion) = read_properties(Service::Registry, serve.file.as_deref(), Vec::new(), &serve.set)?;
         let (config, warnings) = RegistryConfig::from_properties(pairs).map_err(Failure::new)?;
-        let process =
-            OwnProcess { thread_name: "registry", max_threads: MAX_THREADS, log: &serve.log, only_checks: serve.check };
+        let process = OwnProcess {
+            thread_name: "registry",
+            max_threads: MAX_THREADS,
+            log: &serve.log,
+            only_checks: serve.check,
+            expansion,
+        };
         process.run::<schema_registry::Registry>(config, &warnings)
     }
 }

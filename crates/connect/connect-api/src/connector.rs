@@ -64,6 +64,12 @@ pub trait FileAccess: Send + Sync {
         }
     }
 
+    /// The `schema.registry.*` keys that a Schema Registry client with the connector's `own` keys inherits from the
+    /// worker. Add them as they are: [`resolve`](FileAccess::resolve) denies the files that they name.
+    fn inherited_registry_keys(&self, _own: &Properties) -> Properties {
+        Properties::new()
+    }
+
     /// Whether a connector may read the standard input and write the standard output of the process.
     fn allows_standard_streams(&self) -> bool {
         true

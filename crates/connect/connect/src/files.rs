@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
 
 use connect_api::{ConfigError, FileAccess, Properties};
+use http_server::access::{ConnectorIdentity, Identity};
 use security::jaas::LoginModule;
 use vltava_client::config::kerberos_file;
 
@@ -27,6 +28,7 @@ pub(crate) struct AllowedFiles {
     /// The files and directories with the code of subprocess connectors.
     code: Vec<PathBuf>,
     logins: AllowedLogins,
+    identity: Option<ConnectorIdentity>,
     /// The operator has listed the directories. A default one is often a home, with `.ssh` and `.bashrc`.
     allows_hidden: bool,
     allows_standard_streams: bool,
@@ -47,6 +49,7 @@ impl AllowedFiles {
             denied.extend(["", ".tmp"].map(|suffix| PathBuf::from(format!("{}{suffix}", offsets.trim()))));
         }
         denied.extend(std::env::current_exe());
+        denied.extend(Identity::of(properties).map(|identity| identity.directory().to_owned()));
         let allows_hidden = properties.contains_key(ALLOWED_KEY);
         AllowedFiles {
             allowed,
@@ -54,6 +57,7 @@ impl AllowedFiles {
             key_files: properties.iter().flat_map(|(key, value)| login_trust_stores(key, value)).collect(),
             code: Vec::new(),
             logins: AllowedLogins::new(properties),
+            identity: ConnectorIdentity::of(properties),
             allows_hidden,
             allows_standard_streams: true,
         }
@@ -178,6 +182,10 @@ impl FileAccess for AllowedFiles {
 
     fn check_login(&self, prefix: &str, client: &Properties) -> Result<(), ConfigError> {
         self.logins.check(prefix, client)
+    }
+
+    fn inherited_registry_keys(&self, own: &Properties) -> Properties {
+        self.identity.as_ref().map(|identity| identity.for_connector(own)).unwrap_or_default()
     }
 
     fn allows_standard_streams(&self) -> bool {

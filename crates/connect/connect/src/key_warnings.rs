@@ -52,6 +52,7 @@ impl Catalog {
         let mut advice = first_record::check(&self.plugins, direction, &given);
         advice.extend(connector.advice(&ConnectorContext::new(&name, config, self.files.clone())).await);
         advice.extend(self.compatibility_advice(&given));
+        advice.extend(Client::ALL.into_iter().filter_map(|client| self.settings.lost_identity(client, &given)));
         // The client's overrides are used only after they have passed the check.
         let has_factor = given.keys().any(|key| key.ends_with(".replication.factor"));
         if has_factor && check_pipeline(&self.settings, &self.plugins, &*self.files, &*connector, &given).is_empty() {

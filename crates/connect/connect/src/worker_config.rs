@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use connect_api::{Config, ConfigError, Key, KeyType, Properties};
-use http_server::access::{HttpSettings, Service};
+use http_server::access::{Expansion, HttpSettings, Identity, Service};
 use observe::{Loggers, Registry};
 use vltava_client::{AdminConfig, ClientConfig, NewTopic};
 
@@ -94,6 +94,7 @@ pub struct WorkerConfig {
     pub(crate) http: HttpSettings,
     pub(crate) admin_routes: AdminRoutes,
     pub(crate) tasks: TaskSettings,
+    pub(crate) expansion: Expansion,
 }
 
 /// Where the routes below `/admin` are served (`admin.listeners`).
@@ -174,6 +175,11 @@ impl WorkerConfig {
         &self.http
     }
 
+    /// What the worker and its connectors inherit from `vltava.identity.dir`.
+    pub fn expansion(&self) -> &Expansion {
+        &self.expansion
+    }
+
     /// Whether callers of the REST API must authenticate.
     pub fn requires_authentication(&self) -> bool {
         self.http.requires_authentication()
@@ -200,7 +206,11 @@ impl WorkerConfig {
             let message = "exactly-once sources need a distributed worker; remove the key, or start one";
             return Err(WorkerError::config(ConfigError::new("exactly.once.source.support", message)));
         }
-        let config = WorkerConfig::check(mode, &given);
+        let expansion = Identity::of(&given).map(|identity| identity.expand(Service::Connect, &given, None));
+        let expansion = expansion.transpose().map_err(|error| WorkerError::Config(secrets.scrub(&error.0)))?;
+        let expansion = expansion.unwrap_or_default();
+        given.extend(expansion.keys.clone());
+        let config = WorkerConfig::check(mode, &given, expansion);
         let config = config.map_err(|error| WorkerError::Config(secrets.scrub(&error.to_string())))?;
         if let AdminRoutes::Unusable(cause) = &config.admin_routes {
             warnings
@@ -209,7 +219,7 @@ impl WorkerConfig {
         Ok((config, warnings))
     }
 
-    fn check(mode: Mode, given: &Properties) -> Result<WorkerConfig, WorkerError> {
+    fn check(mode: Mode, given: &Properties, expansion: Expansion) -> Result<WorkerConfig, WorkerError> {
         let values =
             Config::parse(&[keys(mode), TaskSettings::keys()].concat(), given).map_err(WorkerError::of_keys)?;
         let (mut admin, _) = AdminConfig::from_properties(values.properties()).map_err(WorkerError::config)?;
@@ -245,6 +255,7 @@ impl WorkerConfig {
             http,
             admin_routes,
             tasks,
+            expansion,
         };
         if mode == Mode::Distributed {
             config.check_group().map_err(WorkerError::config)?;
@@ -295,7 +306,9 @@ impl WorkerConfig {
     /// The files that config providers must not read for a connector.
     pub(crate) fn private_files(&self) -> Vec<PathBuf> {
         let named = self.values.properties().iter().flat_map(|(key, value)| crate::files::named_files(key, value));
-        named.map(PathBuf::from).chain(self.properties_file.clone()).chain(self.denied_paths.clone()).collect()
+        let identity = Identity::of(self.values.properties()).map(|identity| identity.directory().to_owned());
+        let further = identity.into_iter().chain(self.properties_file.clone()).chain(self.denied_paths.clone());
+        named.map(PathBuf::from).chain(further).collect()
     }
 
     pub(crate) fn group(&self) -> &str {
@@ -352,6 +365,7 @@ fn unknown_keys(given: &Properties) -> Vec<String> {
     let is_known = |key: &str| {
         vltava_client::config::is_known_key(key)
             || http_server::access::is_http_key(key)
+            || (key == "schema.registry.url" && Identity::of(given).is_some())
             || known().any(|known| key == known || (known.ends_with('.') && key.starts_with(known)))
     };
     let warning = |key: &String| match config::nearest_of(known(), key) {

@@ -9,10 +9,12 @@ use http_server::access::HttpSettings;
 use terminal::exit::Failure;
 use terminal::pairs::{self, set};
 
+use super::identity::address_of;
 use crate::service::{Configured, HttpService, Setup};
 
+const TRUST_LOCATION: &str = "ssl.truststore.location";
 const TRUST_KEYS: [&str; 4] =
-    ["ssl.truststore.type", "ssl.truststore.location", "ssl.truststore.password", "ssl.truststore.certificates"];
+    ["ssl.truststore.type", TRUST_LOCATION, "ssl.truststore.password", "ssl.truststore.certificates"];
 
 /// The keys that name the topics of this node's services.
 const TOPIC_KEYS: [&str; 4] = [
@@ -54,7 +56,10 @@ pub(super) fn in_node(setup: Setup) -> Result<Configured, Failure> {
     let mut pairs = setup.properties;
     let is_unset = |key: &str| own.iter().all(|(own, _)| own != key);
     if is_unset("bootstrap.servers") {
-        for (key, value) in connection(&setup.node, &setup.addresses).iter().filter(|(key, _)| is_unset(key)) {
+        // The listener's trust store verifies clients, so that of the node's identity comes first.
+        let has_identity = is_unset(TRUST_LOCATION) && pairs::value(&pairs, TRUST_LOCATION).is_some();
+        let applies = |key: &str| is_unset(key) && !(has_identity && TRUST_KEYS.contains(&key));
+        for (key, value) in connection(&setup.node, &setup.addresses).iter().filter(|(key, _)| applies(key)) {
             set(&mut pairs, key, value);
         }
     } else if is_unset("http.authentication") && needs_certificate(&setup.node, &pairs) {
@@ -140,18 +145,6 @@ fn connection(settings: &Settings, addresses: &[(String, SocketAddr)]) -> Pairs 
         set(&mut pairs, "bootstrap.servers", &address_of(settings, addresses, &listener.name).unwrap_or_default());
     }
     pairs
-}
-
-/// The advertised address of a listener, which its certificate names, or else the bound one.
-fn address_of(settings: &Settings, addresses: &[(String, SocketAddr)], name: &str) -> Option<String> {
-    let (_, bound) = addresses.iter().find(|(listener, _)| listener == name)?;
-    let advertised = settings.listeners().advertised.iter().find(|it| it.name == name);
-    Some(match advertised.filter(|it| !it.host.is_empty() && it.port != 0) {
-        Some(it) if it.host.contains(':') => format!("[{}]:{}", it.host, it.port),
-        Some(it) => format!("{}:{}", it.host, it.port),
-        None if bound.ip().is_unspecified() => format!("localhost:{}", bound.port()),
-        None => bound.to_string(),
-    })
 }
 
 #[cfg(test)]

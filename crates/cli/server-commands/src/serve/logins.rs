@@ -17,7 +17,7 @@ pub(super) fn attempts(settings: &Settings, preview: &Preview, services: &[Confi
     add_controllers(&mut attempts, settings, preview);
     add_brokers(&mut attempts, settings, preview, is_running);
 
-    for Configured { http, .. } in services.iter().filter(|it| it.http.service() != Service::Console) {
+    for Configured { http, expansion, .. } in services.iter().filter(|it| it.http.service() != Service::Console) {
         let is_secured =
             http.requires_authentication() || http.cluster().security_protocol != SecurityProtocol::Plaintext;
         if services::has_own_servers(settings, http) {
@@ -25,6 +25,8 @@ pub(super) fn attempts(settings: &Settings, preview: &Preview, services: &[Confi
             if exposure::in_node(http, settings).is_none() {
                 attempts.add_exposure(http, exposure::prefix_in_node(http));
             }
+        } else if is_running && expansion.has_login() {
+            attempts.add_login(http, http.cluster().bootstrap_servers.clone());
         } else if is_running && is_secured {
             let listeners = settings.listeners();
             let first = listeners.all.iter().find(|it| !listeners.is_controller(&it.name));

@@ -5,6 +5,7 @@ mod check;
 #[cfg(feature = "console")]
 mod console;
 mod environment;
+mod identity;
 mod local;
 mod logins;
 mod ownership;
@@ -171,14 +172,19 @@ impl Serve {
         let temporary = self.local.temporary.then(TemporaryDirectory::create).transpose()?;
         self.temporary_data = temporary.as_ref().map(TemporaryDirectory::data);
 
-        let (options, mut warnings) = self.options()?;
+        let (mut options, mut warnings) = self.options()?;
+        let inherited = identity::add_to_node(&mut options.settings)?;
         let settings = options.settings.clone();
         services::check_features(&settings)?;
         warnings.extend(settings.held_down());
         warnings.extend(settings.internal_topics_warning());
         warnings.extend(roles::replication_warning(&settings, 1).filter(|_| !self.has_file() && is_alone(&settings)));
         if self.check {
-            return Ok(check::run(&options, self.file.as_deref(), &warnings, self.offline)?.print(self.json)?);
+            let inherited = identity::inherited_keys(inherited, &settings, self.file.as_deref());
+            let report = check::run(&options, self.file.as_deref(), &warnings, self.offline);
+            let mut report = report.inspect_err(|_| crate::service::identity::note(&inherited))?;
+            crate::service::identity::describe(&inherited, &mut report);
+            return Ok(report.print(self.json)?);
         }
         // These may explain a start that fails or never ends, so they do not wait for the start page.
         let doubts = warnings.extract_if(.., |warning| matches!(warning, Warning::Doubtful { .. }));

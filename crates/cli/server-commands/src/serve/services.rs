@@ -18,7 +18,7 @@ use terminal::pairs::Pairs;
 use tokio::sync::oneshot;
 use types::Backoff;
 
-use super::ports;
+use super::{identity, ports};
 use crate::service::{Configured, Link, Listening, Setup, exposure};
 
 /// The key that turns on the Schema Registry.
@@ -51,6 +51,14 @@ const SERVICES: &[(&str, Configure)] = &[
     #[cfg(feature = "proxy")]
     ("proxy", crate::proxy::in_node),
 ];
+
+/// Reads a service's keys, together with those that it inherits from the node's identity.
+fn configure_with_identity(name: &str, configure: Configure, mut setup: Setup) -> Result<Configured, Failure> {
+    let all = [Service::Connect, Service::Registry, Service::Tables, Service::Console, Service::Proxy];
+    let service = all.into_iter().find(|service| service.name() == name).expect("each service has a name");
+    let expansion = identity::add_to_service(service, &mut setup)?;
+    Ok(Configured { expansion, ..configure(setup)? })
+}
 
 /// Whether this build has a service. Its Cargo feature has the same name.
 pub(crate) fn is_built(name: &str) -> bool {
@@ -104,7 +112,7 @@ pub(super) fn check(settings: &Settings, file: Option<&Path>) -> Checked {
     for (name, configure) in SERVICES {
         let Some(setup) = node.setup(name, &started) else { continue };
         let urls = setup.properties[0].1.clone();
-        match configure(setup) {
+        match configure_with_identity(name, *configure, setup) {
             Ok(mut configured) => {
                 checked.warnings.append(&mut configured.warnings);
                 started.push((
@@ -315,7 +323,7 @@ fn run_on_own_threads(
     raiser: &Arc<Raiser>,
 ) -> Result<(), Failure> {
     let node = setup.node.clone();
-    let configured = configure(setup)?;
+    let configured = configure_with_identity(name, configure, setup)?;
     configured.warnings.iter().for_each(|warning| terminal::warn(warning));
     let runtime = runtime::serving_threads(name, MAX_THREADS, Duration::ZERO)?;
 

@@ -4,6 +4,7 @@
 
 pub(crate) mod attempts;
 pub(crate) mod exposure;
+pub(crate) mod identity;
 pub(crate) mod log_filter;
 
 use std::fmt::Display;
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 use bucket_client::StoreConfig;
 use config::Settings;
-use http_server::access::{HttpSettings, Service};
+use http_server::access::{Expansion, HttpSettings, Service};
 use observe::Loggers;
 use terminal::exit::Failure;
 use terminal::output::Report;
@@ -80,6 +81,8 @@ pub(crate) struct Configured {
     pub(crate) http: HttpSettings,
     /// The object store that it uses.
     pub(crate) store: Option<StoreConfig>,
+    /// What it has inherited from the node's identity.
+    pub(crate) expansion: Expansion,
     pub(crate) run: Box<dyn FnOnce(Link) -> Running>,
 }
 
@@ -130,17 +133,18 @@ impl Configured {
             Ok(())
         };
         let run = Box::new(move |link| -> Running { Box::pin(run(link)) });
-        Configured { warnings: labeled::<S>(warnings), http, store, run }
+        Configured { warnings: labeled::<S>(warnings), http, store, expansion: Expansion::default(), run }
     }
 }
 
 /// The keys of a service's own process. `variables` override the file, and the arguments of `--set` override both.
+/// The expansion has those of the keys that are inherited from an identity.
 pub(crate) fn read_properties(
     service: Service,
     file: Option<&Path>,
     variables: Pairs,
     set: &[String],
-) -> Result<Pairs, Failure> {
+) -> Result<(Pairs, Expansion), Failure> {
     let (mut pairs, mut warnings) = file.map(pairs::with_warnings).transpose()?.unwrap_or_default();
     for (key, value) in variables.into_iter().chain(config_file::arguments("--set", set)?) {
         pairs::set(&mut pairs, &key, &value);
@@ -150,14 +154,22 @@ pub(crate) fn read_properties(
     warnings.iter().for_each(|warning| terminal::warn(&warning.to_string()));
     pairs.retain(|(key, _)| !config::is_about_providers(key));
     login_file::add_to_prefixed_client(&mut pairs, service.client_prefix(), false)?;
-    Ok(config::units::all_plain(pairs))
+    let mut pairs = config::units::all_plain(pairs);
+    let expansion = identity::expand(service, &mut pairs)?;
+    Ok((pairs, expansion))
 }
 
 /// `--check` for a service's own process, whose keys are valid. It has printed its `warnings`.
-pub(crate) fn check(http: &HttpSettings, store: Option<StoreConfig>, warnings: Vec<String>) -> Result<Report, Failure> {
+pub(crate) fn check(
+    http: &HttpSettings,
+    expansion: &Expansion,
+    store: Option<StoreConfig>,
+    warnings: Vec<String>,
+) -> Result<Report, Failure> {
     let mut attempts = Attempts::default();
     attempts.add_login(http, http.cluster().bootstrap_servers.clone());
     attempts.add_exposure(http, String::new());
+    identity::add_attempt(&mut attempts, expansion);
     if let Some(store) = store {
         attempts.add_store(&store);
     }
@@ -170,6 +182,7 @@ pub(crate) fn check(http: &HttpSettings, store: Option<StoreConfig>, warnings: V
     let mut report = Report::new();
     report.line(findings.summary());
     findings.add_to(&mut report, warnings);
+    identity::describe(&expansion.shown(), &mut report);
     Ok(report)
 }
 
@@ -186,6 +199,7 @@ pub(crate) struct OwnProcess<'a> {
     pub(crate) log: &'a str,
     /// `--check`.
     pub(crate) only_checks: bool,
+    pub(crate) expansion: Expansion,
 }
 
 impl OwnProcess<'_> {
@@ -195,20 +209,25 @@ impl OwnProcess<'_> {
         let warnings = [labeled::<S>(warnings), java_warnings(store.as_ref())].concat();
         warnings.iter().for_each(|warning| terminal::warn(warning));
         if self.only_checks {
-            return Ok(check(S::http(&config), store, warnings)?.print(false)?);
+            return Ok(check(S::http(&config), &self.expansion, store, warnings)?.print(false)?);
         }
 
         terminal::quick_build::note_unoptimized(&[S::TITLE]);
         let _loggers = Loggers::start(self.log)?;
         let runtime = runtime::serving_threads(self.thread_name, self.max_threads, Duration::ZERO)?;
-        let result = runtime.block_on(serve_alone::<S>(config));
+        let result = runtime.block_on(serve_alone::<S>(config, &self.expansion));
         runtime.shutdown_background();
         result.map(|()| ExitCode::SUCCESS)
     }
 }
 
-async fn serve_alone<S: HttpService>(config: S::Config) -> Result<(), Failure> {
+async fn serve_alone<S: HttpService>(config: S::Config, expansion: &Expansion) -> Result<(), Failure> {
     let mut signals = StopSignals::listen()?;
+    tokio::select! {
+        biased;
+        checked = identity::require_no_super_user(expansion) => checked?,
+        () = signals.any() => return Ok(()),
+    }
     tokio::spawn(exposure::watch(S::http(&config).clone()));
     let mut service = S::start(config).await?;
     tokio::select! {

@@ -37,10 +37,15 @@ pub(super) struct Serve {
 
 impl Serve {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
-        let pairs = read_properties(Service::Tables, self.file.as_deref(), Vec::new(), &self.set)?;
+        let (pairs, expansion) = read_properties(Service::Tables, self.file.as_deref(), Vec::new(), &self.set)?;
         let (config, warnings) = TablesConfig::from_properties(pairs, Vec::new()).map_err(Failure::new)?;
-        let process =
-            OwnProcess { thread_name: "tables", max_threads: MAX_THREADS, log: &self.log, only_checks: self.check };
+        let process = OwnProcess {
+            thread_name: "tables",
+            max_threads: MAX_THREADS,
+            log: &self.log,
+            only_checks: self.check,
+            expansion,
+        };
         process.run::<Tables>(config.in_own_process(), &warnings)
     }
 }

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use http_server::access::Expansion;
 use observe::Loggers;
 use serde_json::{Value, json};
 use terminal::config_file;
@@ -62,7 +63,7 @@ impl Serve {
         let warnings = service::java_warnings(None);
         warnings.iter().for_each(|warning| terminal::warn(warning));
         if self.check {
-            return Ok(service::check(config.http(), None, warnings)?.print(as_json)?);
+            return Ok(service::check(config.http(), config.expansion(), None, warnings)?.print(as_json)?);
         }
 
         // They may contain secrets.
@@ -161,7 +162,7 @@ pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
     let http = config.http().clone();
     let run = Box::new(move |link| -> Running { Box::pin(run_in_node(config, link)) });
     let warnings = warnings.iter().map(|warning| format!("Connect: {warning}")).collect();
-    Ok(Configured { warnings, http, store: None, run })
+    Ok(Configured { warnings, http, store: None, expansion: Expansion::default(), run })
 }
 
 async fn run_in_node(config: WorkerConfig, link: Link) -> Result<(), Failure> {
@@ -214,11 +215,12 @@ fn kerberos_files(node: &config::Settings) -> impl Iterator<Item = PathBuf> {
     options.filter_map(|(name, value)| vltava_client::config::kerberos_file(&name, &value).map(PathBuf::from))
 }
 
-/// The node's log directories, its configuration, and the files that the configuration names.
+/// The node's log directories, its identity, its configuration, and the files that the configuration names.
 fn files_of_node(setup: &Setup) -> Vec<PathBuf> {
     let node = &setup.node;
     let mut files: Vec<PathBuf> = node.log_dirs().iter().map(PathBuf::from).collect();
     files.push(node.metadata_log_dir().into());
+    files.push(node.get_str(config::key!("vltava.identity.dir")).trim().into());
     let is_file_key = |key: &str| key.ends_with(".location") || key.ends_with(".file");
     let named =
         node.with_prefix("").into_iter().filter(|(key, _)| is_file_key(key) && !key.starts_with("vltava.connect."));

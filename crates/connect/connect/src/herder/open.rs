@@ -7,6 +7,7 @@ use activity::reporter::Reporter;
 use conditions::Conditions;
 use conditions::table::services::WORKER_STALLED;
 use connect_api::{Error, ErrorKind, Properties, Result};
+use http_server::access::PrivilegeError;
 use runtime::Clock;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::sleep;
@@ -48,7 +49,14 @@ pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Resul
     let mut retry = setup.conditions.retry(Backoff::constant(RETRY_DELAY));
     let standby = setup.conditions.raiser();
     loop {
-        let probed = async { Ok((probe.cluster().await?, probe.standby().await?)) };
+        let probed = async {
+            let cluster = probe.cluster().await?;
+            setup.config.expansion.check_privileges().await.map_err(|error| match error {
+                PrivilegeError::SuperUser(_) => Error::fatal(error),
+                PrivilegeError::Unknown(..) => Error::retriable(error),
+            })?;
+            Ok((cluster, probe.standby().await?))
+        };
         let outcome = match probed.await {
             Ok((_, Some(condition))) => {
                 let reason = format!("{}; the worker starts after the switch", condition.cause);

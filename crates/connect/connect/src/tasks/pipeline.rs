@@ -10,6 +10,7 @@ use connect_api::{
 };
 
 use super::TaskSettings;
+use super::settings::with_prefix;
 use crate::plugins::Plugins;
 
 const JSON_CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
@@ -121,6 +122,11 @@ impl Codec {
         let key = converter_key(role);
         let is_own = connector.get(key).is_some_and(|class| !class.trim().is_empty());
         let mut properties = if is_own { connector } else { &settings.worker }.clone();
+        if let Some(identity) = &settings.identity {
+            let own = with_prefix(&properties, &format!("{key}."));
+            let inherited = if is_own { identity.for_connector(&own) } else { identity.for_worker(&own) };
+            properties.extend(inherited.into_iter().map(|(name, value)| (format!("{key}.{name}"), value)));
+        }
         let class =
             properties.entry(key.to_owned()).or_insert_with(|| settings.converter(key).to_owned()).trim().into();
         Ok(Codec { converter: plugins.converter(key, role, &properties)?, role, class, buffer: Vec::new() })

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use connect_api::{Config, ConfigError, Error, Key, KeyType, Properties, Result};
+use http_server::access::ConnectorIdentity;
 use vltava_client::{Admin, AdminConfig, ConsumerConfig, KeyWarning, NewTopic, ProducerConfig};
 
 use super::TaskSpec;
@@ -66,6 +67,8 @@ impl Client {
 #[derive(Clone)]
 pub(crate) struct TaskSettings {
     pub(super) worker: Properties,
+    /// Present if the worker has `vltava.identity.dir`.
+    pub(super) identity: Option<ConnectorIdentity>,
     pub(super) commit_interval: Duration,
     pub(super) shutdown_timeout: Duration,
     pub topic_creation: bool,
@@ -114,6 +117,7 @@ impl TaskSettings {
         let positive = |key| config.integer(key).filter(|number| *number > 0);
         let settings = TaskSettings {
             worker: worker.clone(),
+            identity: ConnectorIdentity::of(worker),
             commit_interval: config.millis("offset.flush.interval.ms"),
             shutdown_timeout: config.millis("task.shutdown.graceful.timeout.ms"),
             topic_creation: config.flag("topic.creation.enable"),
@@ -153,11 +157,12 @@ impl TaskSettings {
     }
 
     /// The worker's keys for this client with the connector's overrides. As in Apache Kafka, only the admin client
-    /// inherits the worker's own credentials.
+    /// inherits the worker's own credentials. With an identity, none does.
     pub fn client_properties(&self, client: Client, connector: &Properties) -> Properties {
+        let shares_login = client == Client::Admin && self.identity.is_none();
         let is_inherited = |key: &str| {
             let is_security_key = ["security.", "ssl.", "sasl."].iter().any(|prefix| key.starts_with(prefix));
-            key == "bootstrap.servers" || (client == Client::Admin && is_security_key)
+            key == "bootstrap.servers" || (shares_login && is_security_key)
         };
         let mut properties = self.worker.clone();
         properties.retain(|key, _| is_inherited(key));
@@ -165,8 +170,26 @@ impl TaskSettings {
         properties.extend(with_prefix(&self.worker, client.prefix()));
         let overrides = self.overrides(client, connector);
         super::token_login::withhold(&mut properties, &overrides);
+        if let Some(identity) = &self.identity {
+            identity.withhold(&mut properties, &overrides);
+        }
         properties.extend(overrides);
         properties
+    }
+
+    /// Names a client whose overrides have cost it the connectors' identity, and leave it without TLS by default.
+    pub fn lost_identity(&self, client: Client, connector: &Properties) -> Option<ConfigError> {
+        let overrides = self.overrides(client, connector);
+        let mut inherited = with_prefix(&self.worker, client.prefix());
+        let is_withheld = self.identity.as_ref()?.withhold(&mut inherited, &overrides);
+        let key = overrides.keys().next().filter(|_| is_withheld && !overrides.contains_key("security.protocol"))?;
+
+        let prefix = format!("{}override.", client.prefix());
+        let problem = format!(
+            "a client that overrides the brokers or a security key inherits no identity, so it connects with PLAINTEXT; \
+             set `{prefix}security.protocol`, and give it its own credentials and trust store"
+        );
+        Some(ConfigError::new(format!("{prefix}{key}"), problem))
     }
 
     /// A connector's overrides for this client that the policy allows, without their prefix.

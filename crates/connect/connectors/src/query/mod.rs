@@ -95,7 +95,8 @@ fn schedule(config: &Config) -> Result<Schedule, ConfigError> {
 }
 
 fn registry(context: &ConnectorContext) -> Result<Option<Client>, ConfigError> {
-    if context.config.text(REGISTRY_URL).is_empty() {
+    let inherited = context.files.inherited_registry_keys(context.config.properties());
+    if context.config.text(REGISTRY_URL).is_empty() && inherited.is_empty() {
         return Ok(None);
     }
     let mut keys = context.config.properties().clone();
@@ -104,6 +105,7 @@ fn registry(context: &ConnectorContext) -> Result<Option<Client>, ConfigError> {
     {
         *path = context.files.resolve(key, path)?.to_string_lossy().into_owned();
     }
+    keys.extend(inherited);
     let options = ClientOptions::from_properties(keys.iter().map(|(key, value)| (key.as_str(), value.as_str())));
     options.and_then(Client::new).map(Some).map_err(|error| ConfigError::new(REGISTRY_URL, error))
 }

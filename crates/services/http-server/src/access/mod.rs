@@ -11,6 +11,7 @@
 //! | question | file |
 //! |---|---|
 //! | Which keys are there, and when must callers authenticate? | `settings.rs` |
+//! | Which keys does `vltava.identity.dir` stand for? | `identity/` |
 //! | Which keys of the originals stop a start? | `restrictions.rs` |
 //! | How is a password or a token verified? | `login.rs`; remembered in `verifier.rs` |
 //! | Which logins does `--check` try? | `check.rs` |
@@ -19,6 +20,7 @@
 
 mod acls;
 mod check;
+mod identity;
 mod login;
 mod origin;
 mod restrictions;
@@ -32,6 +34,7 @@ use crate::{Access, Credentials, Grant, HttpError};
 use async_trait::async_trait;
 
 pub use check::LoginCheck;
+pub use identity::{ConnectorIdentity, Expansion, HostNode, IDENTITY_KEY, Identity, PrivilegeError};
 pub use login::log_in;
 pub use origin::Origin;
 pub use service::Service;

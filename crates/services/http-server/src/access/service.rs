@@ -36,6 +36,17 @@ impl Service {
         }
     }
 
+    /// The port on which it listens by default.
+    pub(crate) fn default_port(self) -> u16 {
+        match self {
+            Service::Connect => 8083,
+            Service::Registry => 8081,
+            Service::Proxy => 8082,
+            Service::Tables => 8181,
+            Service::Console => 9080,
+        }
+    }
+
     /// The key and the default of the group in whose name it reports conditions.
     pub(crate) fn group(self) -> (&'static str, &'static str) {
         match self {

@@ -13,12 +13,14 @@ use crate::access::login::Login;
 use crate::access::verifier::Verifier;
 use crate::access::{ClusterAccess, LoginCheck, Service, restrictions};
 
-const AUTHENTICATION: &str = "http.authentication";
-const LOGIN_SERVERS: &str = "http.authentication.bootstrap.servers";
-const LOGIN_PROTOCOL: &str = "http.authentication.security.protocol";
-const LOGIN_MECHANISM: &str = "http.authentication.sasl.mechanism";
+pub(super) const AUTHENTICATION: &str = "http.authentication";
+pub(super) const LOGIN_SERVERS: &str = "http.authentication.bootstrap.servers";
+pub(super) const LOGIN_PROTOCOL: &str = "http.authentication.security.protocol";
+pub(super) const LOGIN_MECHANISM: &str = "http.authentication.sasl.mechanism";
 const LOGIN_CACHE: &str = "http.authentication.cache.ms";
 const ACL_REFRESH: &str = "http.authorization.refresh.ms";
+/// The prefix of the `ssl.*` keys for forwarding.
+pub(super) const PEER_PREFIX: &str = "http.peer.";
 
 const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -44,7 +46,7 @@ pub struct HttpSettings {
     second_accidental: Option<Listener>,
     /// `None` for an open service, and for the console, whose sessions authenticate its users.
     authentication: Option<Authentication>,
-    /// The TLS keys, which hold passwords.
+    /// The TLS keys for calls to peers, which hold passwords.
     tls_keys: Properties,
 }
 
@@ -78,6 +80,8 @@ impl HttpSettings {
         let server = ServerConfig::from_properties(&tls_keys, default_listener)?;
         tls_keys
             .retain(|key, _| ["ssl.", "listeners.https.", "listener.name.https."].iter().any(|it| key.starts_with(it)));
+        let peer_keys = properties.iter().filter_map(|(key, value)| Some((key.strip_prefix(PEER_PREFIX)?, value)));
+        let peer_keys = Properties::from_iter(peer_keys.map(|(key, value)| (key.to_owned(), value.clone())));
 
         let requires_authentication = requires_authentication(service, properties, cluster)?;
         let verifies = requires_authentication && service != Service::Console;
@@ -93,7 +97,7 @@ impl HttpSettings {
             is_declared_open: get_or_default(properties, AUTHENTICATION).eq_ignore_ascii_case("none"),
             second_accidental: None,
             authentication,
-            tls_keys,
+            tls_keys: if peer_keys.is_empty() { tls_keys } else { peer_keys },
         })
     }
 
@@ -168,8 +172,8 @@ impl HttpSettings {
         self.authentication.as_ref()?.login.as_ref()?.client_of(credentials)
     }
 
-    /// Creates the client with which the service calls its peers. It uses the stores of the service's listeners, and
-    /// follows neither proxies nor redirects. Set a timeout on each request.
+    /// Creates the client with which the service calls its peers. It uses `http.peer.ssl.*`, or else the stores of
+    /// the service's listeners. It follows neither proxies nor redirects. Set a timeout on each request.
     pub fn peer_client(&self) -> Result<reqwest::Client, ConfigError> {
         self.peer_client_within(PEER_CONNECT_TIMEOUT)
     }

@@ -1,0 +1,92 @@
+//! Applies a node's `vltava.identity.dir` to its listeners and to its services.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use config::Settings;
+use http_server::access::{Expansion, HostNode, IDENTITY_KEY, Identity, Service};
+use http_server::{Listener, Properties};
+use terminal::exit::Failure;
+use terminal::pairs;
+
+use super::services;
+use crate::service::{Setup, exposure};
+
+fn identity_of(node: &Settings) -> Option<Identity> {
+    Identity::at(node.get_str(config::key!("vltava.identity.dir")))
+}
+
+/// Adds the keys that the node itself inherits, and returns them.
+pub(super) fn add_to_node(node: &mut Settings) -> Result<Properties, Failure> {
+    let Some(identity) = identity_of(node) else { return Ok(Properties::new()) };
+    let (added, warning) = identity.expand_for_node(node);
+    warning.iter().for_each(|warning| terminal::warn(warning));
+    *node = node.overlaid(&added, &Properties::new()).map_err(Failure::all)?;
+    Ok(added)
+}
+
+/// Adds the keys that a service inherits. A worker inherits none, because its connectors run beside the node's keys.
+pub(super) fn add_to_service(service: Service, setup: &mut Setup) -> Result<Expansion, Failure> {
+    let prefix = format!("vltava.{}.", service.name());
+    let mut own = Properties::from_iter(setup.node.with_prefix(&prefix));
+    if own.contains_key(IDENTITY_KEY) {
+        return Err(Failure::new(format!(
+            "`{prefix}{IDENTITY_KEY}` is not supported: set `{IDENTITY_KEY}` for the node, and run a worker with an \
+             identity as its own process"
+        )));
+    }
+    let Some(identity) = identity_of(&setup.node).filter(|_| service != Service::Connect) else {
+        return Ok(Expansion::default());
+    };
+
+    let listener = own.remove("listener").unwrap_or_default();
+    own.entry("listeners".to_owned()).or_insert(listener);
+    let address_of = |name: &str| address_of(&setup.node, &setup.addresses, name);
+    let node = HostNode { settings: &setup.node, address_of: &address_of };
+    let expansion = identity.expand(service, &own, Some(node)).map_err(Failure::new)?;
+
+    if let Some(host) = node.host() {
+        for (_, listening) in &mut setup.started {
+            listening.urls = under_host(&listening.urls, &host);
+        }
+    }
+    if expansion.has_login() {
+        // These defaults name the node's first listener.
+        let is_default = |key: &str| matches!(key, "bootstrap.servers" | "security.protocol") && !own.contains_key(key);
+        setup.properties.retain(|(key, _)| !is_default(key));
+    }
+    expansion.keys.iter().for_each(|(key, value)| pairs::set(&mut setup.properties, key, value));
+    Ok(expansion)
+}
+
+/// Gives the https URLs on all interfaces the host that their certificate names.
+fn under_host(urls: &str, host: &str) -> String {
+    let renamed = urls.split(',').map(str::trim).map(|url| match Listener::parse(url) {
+        Ok(listener) if listener.is_https && listener.is_wildcard() => listener.advertised(Some(host)).url(),
+        _ => url.to_owned(),
+    });
+    Vec::from_iter(renamed).join(", ")
+}
+
+/// The keys that the node and its services inherit, under their names in the node's file.
+pub(super) fn inherited_keys(mut keys: Properties, node: &Settings, file: Option<&Path>) -> Properties {
+    if identity_of(node).is_some() {
+        for service in services::check(node, file).services {
+            let prefix = exposure::prefix_in_node(&service.http);
+            keys.extend(service.expansion.shown().into_iter().map(|(key, value)| (format!("{prefix}{key}"), value)));
+        }
+    }
+    keys
+}
+
+/// The advertised address of a listener, which its certificate names, or else the bound one.
+pub(super) fn address_of(settings: &Settings, addresses: &[(String, SocketAddr)], name: &str) -> Option<String> {
+    let (_, bound) = addresses.iter().find(|(listener, _)| listener == name)?;
+    let advertised = settings.listeners().advertised.iter().find(|it| it.name == name);
+    Some(match advertised.filter(|it| !it.host.is_empty() && it.port != 0) {
+        Some(it) if it.host.contains(':') => format!("[{}]:{}", it.host, it.port),
+        Some(it) => format!("{}:{}", it.host, it.port),
+        None if bound.ip().is_unspecified() => format!("localhost:{}", bound.port()),
+        None => bound.to_string(),
+    })
+}

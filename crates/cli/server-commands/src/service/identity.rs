@@ -1,0 +1,69 @@
+//! The identity of a service's own process, and what `--check` prints about an identity.
+
+use std::time::Duration;
+
+use http_server::Properties;
+use http_server::access::{Expansion, Identity, PrivilegeError, Service};
+use serde_json::json;
+use terminal::exit::Failure;
+use terminal::output::Report;
+use terminal::pairs::{self, Pairs};
+
+use super::attempts::{Attempts, Verdict};
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Adds the keys that the service inherits, if it has `vltava.identity.dir`.
+pub(super) fn expand(service: Service, pairs: &mut Pairs) -> Result<Expansion, Failure> {
+    let given = Properties::from_iter(pairs.iter().cloned());
+    let Some(identity) = Identity::of(&given) else { return Ok(Expansion::default()) };
+    let expansion = identity.expand(service, &given, None).map_err(Failure::new)?;
+    expansion.keys.iter().for_each(|(key, value)| pairs::set(pairs, key, value));
+    Ok(expansion)
+}
+
+/// Waits until the cluster has confirmed that the service is no super user.
+pub(super) async fn require_no_super_user(expansion: &Expansion) -> Result<(), Failure> {
+    let mut last = None;
+    loop {
+        match expansion.check_privileges().await {
+            Ok(()) => return Ok(()),
+            Err(error @ PrivilegeError::SuperUser(_)) => return Err(Failure::new(error)),
+            Err(error) if last.as_ref() == Some(&error) => {}
+            Err(error) => {
+                terminal::warn(&format!("{error}; the service starts when the cluster responds"));
+                last = Some(error);
+            }
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// The same check for `--check`.
+pub(super) fn add_attempt(attempts: &mut Attempts, expansion: &Expansion) {
+    if !expansion.has_login() {
+        return;
+    }
+    let expansion = expansion.clone();
+    attempts.add("the permissions of the identity".to_owned(), async move {
+        match expansion.check_privileges().await {
+            Ok(()) => Verdict::Passed,
+            Err(error) => Verdict::failure(&error, matches!(error, PrivilegeError::Unknown(..))),
+        }
+    });
+}
+
+/// Adds the inherited keys to the report of `--check`.
+pub(crate) fn describe(inherited: &Properties, report: &mut Report) {
+    for (key, value) in inherited {
+        report.line(format!("  inherit      {key}={value}"));
+    }
+    if !inherited.is_empty() {
+        report.set("inherited", json!(inherited));
+    }
+}
+
+/// Prints them if there is no report, as beside a running node.
+pub(crate) fn note(inherited: &Properties) {
+    inherited.iter().for_each(|(key, value)| terminal::note(&format!("inherit      {key}={value}")));
+}

@@ -1,0 +1,111 @@
+//! The identity of a worker's connectors. It is not the worker's, and it goes only to the worker's brokers and registry.
+
+use super::{
+    Expansion, IDENTITY_KEY, Identity, REGISTRY_PREFIX, TRUST_FILE, has_security_keys, is_within, names_other_brokers,
+    process_servers, with_prefix, with_servers,
+};
+use crate::access::Service;
+use crate::access::settings::get;
+use crate::{ConfigError, Properties};
+
+const CERTIFICATE_FILE: &str = "connectors.pem";
+const URL_KEY: &str = "schema.registry.url";
+const WORKER_GROUP: &str = "vltava-connect";
+/// Connectors may use the groups with this prefix.
+const CONNECTOR_GROUPS: &str = "connect-";
+/// The keys with which a registry's client authenticates by itself. They may also have the prefix `schema.registry.`.
+const LOGIN_KEYS: [&str; 2] = ["basic.auth.user.info", "bearer.auth.token"];
+
+impl Identity {
+    /// The tasks' clients, and a group in which no connector can pose as a worker.
+    pub(super) fn add_connectors(
+        &self,
+        added: &mut Expansion,
+        given: &Properties,
+        servers: &str,
+    ) -> Result<(), ConfigError> {
+        let mut prefixes = vec!["producer.", "consumer.", "admin."];
+        prefixes.retain(|prefix| {
+            let own = with_prefix(given, prefix);
+            !has_security_keys(&own) && !names_other_brokers(&own, servers)
+        });
+        if prefixes.is_empty() {
+            return Ok(());
+        }
+
+        if let Some(group) = get(given, "group.id").filter(|group| group.starts_with(CONNECTOR_GROUPS)) {
+            return Err(ConfigError(format!(
+                "`group.id` cannot be `{group}` with `{IDENTITY_KEY}`, because connectors may use the groups that start \
+                 with `{CONNECTOR_GROUPS}`: stop all workers, and then set it to `{WORKER_GROUP}`"
+            )));
+        }
+        added.set("group.id", WORKER_GROUP);
+        let client = self.kafka_client(CERTIFICATE_FILE);
+        for prefix in prefixes {
+            added.add(prefix, client.clone());
+        }
+        added.logins.push(with_servers(client, servers));
+        Ok(())
+    }
+}
+
+/// Decides what the clients of a connector inherit.
+#[derive(Clone, Debug)]
+pub struct ConnectorIdentity {
+    identity: Identity,
+    servers: String,
+    /// The worker's `schema.registry.url`.
+    registry: String,
+}
+
+impl ConnectorIdentity {
+    /// The identity of the connectors of a worker with these keys, if it has [`IDENTITY_KEY`].
+    pub fn of(worker: &Properties) -> Option<ConnectorIdentity> {
+        Some(ConnectorIdentity {
+            identity: Identity::of(worker)?,
+            servers: process_servers(Service::Connect, worker, None),
+            registry: get(worker, URL_KEY).unwrap_or_default().to_owned(),
+        })
+    }
+
+    /// Removes the identity from a Kafka client's `inherited` keys if the connector's overrides name other brokers or a
+    /// security key. Returns whether it has.
+    pub fn withhold(&self, inherited: &mut Properties, overrides: &Properties) -> bool {
+        let keys = self.identity.kafka_client(CERTIFICATE_FILE);
+        let has_identity = inherited.get("ssl.keystore.location") == keys.get("ssl.keystore.location");
+        let is_withheld =
+            has_identity && (has_security_keys(overrides) || names_other_brokers(overrides, &self.servers));
+        if is_withheld {
+            inherited.retain(|key, _| !keys.contains_key(key));
+        }
+        is_withheld
+    }
+
+    /// The keys to add to a registry's client that a connector configures with the keys `own`.
+    pub fn for_connector(&self, own: &Properties) -> Properties {
+        let is_elsewhere = get(own, URL_KEY).is_some_and(|urls| !is_within(urls, &self.registry));
+        if is_elsewhere { Properties::new() } else { self.for_worker(own) }
+    }
+
+    /// The same for a converter in the worker's own file, whose URL the operator has chosen.
+    pub fn for_worker(&self, own: &Properties) -> Properties {
+        let mut added = Expansion::default();
+        if get(own, URL_KEY).is_none() {
+            if self.registry.is_empty() {
+                return added.keys;
+            }
+            added.set(URL_KEY, self.registry.as_str());
+        }
+
+        let prefixed = with_prefix(own, REGISTRY_PREFIX);
+        if !has_security_keys(&prefixed) {
+            let has_login = LOGIN_KEYS.iter().any(|key| get(own, key).or_else(|| get(&prefixed, key)).is_some());
+            let stores = match has_login {
+                true => self.identity.trust_store(TRUST_FILE),
+                false => self.identity.stores(CERTIFICATE_FILE),
+            };
+            added.add(REGISTRY_PREFIX, stores);
+        }
+        added.keys
+    }
+}
