@@ -59,8 +59,8 @@ pub(crate) struct TableState {
     pub(crate) conflicts: AtomicU64,
     pub(crate) merged_files: AtomicU64,
     pub(crate) lag: AtomicI64,
-    /// The sum of the committed offsets, which gives the lag also while there is no writer. -1 if it is unknown.
-    committed_offsets: AtomicI64,
+    /// The committed progress, which gives the lag also while there is no writer. `None` until the table is loaded.
+    committed: parking_lot::Mutex<Option<Progress>>,
     pub(crate) committed_ms: AtomicI64,
 }
 
@@ -76,7 +76,7 @@ impl TableState {
             conflicts: 0.into(),
             merged_files: 0.into(),
             lag: 0.into(),
-            committed_offsets: (-1).into(),
+            committed: parking_lot::Mutex::default(),
             committed_ms: 0.into(),
         }
     }
@@ -90,14 +90,14 @@ impl TableState {
     }
 
     pub(crate) fn set_committed(&self, progress: &Progress, time_ms: i64) {
-        self.committed_offsets.store(progress.offset_sum(), Relaxed);
+        *self.committed.lock() = Some(progress.clone());
         self.committed_ms.store(time_ms, Relaxed);
     }
 
     pub(crate) fn measure_lag(&self, topic: &Topic) {
-        let ends = topic.logs.iter().try_fold(0_i64, |sum, log| Some(sum.saturating_add((*log)?.end)));
-        if let (Some(ends), committed @ 0..) = (ends, self.committed_offsets.load(Relaxed)) {
-            self.lag.store((ends - committed).max(0), Relaxed);
+        let committed = self.committed.lock();
+        if let Some(lag) = committed.as_ref().and_then(|progress| topic.table_lag(Some(progress))) {
+            self.lag.store(lag, Relaxed);
         }
     }
 }

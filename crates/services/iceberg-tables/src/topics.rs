@@ -82,6 +82,15 @@ impl Topic {
         self.logs.iter().enumerate().map(|(partition, log)| Some(((*log)?.end - position(partition)).max(0))).sum()
     }
 
+    /// The table's lag, for its description and for its metric: the offsets after the `committed` progress. A table
+    /// without progress in this topic lacks all of its records.
+    pub(crate) fn table_lag(&self, committed: Option<&Progress>) -> Option<i64> {
+        match committed.filter(|progress| self.has_id(&progress.topic_id)) {
+            Some(progress) => self.lag(progress),
+            None => self.lag(&Progress::initial(self, 0)),
+        }
+    }
+
     /// Continues the watch of the `previous` description, which is usually one `interval` older.
     pub(crate) fn follow(&mut self, previous: &Topic, interval: Duration) {
         let retention_ms = |topic: &Topic| topic.tombstone_retention_ms.unwrap_or(i64::MAX);
@@ -160,7 +169,7 @@ impl Shared {
     async fn publish(&self, all: &[TopicDescription]) -> Option<String> {
         let (mut topics, failures) = self.with_configs(all).await;
         topics.retain(|topic| topic.is_enabled);
-        self.describe_logs(&mut topics).await;
+        describe_logs(&self.admin, &mut topics).await;
         let mut topics: Topics = topics.into_iter().map(|topic| (topic.name.clone(), Arc::new(topic))).collect();
         let (previous, mut cause) = (self.topics.borrow().clone(), None);
         for (name, error) in failures {
@@ -202,25 +211,6 @@ impl Shared {
         (topics, failures)
     }
 
-    async fn describe_logs(&self, topics: &mut [Topic]) {
-        let partition = |topic: &Topic, index: usize| TopicPartition::new(topic.name.as_str(), index as i32);
-        let all: Vec<TopicPartition> =
-            topics.iter().flat_map(|it| (0..it.logs.len()).map(|index| partition(it, index))).collect();
-        let list = |spec| {
-            let partitions: Vec<_> = all.iter().map(|partition| (partition.clone(), spec)).collect();
-            self.admin.list_offsets(partitions, IsolationLevel::ReadCommitted)
-        };
-        let (starts, ends) = tokio::join!(list(OffsetSpec::Earliest), list(OffsetSpec::Latest));
-        for topic in topics {
-            let log = |index| {
-                let partition = partition(topic, index);
-                let (start, end) = (starts.get(&partition)?.as_ref().ok()?, ends.get(&partition)?.as_ref().ok()?);
-                Some(Log { start: start.offset?, end: end.offset?, leader_epoch: end.leader_epoch })
-            };
-            topic.logs = (0..topic.logs.len()).map(log).collect();
-        }
-    }
-
     /// Describes these topics now, whether they are enabled or not. Those that do not exist are left out.
     pub(crate) async fn describe(&self, names: Vec<String>) -> Result<Vec<Topic>> {
         let mut descriptions = Vec::new();
@@ -235,7 +225,7 @@ impl Shared {
         if let Some((_, error)) = failures.first() {
             return Err(unavailable(error));
         }
-        self.describe_logs(&mut topics).await;
+        describe_logs(&self.admin, &mut topics).await;
         Ok(topics)
     }
 
@@ -257,6 +247,27 @@ impl Shared {
             Some(Err(error)) if !is_unknown(&error) => Err(unavailable(&error)),
             _ => Ok(()),
         }
+    }
+}
+
+/// Reads the bounds of the topics' logs. Brokers recognize a running service by these requests for the earliest
+/// committed offsets. Without them, they raise `table-unserved`.
+pub(crate) async fn describe_logs(admin: &Admin, topics: &mut [Topic]) {
+    let partition = |topic: &Topic, index: usize| TopicPartition::new(topic.name.as_str(), index as i32);
+    let all: Vec<TopicPartition> =
+        topics.iter().flat_map(|it| (0..it.logs.len()).map(|index| partition(it, index))).collect();
+    let list = |spec| {
+        let partitions: Vec<_> = all.iter().map(|partition| (partition.clone(), spec)).collect();
+        admin.list_offsets(partitions, IsolationLevel::ReadCommitted)
+    };
+    let (starts, ends) = tokio::join!(list(OffsetSpec::Earliest), list(OffsetSpec::Latest));
+    for topic in topics {
+        let log = |index| {
+            let partition = partition(topic, index);
+            let (start, end) = (starts.get(&partition)?.as_ref().ok()?, ends.get(&partition)?.as_ref().ok()?);
+            Some(Log { start: start.offset?, end: end.offset?, leader_epoch: end.leader_epoch })
+        };
+        topic.logs = (0..topic.logs.len()).map(log).collect();
     }
 }
 

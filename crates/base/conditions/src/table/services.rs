@@ -30,6 +30,16 @@ kinds! {
         )
         .after_seconds(5);
 
+    /// A connector or a standing query is neither paused nor stopped, but [no worker](connect-tasks.md#connectors-without-a-worker)
+    /// has read the topic with its configuration for a minute.
+    CONNECTOR_UNSERVED = Kind::error("connector-unserved")
+        .affects_clients_if(USES_CONNECTOR)
+        .problem("no worker runs the connectors of topic {topic}")
+        .remedy(
+            "start a worker whose config.storage.topic is {topic}, as with `vltava connect serve worker.properties`, or \
+             correct what the workers' logs report; if those connectors are no longer needed, delete that topic",
+        );
+
     /// A task is `RUNNING`, but [keeps retrying or waiting](connect-tasks.md#conditions) for Kafka or for the other system.
     TASK_STALLED = Kind::error("task-stalled")
         .affects_clients_if(USES_CONNECTOR)

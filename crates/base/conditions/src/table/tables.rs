@@ -25,6 +25,16 @@ kinds! {
         .remedy("remove the cause, and the table continues; `vltava tables describe {topic} --url {url}` shows its lag")
         .after_seconds(5);
 
+    /// A topic has `vltava.table.enable=true`, but no table service has looked for its new records for a minute.
+    TABLE_UNSERVED = Kind::error("table-unserved")
+        .affects_clients_if(QUERIES_TABLE)
+        .problem("no service writes the table of topic {topic}")
+        .remedy(
+            "start a table service that has Describe, DescribeConfigs and Read on the topic, with vltava.tables.listener \
+             in a node or with `vltava tables serve tables.properties`; or do without the table: \
+             `vltava configs alter --topic {topic} --set vltava.table.enable=false`",
+        );
+
     /// A table continues, but may have rows that its topic lacks, as after a failover. This is stored until a dismissal, or
     /// until a connector has read its source again. The repair is a rebuild from the topic, or that read if the topic's own
     /// records are wrong.

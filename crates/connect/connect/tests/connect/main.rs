@@ -13,3 +13,4 @@ mod rest;
 mod security;
 mod stopping;
 mod takeover;
+mod unserved;

@@ -32,11 +32,11 @@ pub use rates::{Rates, SAMPLE_INTERVAL_MS};
 pub use topic_users::{TopicUsers, replica_bytes};
 pub use user_bytes::UserBytes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use activity_reports::usage::{LastUse, UsageTracker};
+use activity_reports::usage::{LastUse, TopicUse, UsageTracker};
 use activity_reports::{Key, TimeSeries, Values};
 pub use observe::escape::shortened;
 use parking_lot::{Mutex, MutexGuard};
@@ -66,6 +66,8 @@ pub struct RecentActivity {
     pub census: LastCensus,
     pub topic_users: TopicUsers,
     pub connector_topics: ConnectorTopics,
+    /// The local topics that a table service has polled since the last survey.
+    pub polled_by_tables: Mutex<BTreeSet<Uuid>>,
     pub user_bytes: Mutex<UserBytes>,
     pub changes: Changes,
     clock: Clock,
@@ -87,6 +89,7 @@ impl RecentActivity {
             census: LastCensus::default(),
             topic_users: TopicUsers::open(node, directory, clock.now_ms()),
             connector_topics: ConnectorTopics::default(),
+            polled_by_tables: Mutex::default(),
             user_bytes: Mutex::default(),
             changes: Changes::new(node, incarnation),
             clock: clock.clone(),
@@ -155,6 +158,11 @@ impl RecentActivity {
         });
         self.note_uncounted_uses(&mut tracker, now_ms);
         tracker
+    }
+
+    /// The uses of a topic until the last sample.
+    pub fn sampled_uses(&self, topic: Uuid, cluster: &MetadataCache) -> Option<TopicUse> {
+        self.topic_users.current(cluster, self.clock.now_ms()).topic(topic, &|_| true)
     }
 
     fn note_uncounted_uses(&self, tracker: &mut UsageTracker, now_ms: TimestampMs) {

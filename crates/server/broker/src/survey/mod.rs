@@ -9,6 +9,7 @@ mod losses;
 mod passwords;
 mod rejections;
 mod transactions;
+mod unserved;
 
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ pub(crate) use self::logs::{logs, strays};
 use self::passwords::Passwords;
 use self::rejections::RecentRejections;
 use self::transactions::OpenTransactions;
+use self::unserved::Unserved;
 use broker_state::authentication::{Bearer, Ending};
 use broker_state::authorization::groups;
 use broker_state::node::Node;
@@ -36,6 +38,7 @@ pub(crate) struct Survey {
     transactions: OpenTransactions,
     rejections: RecentRejections,
     passwords: Passwords,
+    unserved: Unserved,
     /// The directories' count of new strays when they were last listed.
     strays_added: Option<usize>,
 }
@@ -50,6 +53,7 @@ impl Survey {
             transactions: OpenTransactions::default(),
             rejections: RecentRejections::default(),
             passwords: Passwords::default(),
+            unserved: Unserved::default(),
             strays_added: None,
         }
     }
@@ -66,6 +70,7 @@ impl Survey {
         let found = limits::conditions(node).into_iter().chain(certificates(node)).chain(token_keys(node));
         let found = found.chain(ignored_group_denials(node)).chain(self.disks.conditions(node));
         let found = found.chain(self.passwords.conditions(node));
+        let found = found.chain(self.unserved.conditions(node));
         // A rejection comes last, so its cause replaces that of a limit which is only near.
         self.raiser.set(found.chain(self.transactions.conditions(node)).chain(self.rejections.conditions(node, now)));
         if node.broker.is_some() {

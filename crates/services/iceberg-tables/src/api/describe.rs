@@ -120,10 +120,7 @@ impl Stored {
             _ if self.fields.is_none() => ("waiting", None),
             _ => ("running", self.progress.as_ref().and_then(|progress| progress.difference.clone())),
         };
-        let lag = topic.filter(|_| self.failure.is_none()).and_then(|topic| match &self.progress {
-            Some(progress) if topic.has_id(&progress.topic_id) => topic.lag(progress),
-            _ => topic.lag(&Progress::initial(topic, 0)),
-        });
+        let lag = topic.filter(|_| self.failure.is_none()).and_then(|topic| topic.table_lag(self.progress.as_ref()));
         let mut fields = self.fields.clone().unwrap_or_else(|| {
             json!({
                 "mode": null, "rows": 0, "files": 0, "delete_files": 0, "bytes": 0, "snapshots": 0, "committed_ms": null,

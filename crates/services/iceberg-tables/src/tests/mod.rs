@@ -9,6 +9,7 @@ mod histories;
 mod identity;
 mod json;
 mod keys;
+mod lag;
 mod limits;
 mod migrations;
 mod neighbors;

@@ -93,6 +93,13 @@ impl ConnectorTopics {
         }
         scanned
     }
+
+    /// The connectors in a config topic that are neither paused nor stopped, as of the last [`Self::for_each`].
+    pub fn started_connectors(&self, topic: Uuid) -> Vec<String> {
+        let scans = self.0.lock();
+        let state = scans.get(&(topic, 0)).and_then(|scan| scan.state.as_ref());
+        state.map(ConnectState::started_connectors).unwrap_or_default()
+    }
 }
 
 impl Scan {

@@ -5,6 +5,7 @@
 //! | Key | Value |
 //! |---|---|
 //! | `connector-NAME` | The configuration. It also names the topics that have had no record, such as for dead letters. |
+//! | `target-state-NAME` | Whether a user has paused or stopped it |
 //! | `status-connector-NAME` | The connector's state |
 //! | `status-topic-TOPIC:connector-NAME` | Written at a topic's first record, if the worker tracks topics (KIP-558) |
 
@@ -25,6 +26,8 @@ pub(super) struct ConnectState {
     tracked: BTreeSet<(String, String)>,
     /// The connectors with a state.
     started: BTreeSet<String>,
+    /// The connectors that a user has paused or stopped.
+    halted: BTreeSet<String>,
     configs: BTreeMap<String, Named>,
     bytes: usize,
 }
@@ -43,7 +46,8 @@ struct Named {
 /// Whether a worker has written this record.
 pub(super) fn is_of_connect(key: &str, value: &[u8]) -> bool {
     let is_config = || ["connector-", "task-"].iter().any(|it| key.starts_with(it)) && properties(value).is_some();
-    key == "session-key" || STATUS_KEYS.iter().any(|it| key.starts_with(it)) || is_config()
+    let is_target_state = || key.starts_with("target-state-") && target_state(value).is_some();
+    key == "session-key" || is_target_state() || STATUS_KEYS.iter().any(|it| key.starts_with(it)) || is_config()
 }
 
 fn properties(value: &[u8]) -> Option<serde_json::Map<String, Value>> {
@@ -51,6 +55,10 @@ fn properties(value: &[u8]) -> Option<serde_json::Map<String, Value>> {
         Value::Object(properties) => Some(properties),
         _ => None,
     }
+}
+
+fn target_state(value: &[u8]) -> Option<String> {
+    Some(serde_json::from_slice::<Value>(value).ok()?.get("state")?.as_str()?.to_owned())
 }
 
 impl ConnectState {
@@ -63,6 +71,10 @@ impl ConnectState {
             set_presence(&mut self.tracked, (topic.to_owned(), connector.to_owned()), value.is_some())
         } else if let Some(connector) = key.strip_prefix("status-connector-") {
             set_presence(&mut self.started, connector.to_owned(), value.is_some())
+        } else if let Some(connector) = key.strip_prefix("target-state-") {
+            let is_halted = value.and_then(target_state).is_some_and(|state| state != "STARTED");
+            added = if is_halted { added } else { 0 };
+            set_presence(&mut self.halted, connector.to_owned(), is_halted)
         } else if let Some(connector) = key.strip_prefix("connector-") {
             let earlier = self.configs.remove(connector);
             let named = value.map(Named::of);
@@ -90,6 +102,11 @@ impl ConnectState {
                 visit(topic, connector);
             }
         }
+    }
+
+    /// The connectors that a worker should be running.
+    pub(super) fn started_connectors(&self) -> Vec<String> {
+        self.configs.keys().filter(|name| !self.halted.contains(*name)).cloned().collect()
     }
 
     /// Whether the worker has recorded a topic. `None` without the status of any connector.

@@ -60,6 +60,14 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
             } else {
                 partition.ok_or_else(|| context.node.why_unreadable(&topic.name, number))
             };
+            if number == 0
+                && asked.timestamp == EARLIEST
+                && request.isolation_level == 1
+                && let Ok(partition) = &partition
+            {
+                // A table service of any version and with any client id polls its topics so, also idle ones.
+                context.node.activity.polled_by_tables.lock().insert(partition.topic_id());
+            }
             let is_tiered = partition.as_ref().is_ok_and(|it| it.log().is_tiered());
             let response = respond(&context, partition, asked, request.replica_id, is_follower, isolation);
             if is_tiered {

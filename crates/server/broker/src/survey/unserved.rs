@@ -1,0 +1,154 @@
+//! Work that a user has requested and that no process attends to.
+//!
+//! A service raises its own conditions, but only while it runs and sees the request. So the leader of a topic that holds
+//! a request also watches for the service's routine requests, and reports their absence, whatever the reason is.
+//!
+//! | Request | Topic | What a working service does |
+//! |---|---|---|
+//! | An Iceberg table | One with `vltava.table.enable=true` | It lists the topic's offsets, at least every 30 s. |
+//! | A connector or a standing query | Connect's config topic | Each worker, also Apache Kafka's, keeps fetching it. |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use activity_reports::usage::TopicUse;
+use broker_state::activity::ConnectorTopics;
+use broker_state::node::Node;
+use conditions::Condition;
+use conditions::table::services::CONNECTOR_UNSERVED;
+use conditions::table::tables::TABLE_UNSERVED;
+use metadata::ClusterImage;
+use metadata::image::ConfigResourceType;
+use replica_manager::partition::Partition;
+use types::{TimestampMs, Uuid};
+
+/// It outlasts a service's restart, and the longest pause between its requests.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// A consumer that fetches from a follower returns to the leader only after `metadata.max.age.ms`.
+const FOLLOWER_FETCH_TIMEOUT: Duration = Duration::from_secs(420);
+/// A mirror fetches the config topic too, but runs no connector.
+const MIRROR_CLIENT_PREFIX: &str = "vltava-mirror-";
+/// The most conditions of each kind on one broker.
+const MAX_CONDITIONS: usize = 100;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Work {
+    Table,
+    Connectors,
+}
+
+/// The last sign of a service. The first survey in which this broker leads the topic counts as one.
+#[derive(Clone, Copy)]
+struct LastSign {
+    /// On the monotonic clock.
+    at: Duration,
+    /// The time of the last fetch, which only shows whether there has been another.
+    fetched_ms: Option<TimestampMs>,
+}
+
+#[derive(Default)]
+pub(super) struct Unserved {
+    signs: BTreeMap<(Uuid, Work), LastSign>,
+    /// The contents of the possible config topics that nothing fetches. The others are not read.
+    config_topics: ConnectorTopics,
+}
+
+impl Unserved {
+    /// Waits for the disk.
+    pub(super) fn conditions(&mut self, node: &Node) -> Vec<Condition> {
+        let Some(broker) = &node.broker else { return Vec::new() };
+        let image = node.cluster.image();
+        let now = node.clock.monotonic();
+        let polled: BTreeSet<Uuid> = std::mem::take(&mut *node.activity.polled_by_tables.lock());
+        let earlier = std::mem::take(&mut self.signs);
+        let fetch_timeout = if broker.selects_by_rack { FOLLOWER_FETCH_TIMEOUT } else { TIMEOUT };
+
+        let mut tables = Vec::new();
+        let mut unfetched = Vec::new();
+        for (work, partition) in requests(node, &image) {
+            let topic = partition.topic_id();
+            let mut sign = earlier.get(&(topic, work)).copied().unwrap_or(LastSign { at: now, fetched_ms: None });
+            match work {
+                Work::Table if polled.contains(&topic) => sign.at = now,
+                Work::Table if now - sign.at >= TIMEOUT => tables.push(partition),
+                Work::Table => {}
+                Work::Connectors => {
+                    let uses = node.activity.sampled_uses(topic, &node.cluster);
+                    let fetched_ms = uses.and_then(|uses| last_fetch_ms(&uses));
+                    if fetched_ms > sign.fetched_ms {
+                        sign = LastSign { at: now, fetched_ms };
+                    } else if now - sign.at >= fetch_timeout {
+                        unfetched.push(partition);
+                    }
+                }
+            }
+            self.signs.insert((topic, work), sign);
+        }
+
+        let cause = "no table service runs, or none may describe the topic";
+        let tables = tables.iter().map(|partition| TABLE_UNSERVED.because(cause).topic(partition.topic_name()));
+        let mut found = Vec::from_iter(tables.take(MAX_CONDITIONS));
+        found.extend(self.connector_conditions(node, &image, &unfetched));
+        found
+    }
+
+    fn connector_conditions(&self, node: &Node, image: &ClusterImage, unfetched: &[Arc<Partition>]) -> Vec<Condition> {
+        self.config_topics.for_each(unfetched, image, node.clock.now_ms(), &mut |_, _| {});
+        let mut found = Vec::new();
+        for partition in unfetched {
+            let connectors = self.config_topics.started_connectors(partition.topic_id());
+            for connector in connectors.into_iter().take(MAX_CONDITIONS - found.len()) {
+                let condition = CONNECTOR_UNSERVED.because("no worker runs, or none can read the topic");
+                found.push(condition.topic(partition.topic_name()).connector(connector));
+            }
+        }
+        found
+    }
+}
+
+/// The first partitions that this broker leads of the topics that hold a request, or may hold one.
+fn requests(node: &Node, image: &ClusterImage) -> Vec<(Work, Arc<Partition>)> {
+    // No service works in the rehearsal of a restore.
+    if image.store_claim().is_some_and(|claim| claim.is_read_only) {
+        return Vec::new();
+    }
+    let mut found = Vec::new();
+    for (resource, configs) in image.configs().iter() {
+        if resource.kind != ConfigResourceType::TOPIC {
+            continue;
+        }
+        let name = resource.name.as_str();
+        let has_table = configs.get("vltava.table.enable").is_some_and(|flag| flag.trim().eq_ignore_ascii_case("true"));
+        let may_hold_connectors = configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+            && image.topic(name).is_some_and(|topic| topic.partitions.len() == 1);
+        if !(has_table || may_hold_connectors) || types::is_internal(name) || is_standby_copy(image, name) {
+            continue;
+        }
+
+        let first = node.broker().partitions.topic(name).and_then(|topic| topic.partition(0));
+        let Some(partition) = first.filter(|partition| partition.is_leader()) else { continue };
+        if has_table {
+            found.push((Work::Table, partition.clone()));
+        }
+        if may_hold_connectors {
+            found.push((Work::Connectors, partition));
+        }
+    }
+    found
+}
+
+/// The requests in such a topic are for the other cluster's services.
+fn is_standby_copy(image: &ClusterImage, topic: &str) -> bool {
+    image.read_only_topic(topic).is_some() || image.mirrored_topic(topic).filter(mirrors::is_rehearsal).is_some()
+}
+
+/// The last fetch of a client that may be a worker.
+fn last_fetch_ms(uses: &TopicUse) -> Option<TimestampMs> {
+    let latest = |of_mirrors: bool| {
+        let users = uses.users.iter().filter(|user| user.client_id.starts_with(MIRROR_CLIENT_PREFIX) == of_mirrors);
+        users.filter_map(|user| user.last.read_ms).max()
+    };
+    // At its limits, the tracker has a fetch without its client.
+    if uses.last.read_ms > latest(true) { uses.last.read_ms } else { latest(false) }
+}
