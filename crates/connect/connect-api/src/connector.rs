@@ -129,6 +129,12 @@ pub trait TaskHost: Send + Sync {
         Ok(Vec::new())
     }
 
+    /// For a source: identifies the cluster's last restore or failover, which may have lost records that the stored
+    /// offsets have passed. It is `None` before the first one. The worker restarts its tasks when this changes.
+    fn loss_id(&self) -> Option<String> {
+        None
+    }
+
     /// For a source that reads topics: a client of the worker's cluster, with the credentials and overrides that a
     /// sink's consumer would have.
     fn reader(&self) -> Result<vltava_client::Admin> {
@@ -240,6 +246,12 @@ pub trait Connector: Send + Sync {
 
     /// Whether a source resumes exactly at its stored offsets, which exactly-once delivery needs.
     fn supports_exactly_once(&self, _config: &Config) -> bool {
+        false
+    }
+
+    /// Whether a source acts on each new [`TaskHost::loss_id`] itself. For other sources, the worker reports that the
+    /// copy may differ.
+    fn handles_lost_records(&self, _config: &Config) -> bool {
         false
     }
 

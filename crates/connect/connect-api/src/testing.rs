@@ -25,7 +25,7 @@ pub struct Stored {
 
 /// A host in memory. It allows all files, tolerates all rejected records and never interrupts.
 #[derive(Debug, Default)]
-pub struct TestHost(Mutex<Stored>, Warnings, Mutex<Vec<String>>);
+pub struct TestHost(Mutex<Stored>, Warnings, Mutex<Vec<String>>, Mutex<Option<String>>);
 
 impl TestHost {
     /// The warnings of the tasks that it has started.
@@ -36,6 +36,11 @@ impl TestHost {
     /// What its tasks have skipped, each as `POSITION: REASON`. A sink's position is `TOPIC-PARTITION@OFFSET`.
     pub fn skipped(&self) -> Vec<String> {
         self.2.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Sets its [`TaskHost::loss_id`], as a restore of the cluster does.
+    pub fn set_loss_id(&self, id: &str) {
+        *self.3.lock().unwrap_or_else(PoisonError::into_inner) = Some(id.to_owned());
     }
 
     /// What it has stored.
@@ -81,6 +86,10 @@ impl FileAccess for TestHost {
 impl TaskHost for TestHost {
     async fn offset(&self, partition: &SourcePartition) -> Result<Option<SourceOffset>> {
         Ok(self.stored().offsets.iter().find(|(known, _)| known == partition).map(|(_, offset)| offset.clone()))
+    }
+
+    fn loss_id(&self) -> Option<String> {
+        self.3.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     async fn interrupted(&self) {

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::group::Member;
-use crate::herder::{Health, Herder, Leader, Probe, Setup, open_with_retries};
+use crate::herder::{Health, Herder, Leader, Probe, Replaced, Setup, open_with_retries};
 use crate::{Mode, WorkerError};
 
 /// How long a stopping worker tries to write its last statuses.
@@ -28,8 +28,8 @@ pub(crate) async fn run(setup: Setup) -> Result<(), WorkerError> {
     Ok(())
 }
 
-/// Runs a herder until `setup.stop`, or until the cluster becomes a standby. The mirror may then truncate the internal
-/// topics, so the next herder reads them again.
+/// Runs a herder until `setup.stop`, or until the cluster becomes a standby or has had a loss. The internal topics may
+/// then lack records that this herder has read, so the next one reads them again.
 async fn run_herder(setup: &Setup, probe: &mut Probe) -> Result<(), WorkerError> {
     let Some(herder) = setup.stop.run_until_cancelled(open_with_retries(setup, probe)).await else { return Ok(()) };
     let herder = Arc::new(herder.map_err(|error| {
@@ -37,41 +37,54 @@ async fn run_herder(setup: &Setup, probe: &mut Probe) -> Result<(), WorkerError>
         WorkerError::Failed(error.message)
     })?);
     setup.opened.send_replace(Some(herder.clone()));
-    let running = async {
-        tokio::select! {
-            () = setup.stop.cancelled() => {}
-            () = probe.until_standby(&setup.conditions) => {}
-            never = herder.keep_conditions_published() => match never {},
-        }
-    };
     if setup.config.mode == Mode::Standalone {
-        tokio::select! {
-            () = running => {}
-            () = run_alone(&herder) => {}
+        // The connectors are only in the herder's memory, so it stays, and only its jobs start again.
+        loop {
+            let replaced = tokio::select! {
+                replaced = until_interrupted(setup, probe, &herder) => replaced,
+                never = run_alone(&herder) => match never {},
+            };
+            herder.jobs.stop(&herder.jobs.owned()).await;
+            let Some(Replaced::Loss(signal)) = replaced else { return Ok(()) };
+            tracing::info!("the cluster has another id; restarting the tasks");
+            *herder.environment.loss_signal.lock() = signal;
         }
-        herder.jobs.stop(&herder.jobs.owned()).await;
-        return Ok(());
     }
     let member = Member::new(herder.clone()).map_err(WorkerError::config)?;
-    tokio::select! {
-        () = running => {}
-        () = herder.statuses.keep_writing(&setup.conditions) => {}
+    let replaced = tokio::select! {
+        replaced = until_interrupted(setup, probe, &herder) => replaced,
+        () = herder.statuses.keep_writing(&setup.conditions) => None,
         never = renew_session_keys(&herder) => match never {},
         never = member.run() => match never {},
-    }
+    };
     if setup.stop.is_cancelled() {
         member.leave().await;
         let _ = timeout(FLUSH_TIMEOUT, herder.statuses.flush()).await;
     } else {
-        setup.health.send_replace(Health::Starting("The cluster has become a standby.".to_owned()));
+        let reason = match replaced {
+            Some(Replaced::Loss(_)) => "The cluster was restored, or has failed over.",
+            Some(Replaced::Standby) | None => "The cluster has become a standby.",
+        };
+        tracing::info!(reason, "stopping the tasks to read the internal topics again");
+        setup.health.send_replace(Health::Starting(reason.to_owned()));
         setup.opened.send_replace(None);
         member.leave().await;
     }
     Ok(())
 }
 
+/// Publishes the conditions and watches the cluster. Returns `None` at `setup.stop`.
+async fn until_interrupted(setup: &Setup, probe: &mut Probe, herder: &Herder) -> Option<Replaced> {
+    let known = herder.environment.loss_signal.lock().clone();
+    tokio::select! {
+        () = setup.stop.cancelled() => None,
+        replaced = probe.until_replaced(&setup.conditions, known) => Some(replaced),
+        never = herder.keep_conditions_published() => match never {},
+    }
+}
+
 /// A standalone worker runs all jobs.
-async fn run_alone(herder: &Arc<Herder>) {
+async fn run_alone(herder: &Arc<Herder>) -> Infallible {
     herder.health.send_replace(Health::Healthy);
     herder.leader.send_replace(Leader::Here);
     let mut configs = herder.configs.subscribe();

@@ -30,6 +30,8 @@ const MAX_OUTCOMES: usize = 16;
 const MAX_TEXT_CHARS: usize = 400;
 pub(super) const MAX_DUE_TABLES: usize = 1024;
 const MAX_REMEMBERED_TABLES: usize = 512;
+/// A cluster returns to an earlier loss id when the mirror of a failover is deleted.
+const MAX_REMEMBERED_LOSSES: usize = 8;
 const MAX_OUTCOME_TOPICS: usize = 32;
 /// Each start of a read repeats the rows of the last one in the topic.
 const MAX_KEYLESS_STARTS: u32 = 8;
@@ -145,6 +147,9 @@ pub(crate) struct Queue {
     /// The tables whose announced read is left to a user. It stays due, so that no event before it stops a copy.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     postponed: BTreeSet<String>,
+    /// The last loss ids of the cluster that the connector has acted on, the oldest first.
+    #[serde(skip_serializing_if = "VecDeque::is_empty")]
+    losses: VecDeque<String>,
 }
 
 impl Queue {
@@ -271,6 +276,18 @@ impl Queue {
             cause: Some(cause),
             ..Job::default()
         });
+    }
+
+    /// Whether the cluster has been restored or has failed over since this queue was stored.
+    pub(crate) fn is_older_than(&self, loss_id: &str) -> bool {
+        self.losses.iter().all(|known| known != loss_id)
+    }
+
+    pub(super) fn note_loss(&mut self, loss_id: String) {
+        if self.losses.len() >= MAX_REMEMBERED_LOSSES {
+            self.losses.pop_front();
+        }
+        self.losses.push_back(loss_id);
     }
 
     pub(super) fn note_gone(&mut self, table: &str) {

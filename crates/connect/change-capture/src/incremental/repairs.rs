@@ -27,6 +27,8 @@ const READ_INTERVAL: Duration = Duration::from_secs(600);
 pub(crate) const KEY_DEFAULT: &str = "a column of the key has another default, so the keys may have other bytes, and \
     compaction then keeps deleted rows; if the topic is compacted, take a snapshot with --replace";
 
+const LOST_RECORDS: &str = "a restore or a failover of the cluster may have lost the last changes of this table";
+
 /// What a change has done to the copies of a table.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -180,6 +182,22 @@ impl Repairs {
         Ok(true)
     }
 
+    /// Acts once on each restore or failover of the cluster. The offset may have outlived the last records of any topic,
+    /// and does not say which. So all of the `written` tables are reported. A new connector has written none.
+    ///
+    /// The queue has both the loss id and the due reads, so one offset stores both or neither.
+    pub(crate) fn report_loss(&mut self, queue: &mut Queue, loss_id: String, written: &[String]) {
+        if !queue.is_older_than(&loss_id) {
+            return;
+        }
+        queue.note_loss(loss_id);
+        // The topic may lack rows of an open read too.
+        queue.abandon_read();
+        for table in written {
+            self.report(queue, table, Cause::new(Effect::Differs, table, "loss", LOST_RECORDS));
+        }
+    }
+
     /// Reports a table that was dropped or renamed. Its copies keep their rows until another table takes the name.
     pub(crate) fn report_gone(&mut self, queue: &mut Queue, table: &str, cause: &Cause) {
         if self.is_automatic() {
@@ -316,6 +334,18 @@ mod tests {
         assert!((35..=37).contains(&reads), "{reads}");
         connector.migrate("s.a");
         assert_eq!(connector.run(620).await, ["s.a"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_loss_of_the_cluster_causes_one_read_also_across_restarts() {
+        let mut connector = Connector::new(&[(AUTO_REPAIR, "true")]);
+        for (loss_id, reads) in [("first", 1), ("first", 0), ("second", 1), ("first", 0)] {
+            connector.repairs.report_loss(&mut connector.queue, loss_id.to_owned(), &["s.a".to_owned()]);
+            let stored = (crate::incremental::OFFSET_KEY.to_owned(), connector.queue.write().into());
+            connector.queue = Queue::read(&[stored].into_iter().collect()).unwrap();
+            assert_eq!(connector.run(10).await.len(), reads, "{loss_id}");
+        }
+        assert_eq!(connector.config.warnings().messages().len(), 0);
     }
 
     #[tokio::test(start_paused = true)]

@@ -135,6 +135,10 @@ impl Capture {
         let (mode, is_takeover) =
             (settings.snapshot_mode(), stored.as_ref().is_some_and(|it| it.position.file_id.is_none()));
         let tables = Box::pin(self.check(is_takeover)).await?;
+        if let Some(loss_id) = self.host.loss_id().filter(|_| settings.streams()) {
+            let written = tables.iter().filter(|_| previous.is_some()).map(|(name, _)| name.to_string());
+            self.repairs.report_loss(&mut self.queue, loss_id, &Vec::from_iter(written));
+        }
         let mut reads_again = false;
         if let Some(offset) = stored.as_mut().filter(|_| settings.streams())
             && let Some(gap) = server.gap(&mut self.catalog.wire, offset).await?

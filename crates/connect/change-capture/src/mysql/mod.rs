@@ -103,6 +103,10 @@ impl Connector for MySqlConnector {
         true
     }
 
+    fn handles_lost_records(&self, config: &Config) -> bool {
+        config.text("snapshot.mode") != "initial_only"
+    }
+
     fn check_offset(&self, config: &Config, given: &SourcePartition, offset: Option<&SourceOffset>) -> Result<()> {
         let (Some(offset), own) = (offset, partition(config)) else { return Ok(()) };
         if history::table_of(given, config).is_some() {

@@ -190,6 +190,7 @@ impl Capture {
         // The slot decodes with the catalog of its time, so the publication must be older than the slot.
         self.publish().await?;
         self.start_watching(None).await?;
+        self.report_loss().await?;
         let reads_again = self.report_gap(gap).await?;
         self.columns = KnownColumns::load(&self.catalog, &self.tables().await?, None).await?;
         slot::remove(&self.catalog, self.settings.slot()).await?;
@@ -209,6 +210,7 @@ impl Capture {
     async fn resume(&mut self, mut offset: Offset, gap: Option<Gap>) -> Result<()> {
         self.publish().await?;
         self.start_watching(self.previous.clone()).await?;
+        self.report_loss().await?;
         self.report_gap(gap).await?;
         if self.repairs.is_automatic() {
             self.repeats_until = Some(slot::wal_end(&self.catalog).await?);
@@ -309,6 +311,15 @@ impl Capture {
         let captured = Vec::from_iter(self.tables().await?.iter().map(Listed::id));
         self.mark_changed();
         self.repairs.report_gap(&mut self.queue, &self.settings.selection, &captured, &gap)
+    }
+
+    async fn report_loss(&mut self) -> Result<()> {
+        let Some(loss_id) = self.host.loss_id() else { return Ok(()) };
+        let tables = if self.previous.is_some() { self.tables().await? } else { Vec::new() };
+        let written = Vec::from_iter(tables.iter().map(Listed::id));
+        self.mark_changed();
+        self.repairs.report_loss(&mut self.queue, loss_id, &written);
+        Ok(())
     }
 
     pub(super) fn report_keyless_repeats(&mut self, table: &str) {

@@ -82,6 +82,10 @@ impl Connector for PostgresConnector {
         true
     }
 
+    fn handles_lost_records(&self, config: &Config) -> bool {
+        config.text("snapshot.mode") != "initial_only"
+    }
+
     fn check_offset(&self, config: &Config, partition: &SourcePartition, offset: Option<&SourceOffset>) -> Result<()> {
         let Some(offset) = offset else { return Ok(()) };
         let own = offset::partition(config.text("topic.prefix"));

@@ -94,12 +94,14 @@ impl Slot {
 }
 
 /// Where to continue in `slot`, or whether to start again with a new one. It fails if changes would be missed, unless the
-/// settings allow that. `divergence` says why the slot's WAL is not that of the stored offset.
+/// settings allow that. `divergence` says why the slot's WAL is not that of the stored offset. `follows_loss` says that
+/// the cluster was restored or has failed over since the offset was stored.
 pub(super) fn continuation(
     slot: Option<Slot>,
     stored: Option<Offset>,
     wal_end: Lsn,
     divergence: Option<String>,
+    follows_loss: bool,
     settings: &Settings,
 ) -> Result<Start> {
     let name = settings.slot();
@@ -129,6 +131,12 @@ pub(super) fn continuation(
         }
         Some(_) if let Some(problem) = divergence => (problem, wal_end),
         Some(confirmed) if confirmed <= stored.resume => return Ok(Start::Continue(stored, None)),
+        // All tables are read again after a loss anyway, so this gap needs no decision.
+        Some(resume) if follows_loss && repairs => {
+            let message = format!("the cluster has lost the offsets between {} and {resume}", stored.resume);
+            let gap = Gap { subject: "slot", message, starts_again: false };
+            return Ok(Start::Continue(Offset { resume, partial: None, ..stored }, Some(gap)));
+        }
         Some(confirmed) => (format!("is at {confirmed}, ahead of the stored offset"), confirmed),
     };
     let time = jiff::Timestamp::from_microsecond(stored.time_us).ok().filter(|_| stored.time_us > 0);

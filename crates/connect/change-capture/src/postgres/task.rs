@@ -103,8 +103,10 @@ async fn plan(
         Some(stored) => server.divergence(stored, settings, catalog).await?,
         None => None,
     };
+    let queue = stored.as_ref().map(Queue::read).transpose()?;
+    let follows_loss = queue.zip(host.loss_id()).is_some_and(|(queue, loss_id)| queue.is_older_than(&loss_id));
     let stored = stored.as_ref().map(Offset::read).transpose()?;
-    slot::continuation(slot, stored, slot::wal_end(catalog).await?, divergence, settings)
+    slot::continuation(slot, stored, slot::wal_end(catalog).await?, divergence, follows_loss, settings)
 }
 
 /// Shows the WAL that the slot retains, also while the task is paused.

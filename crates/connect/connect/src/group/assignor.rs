@@ -77,6 +77,11 @@ impl Assignor {
         }
         Round { changes, delay: self.waiting.values().map(|(_, until)| *until - now).min() }
     }
+
+    /// The jobs that the last round has left to lost workers, each with its worker's URL.
+    pub(super) fn waiting(&self) -> impl Iterator<Item = (&str, &Job)> {
+        self.waiting.iter().flat_map(|(url, (lost, _))| lost.iter().map(move |job| (url.as_str(), job)))
+    }
 }
 
 /// Revokes what each worker has above its quota. The busiest workers get the larger quotas, so that few jobs move.

@@ -7,12 +7,13 @@
 mod assignor;
 mod protocol;
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use conditions::table::services::WORKER_STALLED;
+use conditions::table::services::{TASK_STALLED, WORKER_STALLED};
 use conditions::{Condition, Raiser};
 use parking_lot::Mutex;
 use runtime::Random;
@@ -23,6 +24,7 @@ use vltava_client::{ClassicMember, CoordinatorLink, ErrorCode, MemberError};
 use wire::JoinGroupResponse;
 
 use crate::herder::{Health, Herder, Leader};
+use crate::job::Job;
 use crate::metrics::ClientKind;
 use crate::stall::{self, KAFKA_STALL_TIMEOUT};
 use assignor::Assignor;
@@ -56,6 +58,8 @@ pub(crate) struct Member {
     ended: watch::Sender<Option<i32>>,
     /// Holds a condition from a lost session or a failed join until the next assignment.
     raiser: Raiser,
+    /// On the leader, holds a condition for each task that waits for a lost worker.
+    unassigned: Raiser,
 }
 
 impl Member {
@@ -72,6 +76,7 @@ impl Member {
             session: watch::Sender::new(None),
             ended: watch::Sender::new(None),
             raiser: herder.environment.conditions.raiser(),
+            unassigned: herder.environment.conditions.raiser(),
             herder,
         })
     }
@@ -111,6 +116,7 @@ impl Member {
     /// Clears the state that is valid only while this worker remains the leader.
     fn resign(&self) {
         self.herder.configs.forget_claim();
+        self.unassigned.clear();
         *self.assignor.lock() = Assignor::new(self.herder.config.max_rebalance_delay());
     }
 
@@ -215,6 +221,7 @@ impl Member {
         // A member can be ahead only by records that compaction has removed.
         let config_offset = members.iter().map(|member| member.config_offset).fold(offset, i64::max);
         let round = self.assignor.lock().assign(herder.clock.monotonic(), &members, &jobs);
+        self.report_unassigned(&jobs);
         let delay_ms = round.delay.map_or(0, |delay| i32::try_from(delay.as_millis() + 1).unwrap_or(i32::MAX));
         let assignments = joined.members.iter().zip(round.changes).map(|(member, change)| {
             let assignment = Assignment {
@@ -229,6 +236,17 @@ impl Member {
             (member.member_id.as_str().to_owned(), assignment.encode())
         });
         Ok(assignments.collect())
+    }
+
+    /// No worker runs these tasks, so none would report them.
+    fn report_unassigned(&self, jobs: &BTreeSet<Job>) {
+        let mut conditions = Vec::new();
+        for (url, job) in self.assignor.lock().waiting() {
+            let Some(task) = job.task.filter(|_| jobs.contains(job)) else { continue };
+            let cause = format!("it waits for the lost worker {url}, for up to scheduled.rebalance.max.delay.ms");
+            conditions.push(TASK_STALLED.because(cause).connector(&job.connector).task(task as i32));
+        }
+        self.unassigned.set(conditions);
     }
 
     /// Returns when there is a reason to join again.

@@ -39,7 +39,7 @@ use crate::tasks::{TaskEnvironment, TaskStatus};
 pub(crate) use leader::Existing;
 pub(crate) use open::{Setup, open_with_retries};
 pub(crate) use peers::Internal;
-pub(crate) use probe::Probe;
+pub(crate) use probe::{Probe, Replaced};
 
 /// The version that the REST API reports for the worker and its plug-ins.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -68,7 +68,7 @@ pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Resul
             }
             Ok((cluster, None)) => {
                 standby.clear();
-                open(setup, cluster).await
+                open(setup, probe, cluster).await
             }
             Err(error) => Err(error),
         };
@@ -85,7 +85,7 @@ pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Resul
     }
 }
 
-async fn open(setup: &Setup, cluster: ClusterDescription) -> Result<Herder> {
+async fn open(setup: &Setup, probe: &Probe, cluster: ClusterDescription) -> Result<Herder> {
     let Setup { config, catalog, conditions, .. } = setup;
     let log = |key_prefix: &'static str| {
         let properties: Properties = config.values.properties().clone();
@@ -101,6 +101,8 @@ async fn open(setup: &Setup, cluster: ClusterDescription) -> Result<Herder> {
             clients: config.tasks.clients.clone(),
         }
     };
+    // A loss that comes while the stores are read must still look new afterwards.
+    let earlier_signal = probe.loss_signal(&cluster).await;
     let mut settings = config.tasks.clone();
     let (configs, statuses, offsets) = if config.mode == Mode::Standalone {
         let offsets = OffsetStore::in_file(config.values.text("offset.storage.file.filename").into()).await;
@@ -113,6 +115,11 @@ async fn open(setup: &Setup, cluster: ClusterDescription) -> Result<Herder> {
             OffsetStore::in_topic(log("offset.storage")),
         )?
     };
+    // At the first start, the config topic exists only now.
+    let loss_signal = match earlier_signal {
+        Ok(signal) => signal,
+        Err(_) => probe.loss_signal(&cluster).await?,
+    };
     let (plugins, files) = (catalog.plugins.clone(), catalog.files.clone());
     let metrics = Metrics::new(&config.metrics, &config.client.client_id, settings.clients.clone());
     Ok(Herder {
@@ -123,6 +130,7 @@ async fn open(setup: &Setup, cluster: ClusterDescription) -> Result<Herder> {
             plugins,
             files,
             offsets,
+            loss_signal: loss_signal.into(),
             metrics,
             conditions: conditions.clone(),
         }),

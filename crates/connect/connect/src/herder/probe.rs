@@ -1,4 +1,4 @@
-//! Checks whether the worker can use the cluster, and whether the cluster is a standby.
+//! Checks whether the worker can use the cluster, whether the cluster is a standby, and whether it has lost records.
 //!
 //! On a standby, the internal topics are read-only copies with the connectors of the primary. Running them would make each
 //! sink write everything twice. So would running them in the rehearsal of a failover or of a restore.
@@ -9,17 +9,28 @@ use conditions::table::services::{WORKER_ON_STANDBY, WORKER_STALLED};
 use conditions::{Condition, Conditions};
 use connect_api::{Error, Result};
 use tokio::time::{Instant, sleep};
-use vltava_client::{Admin, AdminConfig, ClusterDescription, ErrorCode};
+use vltava_client::{Admin, AdminConfig, ClusterDescription, ConfigResource, DescribeConfigs, ErrorCode};
 use wire::MirrorRequest;
 use wire::mirror_response::Mirror;
 
 use crate::WorkerConfig;
 use crate::metrics::ClientKind;
+use crate::offsets::losses::LossSignal;
 
+/// The read-only config of a topic that changes with each restore and failover.
+const LOSS_ID: &str = "vltava.loss.id";
 const TIMEOUT: Duration = Duration::from_secs(2);
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How often the check is repeated for a cluster that does not report the mirrors of topics. It may have been upgraded.
 const UNSUPPORTED_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Why the worker must stop its tasks.
+pub(crate) enum Replaced {
+    /// The config topic has become a copy, as on the way back after a failover.
+    Standby,
+    /// The cluster was restored or has failed over.
+    Loss(LossSignal),
+}
 
 pub(crate) struct Probe {
     pub admin: Admin,
@@ -85,15 +96,41 @@ impl Probe {
         }
     }
 
-    /// Reports a cluster or an internal topic that is gone, which an idle worker would not notice. Returns when the
-    /// config topic has become a copy, as on the way back after a failover.
-    pub async fn until_standby(&mut self, conditions: &Conditions) {
+    /// The config topic must exist. A failure is never taken for "no loss".
+    pub async fn loss_signal(&self, cluster: &ClusterDescription) -> Result<LossSignal> {
+        let by_cluster = LossSignal::ClusterId(cluster.cluster_id.clone());
+        let Some(topic) = self.topics.first() else { return Ok(by_cluster) };
+        let described = self.admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
+        let cause = match described.into_values().next() {
+            Some(Ok(entries)) => {
+                let entry = entries.into_iter().find(|entry| entry.name == LOSS_ID);
+                return Ok(LossSignal::LossId(entry.and_then(|entry| entry.value)));
+            }
+            Some(Err(error)) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => return Ok(by_cluster),
+            Some(Err(error)) => error.to_string(),
+            None => "the response lacks the topic".to_owned(),
+        };
+        Err(Error::retriable(cause).context(format!("cannot read the configs of the topic {topic}")))
+    }
+
+    /// Reports a cluster or an internal topic that is gone, which an idle worker would not notice.
+    /// The tasks have started with the signal `known`.
+    pub async fn until_replaced(&mut self, conditions: &Conditions, known: LossSignal) -> Replaced {
         let raiser = conditions.raiser();
         loop {
             sleep(INTERVAL).await;
-            if let Err(error) = self.cluster().await {
-                raiser.set([WORKER_STALLED.because(error)]);
-                continue;
+            let cluster = match self.cluster().await {
+                Ok(cluster) => cluster,
+                Err(error) => {
+                    raiser.set([WORKER_STALLED.because(error)]);
+                    continue;
+                }
+            };
+            // After a failure, the next round tries again.
+            if let Ok(current) = self.loss_signal(&cluster).await
+                && current.follows(&known)
+            {
+                return Replaced::Loss(current);
             }
             let Some(config_topic) = self.topics.first().cloned() else {
                 raiser.clear();
@@ -104,7 +141,7 @@ impl Probe {
                 Some(WORKER_STALLED.because(format_args!("cannot describe the topic: {}", outcome.err()?)).topic(topic))
             }));
             if let Ok(Some(_)) = self.mirror_of(&config_topic).await {
-                return;
+                return Replaced::Standby;
             }
         }
     }

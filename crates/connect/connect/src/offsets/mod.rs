@@ -6,6 +6,7 @@ pub(crate) mod differences;
 mod file;
 mod format;
 mod java;
+pub(crate) mod losses;
 pub(crate) mod topic_ids;
 
 use std::collections::BTreeMap;

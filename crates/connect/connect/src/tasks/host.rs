@@ -83,7 +83,7 @@ pub(super) type CommitRequest = (SinkOffsets, oneshot::Sender<Result<()>>);
 
 /// The services that depend on the task's direction.
 pub(super) enum Services {
-    Source { offsets: Arc<StoredOffsets>, interrupt: watch::Receiver<bool> },
+    Source { offsets: Arc<StoredOffsets>, interrupt: watch::Receiver<bool>, loss_id: Option<String> },
     Sink { commits: mpsc::Sender<CommitRequest>, admin: vltava_client::Admin, group: String },
 }
 
@@ -108,6 +108,11 @@ impl TaskHost for Host {
         let Services::Source { offsets, .. } = &self.services else { return Ok(Vec::new()) };
         offsets.store.refresh().await?;
         Ok(offsets.store.all().into_iter().map(|(partition, _)| partition).collect())
+    }
+
+    fn loss_id(&self) -> Option<String> {
+        let Services::Source { loss_id, .. } = &self.services else { return None };
+        loss_id.clone()
     }
 
     fn reader(&self) -> Result<vltava_client::Admin> {

@@ -7,6 +7,7 @@
 //! | What happens to a record between the task and Kafka? | `pipeline.rs` |
 //! | What happens to a bad record? | `errors.rs` |
 //! | When are a source's offsets stored? | `source.rs`, with `at_least_once.rs` or `exactly_once.rs` |
+//! | What does a source do after a restore or a failover? | `offsets.rs` |
 //! | When are a sink's offsets committed? | `sink.rs` |
 //! | How is a failed task restarted? | `restart.rs` |
 //! | When does a task raise a condition? | `monitor.rs`, `observer.rs` |
@@ -48,6 +49,7 @@ pub(crate) use settings::{Client, TaskSettings};
 pub(crate) use crate::job::TaskState;
 use crate::metrics::Metrics;
 use crate::offsets::OffsetStore;
+use crate::offsets::losses::LossSignal;
 use crate::plugins::Plugins;
 
 /// A longer key or message of a warning is truncated, so that the status fits into a record.
@@ -62,6 +64,8 @@ pub(crate) struct TaskEnvironment {
     pub files: Arc<dyn FileAccess>,
     /// The worker's store of source offsets.
     pub offsets: OffsetStore,
+    /// What the running tasks have started with.
+    pub loss_signal: parking_lot::Mutex<LossSignal>,
     /// From [`Metrics::new`], which takes an `observe::Registry`.
     pub metrics: Arc<Metrics>,
     /// The worker's conditions.

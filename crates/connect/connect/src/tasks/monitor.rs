@@ -9,6 +9,7 @@ use conditions::{Condition, Conditions, Kind};
 use connect_api::Result;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 use super::{TaskEnvironment, TaskSpec};
 use crate::offsets::differences::{Differences, Updates};
@@ -20,6 +21,16 @@ pub(super) const PLUGIN_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The shortest time between two writes of differences that no commit waits for.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A stall that ends with a failure is followed by the task's cleanup, which takes less than this.
+const RECENT_STALL: Duration = Duration::from_secs(20);
+
+/// When a task was seen to be stalled without a break.
+#[derive(Clone, Copy)]
+struct Stalled {
+    first: Instant,
+    last: Instant,
+}
 
 pub(super) struct Monitor {
     pub conditions: Conditions,
@@ -29,6 +40,8 @@ pub(super) struct Monitor {
     pub bad_record: Mutex<Option<String>>,
     /// A source has begun to wait for its interruption since the last check.
     pub has_waited: AtomicBool,
+    stall_raised: Notify,
+    last_stall: Mutex<Option<Stalled>>,
     differences: Differences,
     updates: Mutex<Updates>,
     updated: Notify,
@@ -44,6 +57,8 @@ impl Monitor {
             task: spec.task,
             bad_record: Mutex::default(),
             has_waited: AtomicBool::new(false),
+            stall_raised: Notify::new(),
+            last_stall: Mutex::default(),
             differences: Differences::of(&environment.offsets, &spec.connector),
             updates: Mutex::default(),
             updated: Notify::new(),
@@ -53,7 +68,39 @@ impl Monitor {
 
     /// A condition about this task.
     pub fn condition(&self, kind: &'static Kind, cause: &str) -> Condition {
+        if kind.name == TASK_STALLED.name {
+            self.stall_raised.notify_one();
+        }
         kind.because(cause).connector(&self.connector).task(self.task as i32)
+    }
+
+    /// Notes how long each stall lasts, whichever operation has raised it.
+    pub async fn keep_following_stalls(&self) -> Infallible {
+        loop {
+            self.stall_raised.notified().await;
+            let first = Instant::now();
+            loop {
+                tokio::time::sleep(STALL_CHECK_INTERVAL).await;
+                if !self.is_stalled() {
+                    break;
+                }
+                *self.last_stall.lock() = Some(Stalled { first, last: Instant::now() });
+            }
+        }
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.conditions.list().conditions.iter().any(|active| {
+            active.name == TASK_STALLED.name
+                && active.subject.connector.as_deref() == Some(self.connector.as_str())
+                && active.subject.task == Some(self.task as i32)
+        })
+    }
+
+    /// The start of a stall that lasts, or that has only just ended.
+    pub fn recently_stalled_since(&self) -> Option<Instant> {
+        let stall = *self.last_stall.lock();
+        stall.filter(|stall| stall.last.elapsed() < RECENT_STALL).map(|stall| stall.first)
     }
 
     /// Awaits `work`. The task is stalled for this `cause` while that takes longer than `stall_timeout`.

@@ -1,11 +1,45 @@
-//! Chooses the topic and the cluster that store a source's offsets.
+//! Chooses the topic and the cluster that store a source's offsets, and reports that those may have outlived their records.
 
-use connect_api::{Properties, Result};
+use connect_api::{Observer, Properties, Result};
 use vltava_client::NewTopic;
 
+use super::host::Start;
 use super::{Client, TaskEnvironment};
+use crate::offsets::losses::KnownLosses;
 use crate::offsets::{ConnectorOffsets, OffsetStore};
 use crate::stores::log::{LogSettings, TopicLog};
+
+const LOSS_KEY: &str = "cluster (loss)";
+
+impl Start {
+    /// Stores a difference once for each loss, unless the source is newer than the loss or acts on it itself. Returns the
+    /// loss id for the plug-in.
+    pub(super) async fn review_loss(&self, offsets: &ConnectorOffsets) -> Result<Option<String>> {
+        let store = &self.environment.offsets;
+        let signal = self.environment.loss_signal.lock().clone();
+        let Some(loss_id) = signal.loss_id(store).await? else { return Ok(None) };
+        if self.connector.handles_lost_records(&self.context.config) {
+            return Ok(Some(loss_id));
+        }
+
+        // The offsets are read first, because another task of a new connector adds the loss before it stores any.
+        offsets.refresh().await?;
+        let has_offsets = !offsets.all().is_empty();
+        let known = KnownLosses::of(store, &self.spec.connector);
+        if known.contains(&loss_id).await? {
+            return Ok(Some(loss_id));
+        }
+
+        if has_offsets {
+            let message = "a restore or a failover of the cluster may have lost the last records before its offsets; to \
+                write them again, stop the connector, and move its offsets back or reset them";
+            self.control.copy_differs(LOSS_KEY, None, message);
+            self.control.monitor.store_differences().await?;
+        }
+        known.add(&loss_id).await?;
+        Ok(Some(loss_id))
+    }
+}
 
 impl TaskEnvironment {
     /// Opens the connector's own topic, if it has one.

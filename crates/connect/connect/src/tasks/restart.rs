@@ -24,8 +24,10 @@ use crate::{cause, stall};
 
 /// A task that has run for this long is healthy again: its next failure starts with the shortest back-off.
 const HEALTHY_AFTER: Duration = Duration::from_secs(300);
-/// A task that has failed repeatedly and has no records to move has recovered when it has run for this long.
+/// A task that has failed repeatedly and has no records to move must run for at least this long to have recovered.
 const RECOVERED_AFTER: Duration = Duration::from_secs(8);
+/// A task that is stuck from its start is reported as stalled within this time.
+const MAX_TIME_TO_STALL: Duration = Duration::from_secs(80);
 const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a task that has stopped may take to store its last differences.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -75,6 +77,7 @@ pub(super) async fn supervise(
         biased;
         () = control.report_details() => {}
         () = control.monitor.keep_storing_differences() => {}
+        never = control.monitor.keep_following_stalls() => match never {},
         () = running => {}
     }
 }
@@ -83,7 +86,8 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
     let (mut attempts, mut caution, mut has_repeated) = (0, Caution::None, false);
     let failure = environment.conditions.raiser();
     let mut needs_progress = false;
-    let mut last_run = Duration::ZERO;
+    // How long the last run worked before it stalled or failed.
+    let mut worked = Duration::ZERO;
     loop {
         let is_restart = caution != Caution::None;
         match control.target() {
@@ -106,12 +110,13 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
         let started = Instant::now();
         let outcome = tokio::select! {
             biased;
-            never = clear_after_recovery(control, &failure, needs_progress, last_run), if is_restart => match never {},
+            never = clear_after_recovery(control, &failure, needs_progress, worked), if is_restart => match never {},
             outcome = catch_panic(Box::pin(run_once(environment, spec, control, caution))) => outcome,
         };
         let Err(mut error) = outcome else { return };
-        last_run = started.elapsed();
-        if last_run >= HEALTHY_AFTER {
+        let stalled_since = control.monitor.recently_stalled_since();
+        worked = stalled_since.unwrap_or_else(Instant::now).saturating_duration_since(started);
+        if worked >= HEALTHY_AFTER {
             (attempts, has_repeated) = (0, false);
         }
         // One restart shows whether the cause lasts. Further ones would fill the topics with duplicates.
@@ -120,8 +125,9 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
                 Error::fatal(format!("{error}; each restart repeats records, so the task waits for a user's restart"));
         }
         let delay = environment.settings.restart.delay(&error, attempts);
-        // A start proves nothing if the task keeps failing after it.
-        needs_progress = attempts > 0 && control.metrics.state() == TaskState::Running;
+        // A start proves nothing if the task keeps failing after it, or if it has not worked since the last one.
+        let has_only_stalled = stalled_since.is_some() && worked < MAX_TIME_TO_STALL;
+        needs_progress = (attempts > 0 || has_only_stalled) && control.metrics.state() == TaskState::Running;
         raise_failure(control, &failure, &error, delay.is_some());
         report_failure(spec, control, &error, delay);
         match delay {
@@ -134,13 +140,14 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
     }
 }
 
-/// Clears the failure when the restarted task runs, or with `needs_progress` when it has also committed records or kept
-/// running. It never returns.
+/// Clears the failure when the restarted task runs. With `needs_progress`, the task must also commit records, or run
+/// without a stall for clearly longer than it `worked` last time. So a task that alternates between a stall and a failure
+/// has one condition that lasts. It never returns.
 async fn clear_after_recovery(
     control: &Control,
     failure: &Raiser,
     needs_progress: bool,
-    last_run: Duration,
+    worked: Duration,
 ) -> std::convert::Infallible {
     let metrics = &control.metrics;
     let (written, commits) = (metrics.written.value(), metrics.commits.value());
@@ -149,16 +156,12 @@ async fn clear_after_recovery(
     }
     let started = Instant::now();
     let has_progressed = || metrics.written.value() > written && metrics.commits.value() > commits;
-    while needs_progress && !has_progressed() && started.elapsed() < RECOVERED_AFTER {
+    let proof = (2 * worked).clamp(RECOVERED_AFTER, HEALTHY_AFTER);
+    let keeps_running = || started.elapsed() >= proof && control.monitor.recently_stalled_since().is_none();
+    while needs_progress && !has_progressed() && !keeps_running() {
         tokio::time::sleep(RECOVERY_CHECK_INTERVAL).await;
     }
     failure.clear();
-
-    // An alert on the metrics must also last if each run takes longer than that to fail.
-    let proof = (2 * last_run).min(HEALTHY_AFTER);
-    while needs_progress && !has_progressed() && started.elapsed() < proof {
-        tokio::time::sleep(RECOVERY_CHECK_INTERVAL).await;
-    }
     metrics.is_recovering.store(false, Ordering::Relaxed);
     std::future::pending().await
 }

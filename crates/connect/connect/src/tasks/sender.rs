@@ -220,15 +220,21 @@ impl Sender {
 
 /// Describes where a batch is in its source. Single records have no source offsets.
 fn position(offsets: &[Change]) -> String {
-    match &offsets[..offsets.len().min(MAX_LOGGED_OFFSETS)] {
-        [] => String::new(),
-        offsets => format!(" (its batch ends at the source offsets {})", serde_json::json!(offsets)),
+    let mut shown = offsets[..offsets.len().min(MAX_LOGGED_OFFSETS)].to_vec();
+    if shown.is_empty() {
+        return String::new();
     }
+    // These keys hold a connector's own state, which is long and says nothing about the position.
+    for offset in shown.iter_mut().filter_map(|(_, offset)| offset.as_mut()) {
+        offset.retain(|key, _| !key.starts_with("vltava_"));
+    }
+    format!(" (its batch ends at the source offsets {})", serde_json::json!(shown))
 }
 
-/// Adds the position of a record's batch to its failure.
+/// Adds the position of a record's batch to its failure, unless Kafka would have failed any record.
 pub(super) fn located(mut failure: Failure, offsets: &[Change]) -> Failure {
-    if !is_denied_write(&failure.error) {
+    let is_of_kafka = matches!(failure.stage, Stage::Produce) && failure.error.kind != ErrorKind::Data;
+    if !is_of_kafka && !is_denied_write(&failure.error) {
         failure.error.message.push_str(&position(offsets));
     }
     failure

@@ -115,6 +115,7 @@ impl Source {
         environment.settings.clients.add(ClientKind::Producer, producer.admin().traffic());
         // The previous producer is fenced by now, so its transaction cannot keep the reader of the offsets waiting.
         let offsets = environment.open_offsets(&spec.connector, &spec.properties).await?;
+        let loss_id = Box::pin(start.review_loss(&offsets)).await?;
         let offsets = Arc::new(StoredOffsets::new(offsets));
         let errors = ErrorHandler::start(&start, Some(&producer)).await?;
         let sender = Sender::new(&start, producer.clone(), errors.clone())?;
@@ -134,7 +135,7 @@ impl Source {
         };
         let (interrupt, interrupted) = watch::channel(false);
         let Task::Source(task) =
-            start.task(errors.clone(), Services::Source { offsets, interrupt: interrupted }).await?
+            start.task(errors.clone(), Services::Source { offsets, interrupt: interrupted, loss_id }).await?
         else {
             return Err(Error::fatal("the source connector started a sink task"));
         };

@@ -1,5 +1,6 @@
 //! Tasks with small connectors against a broker in this process.
 
 mod fixtures;
+mod problems;
 mod sinks;
 mod sources;

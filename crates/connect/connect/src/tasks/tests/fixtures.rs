@@ -255,6 +255,7 @@ impl Rig {
             plugins: Arc::new(Plugins::new([ConnectorType::Source, ConnectorType::Sink].map(connector).into())),
             files: Arc::new(TestHost::default()),
             offsets: OffsetStore::in_topic(log_settings(&proxy, "offsets")).await.unwrap(),
+            loss_signal: crate::offsets::losses::LossSignal::LossId(None).into(),
             metrics: crate::metrics::Metrics::new(&registry, "worker", Default::default()),
             conditions: crate::stall::new_conditions("http://worker"),
         });

@@ -112,6 +112,44 @@ async fn without_the_key_each_migrated_table_is_named_and_none_is_read() {
     assert_eq!(named, migrated_tables());
 }
 
+/// A connector whose cluster has lost the record of an insert. With `keeps_offset`, the offset has outlived that record.
+async fn after_a_restore(config: &[(&str, &str)], keeps_offset: bool) -> Option<Fixture> {
+    let mut fixture = Fixture::new("CREATE TABLE t (id int PRIMARY KEY)", config).await?;
+    fixture.stream().await;
+    let backup = fixture.host.stored().offsets.clone();
+    fixture.db.execute("INSERT INTO t VALUES (1)").await;
+    assert_eq!(fixture.drain().await.len(), 1);
+    fixture.crash().await;
+    if !keeps_offset {
+        fixture.slot("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())").await;
+        fixture.host.stored().offsets = backup;
+    }
+    fixture.host.set_loss_id("restored");
+    fixture.start().await.unwrap();
+    Some(fixture)
+}
+
+#[tokio::test]
+async fn table_is_read_again_after_a_restore_of_the_cluster() {
+    let reads_again = async |keeps_offset| {
+        let Some(mut fixture) = after_a_restore(&[("auto.repair", "true")], keeps_offset).await else { return };
+        let mut records = Vec::new();
+        while !records.iter().any(|record| end_of(record).is_some()) {
+            records.extend(fixture.take(1).await);
+        }
+        assert_eq!(lines(&records[..1]), ["r {id=1} null {id=1}"]);
+        assert_eq!(fixture.host.warnings().messages(), BTreeMap::new());
+    };
+    tokio::join!(reads_again(true), reads_again(false));
+}
+
+#[tokio::test]
+async fn without_the_key_a_restore_of_the_cluster_names_the_table() {
+    let Some(mut fixture) = after_a_restore(&[], true).await else { return };
+    assert_eq!(fixture.drain().await.len(), 0);
+    assert_eq!(Vec::from_iter(fixture.host.warnings().messages().into_keys()), ["public.t (loss)"]);
+}
+
 #[tokio::test]
 async fn user_decides_about_a_large_table() {
     let Some(mut fixture) = capture(&[("auto.repair", "true"), ("auto.repair.max.bytes", "1")]).await else { return };
