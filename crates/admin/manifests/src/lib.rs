@@ -21,7 +21,7 @@ pub use document::{
     Authentication, AutoRestart, Connector, ConnectorState, Document, Input, Kind, Loaded, Mode, ObjectId, Password,
     SecretKey, Spec, Topic, User, to_yaml,
 };
-pub use plan::{Action, Change, Line, Ownership, Plan, Removal, Request, Step, outlasts_runs, plan};
+pub use plan::{Action, Change, Line, OWNER_ITERATIONS, Ownership, Plan, Removal, Request, Step, outlasts_runs, plan};
 pub use problem::{Origin, Problem};
 pub use scrub::Scrubber;
 pub use snapshot::Snapshot;

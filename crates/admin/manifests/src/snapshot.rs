@@ -156,6 +156,8 @@ pub(crate) struct UserState {
     pub(crate) iterations: Vec<u32>,
     /// Whether all credentials have the document's password, or `None` if no broker has compared them.
     pub(crate) has_same_password: Option<bool>,
+    /// Whether the comparison has found the valid old password of a rotation.
+    pub(crate) has_old_password: bool,
 }
 
 #[derive(Default)]

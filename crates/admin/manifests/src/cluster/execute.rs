@@ -29,6 +29,7 @@ enum Phase {
     RemoveAllowances,
     RemoveDenials,
     Quotas,
+    RotatePasswords,
     SetPasswords,
     Record(Credential),
     AddReplicas,
@@ -43,7 +44,7 @@ enum Phase {
 
 /// The first phases, after which the objects belong to the owner.
 const CLAIMING_PHASES: usize = 3;
-const PHASES: [Phase; 24] = [
+const PHASES: [Phase; 25] = [
     Phase::CheckPermission,
     Phase::CheckOwners,
     // An object has its owner's record for as long as it may exist.
@@ -58,6 +59,7 @@ const PHASES: [Phase; 24] = [
     Phase::RevokePasswords,
     Phase::AddDenials,
     Phase::Quotas,
+    Phase::RotatePasswords,
     // A replaced password may have leaked, so it ends before its user gains anything.
     Phase::SetPasswords,
     Phase::Record(Credential::Password),
@@ -137,6 +139,7 @@ impl Cluster {
             Phase::RemoveAllowances => Box::pin(self.remove_acls(plan, Allow, observer)),
             Phase::RemoveDenials => Box::pin(self.remove_acls(plan, Deny, observer)),
             Phase::Quotas => Box::pin(self.alter_quotas(plan, Execution::Apply)),
+            Phase::RotatePasswords => Box::pin(self.rotate_passwords(plan, observer)),
             Phase::SetPasswords => Box::pin(self.alter_passwords(plan, true, observer)),
             Phase::Record(credential) => Box::pin(self.record_credential(plan, credential)),
             Phase::RemoveFingerprints => self.remove_fingerprints(plan.owner.as_deref(), observer),

@@ -134,6 +134,7 @@ impl Cluster {
             self.validate_topics(plan).await;
             self.validate_replicas(plan).await;
             self.validate_quotas(plan).await;
+            self.validate_rotations(plan).await;
             if let Some(connect) = &self.connect {
                 connect.validate(plan).await;
             }

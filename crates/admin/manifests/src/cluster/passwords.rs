@@ -35,14 +35,19 @@ impl Cluster {
             }
         }
 
-        for (candidate, is_equal) in candidates.iter().zip(results.unwrap_or_default()) {
+        for (candidate, compared) in candidates.iter().zip(results.unwrap_or_default()) {
             let state = snapshot.users.get_mut(&format!("User:{}", candidate.user)).expect("a candidate has a user");
-            *state.has_same_password.get_or_insert(true) &= is_equal;
+            *state.has_same_password.get_or_insert(true) &= compared.is_equal;
+            state.has_old_password |= compared.has_old_password_end_ms();
         }
     }
 
     /// Returns one result for each candidate.
-    async fn compare_on(&self, broker: NodeId, candidates: &[Candidate<'_>]) -> Option<Vec<bool>> {
+    async fn compare_on(
+        &self,
+        broker: NodeId,
+        candidates: &[Candidate<'_>],
+    ) -> Option<Vec<password_report::Credential>> {
         let mut results = Vec::new();
         for batch in candidates.chunks(BATCH) {
             let mut query = PasswordQuery::default();
@@ -64,7 +69,7 @@ impl Cluster {
                 // Hashing takes milliseconds, and the operator renews its Lease on this thread.
                 tokio::task::yield_now().await;
             }
-            results.extend(self.query_passwords(broker, &query).await?.iter().map(|it| it.is_equal));
+            results.extend(self.query_passwords(broker, &query).await?);
         }
         Some(results)
     }

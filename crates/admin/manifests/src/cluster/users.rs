@@ -1,12 +1,15 @@
 //! The requests that change ACLs, quotas and SCRAM credentials.
 
+use std::time::Duration;
+
+use activity::passwords::{self, PasswordError};
 use security::{Acl, Permission};
 use types::ErrorCode;
 use vltava_client::{AclFilter, Execution, PatternFilter, QuotaEntity, QuotaEntityKind, ScramChange};
 
 use super::{BATCH, Cluster, Observer};
 use crate::plan::OWNER_ITERATIONS;
-use crate::{Kind, Plan, Step};
+use crate::{Kind, Plan, Problem, Step};
 
 /// The client hashes each password 4096 times before it sends the request.
 const BATCH_PASSWORDS: usize = 50;
@@ -21,6 +24,23 @@ fn alters_access(step: &Step) -> bool {
 fn selected_acls(plan: &Plan, permission: Permission, part: fn(&Step) -> &[Acl]) -> Vec<Acl> {
     let all = plan.runnable().into_iter().flat_map(|(_, step)| part(step));
     all.filter(|acl| acl.permission == permission).cloned().collect()
+}
+
+/// A step's rotation of a password.
+struct Rotation {
+    user: String,
+    password: String,
+    keep_old: Duration,
+}
+
+/// A dry run may lack a password, and then has no rotation to check.
+fn rotations(plan: &Plan) -> Vec<Rotation> {
+    let rotations = plan.runnable().into_iter().filter_map(|(id, step)| {
+        let keep_old = step.change.user.keep_old?;
+        let (password, _) = step.change.user.password.as_ref()?;
+        Some(Rotation { user: id.user_name()?.to_owned(), password: password.text.as_deref()?.to_owned(), keep_old })
+    });
+    rotations.collect()
 }
 
 /// The filter that matches only this ACL.
@@ -91,6 +111,39 @@ impl Cluster {
                     self.fail(plan, Kind::User, &format!("User:{name}"), &error);
                 }
             }
+        }
+    }
+
+    /// Fails the rotations that the cluster would reject, so that the run changes nothing.
+    pub(super) async fn validate_rotations(&self, plan: &mut Plan) {
+        for Rotation { user, password, .. } in rotations(plan) {
+            if let Err(error) = passwords::check(&self.admin, &user, &password).await {
+                self.fail_rotation(plan, &user, error);
+            }
+        }
+    }
+
+    pub(super) async fn rotate_passwords(&self, plan: &mut Plan, observer: &dyn Observer) {
+        let rotations = rotations(plan);
+        for (index, Rotation { user, password, keep_old }) in rotations.iter().enumerate() {
+            observer.progress(index as u64, rotations.len() as u64, "rotating passwords");
+            let rotated = match passwords::check(&self.admin, user, password).await {
+                Ok(stored) => passwords::rotate(&self.admin, user, password, &stored, *keep_old).await,
+                Err(error) => Err(error),
+            };
+            if let Err(error) = rotated {
+                self.fail_rotation(plan, user, error);
+            }
+        }
+    }
+
+    fn fail_rotation(&self, plan: &mut Plan, user: &str, error: PasswordError) {
+        let problem = match error {
+            PasswordError::Request(error) => self.problem(&error),
+            error => Problem::new(format!("cannot keep its old password: {error}")),
+        };
+        if let Some(step) = plan.steps.get_mut(&crate::ObjectId::new(Kind::User, &format!("User:{user}"))) {
+            step.fail(problem);
         }
     }
 

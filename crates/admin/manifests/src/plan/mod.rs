@@ -10,12 +10,14 @@ mod user;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 pub(crate) use connector::ConnectorChange;
 pub use topic::outlasts_runs;
 pub(crate) use topic::{TopicChange, is_set_by_backup};
 use types::{ErrorCode, Uuid};
-pub(crate) use user::{OWNER_ITERATIONS, UserChange};
+pub use user::OWNER_ITERATIONS;
+pub(crate) use user::UserChange;
 
 use crate::{Claim, Document, Kind, Mode, ObjectId, Origin, Presence, Problem, Snapshot, Spec};
 
@@ -40,6 +42,8 @@ pub struct Request {
     pub reject_risky: bool,
     /// Whether the caller issues a certificate to each user with the authentication `tls`.
     pub issues_certificates: bool,
+    /// How long a replaced password stays valid. Without this, it ends at once.
+    pub keep_old: Option<Duration>,
     /// The names that no user's document may have.
     pub reserved_users: Vec<String>,
     /// The documents that were skipped because of their labels. Their objects are not removed.

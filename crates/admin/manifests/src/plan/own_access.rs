@@ -40,7 +40,7 @@ fn protect_credential(plan: &mut Plan, caller: &Caller) {
     let change = &step.change.user;
     let new = change.password.as_ref().and_then(|(password, _)| password.text.as_deref());
     let is_replaced = new.is_some_and(|new| Secret::from(new) != *own_password);
-    if is_replaced || change.revoked.contains(mechanism) {
+    if (is_replaced && change.keep_old.is_none()) || change.revoked.contains(mechanism) {
         step.reject(format!("the caller's own password would stop working; {REMEDY}"));
     }
 }

@@ -1,6 +1,7 @@
 //! The step for a user: its SCRAM credentials, its ACLs and its quotas.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use security::{Acl, Permission};
 use vltava_client::ScramMechanism;
@@ -14,7 +15,7 @@ use crate::{
 
 /// An owner sets passwords with the first of these iteration counts, and earlier versions with any. The default is 4096,
 /// so a password that was set by hand shows by its count.
-pub(crate) const OWNER_ITERATIONS: RangeInclusive<u32> = 4097..=4352;
+pub const OWNER_ITERATIONS: RangeInclusive<u32> = 4097..=4352;
 /// The whole text of the line for a changed password.
 const PASSWORD: &str = "password";
 
@@ -24,7 +25,10 @@ pub(crate) struct UserChange {
     pub(crate) added: Vec<Acl>,
     pub(crate) removed: Vec<Acl>,
     pub(crate) quotas: Vec<(String, Option<f64>)>,
+    /// The password, and the mechanisms for which it is set with a new salt.
     pub(crate) password: Option<(Password, Vec<ScramMechanism>)>,
+    /// The user's existing credentials rotate to that password, and keep the old one for this long.
+    pub(crate) keep_old: Option<Duration>,
     pub(crate) replaces_password: bool,
     /// What the claim has before the change.
     pub(crate) initial_credential: Option<Credential>,
@@ -46,6 +50,13 @@ pub(super) fn compare(
     if snapshot.lacks_authorizer && !desired.acls.is_empty() {
         let remedy = "set authorizer.class.name on all nodes, or remove `authorization`";
         step.reject(format!("the cluster has no authorizer, so it cannot store ACLs; {remedy}"));
+    }
+
+    // A service's certificate may get ACLs and quotas from a document, but nothing else may authenticate as it.
+    let creates_login = desired.authentication == Some(Authentication::Scram)
+        || (request.issues_certificates && desired.authentication == Some(Authentication::Tls));
+    if creates_login && id.user_name().is_some_and(security::is_reserved_name) {
+        step.reject_as("ResourceConflict", security::RESERVED_NAME_REASON.to_owned());
     }
 
     if desired.password.as_ref().and_then(|it| it.text.as_ref()).is_some_and(|it| it.ends_with(['\n', '\r'])) {
@@ -140,13 +151,17 @@ fn merged(documents: &[&Document]) -> User {
 
 fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, request: &Request) {
     let has_credential = state.mechanisms.contains(&ScramMechanism::Sha512);
-    // An owner sets even the same password once, so that it notices the next change by hand.
-    let is_current = state.has_same_password == Some(true) && (request.owner.is_none() || !is_set_by_hand(state));
+    let is_same = state.has_same_password == Some(true);
+    let is_rotating = is_same && state.has_old_password;
+    // An owner sets even the same password once, so that it notices the next change by hand. That would end an old
+    // password, so it waits for the end of a rotation.
+    let is_current = is_rotating || (is_same && (request.owner.is_none() || !is_set_by_hand(state)));
     match (desired.authentication, &desired.password) {
         (Some(Authentication::Scram), Some(_)) if has_credential && is_current => {}
         (Some(Authentication::Scram), Some(password)) => {
-            // Otherwise the old password would stay valid with SCRAM-SHA-256.
-            let mut mechanisms = state.mechanisms.clone();
+            let keep_old = request.keep_old.filter(|_| !is_same && !state.mechanisms.is_empty());
+            // All credentials change. Otherwise the old password would stay valid with SCRAM-SHA-256.
+            let mut mechanisms = if keep_old.is_some() || is_rotating { Vec::new() } else { state.mechanisms.clone() };
             if !has_credential {
                 mechanisms.push(ScramMechanism::Sha512);
                 step.add_value("password", None, Some(ScramMechanism::Sha512.name()), None);
@@ -154,7 +169,12 @@ fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, reque
                 let risk = password.generated_for.is_some().then_some("locks out the clients with the old one");
                 step.add_line('~', PASSWORD.to_owned(), risk);
             }
+            if let Some(time) = keep_old.filter(|_| state.has_same_password.is_some()) {
+                let time = config::units::format_duration(i64::try_from(time.as_millis()).unwrap_or(i64::MAX));
+                step.notes.push(format!("its old password stays valid for {time}"));
+            }
             step.change.user.password = Some((password.clone(), mechanisms));
+            step.change.user.keep_old = keep_old;
         }
         (Some(Authentication::Scram), None) if !has_credential => {
             let remedy = "add a Secret to the input, or run `vltava users set`";

@@ -67,6 +67,9 @@ pub struct Apply {
     /// Only create objects, set keys and add ACLs. Existing topics keep their partitions and replicas.
     #[arg(long, conflicts_with = "owner")]
     add_only: bool,
+    /// Keep each replaced password valid for this long, such as 7d, so that its clients can change without an outage.
+    #[arg(long, value_name = "DURATION", value_parser = crate::users::keep_old)]
+    keep_old: Option<Duration>,
     /// Limit each broker to this many bytes per second while it copies new replicas, or `none`.
     #[arg(long, value_name = "RATE", default_value = "50M", value_parser = rate)]
     throttle: Rate,
@@ -131,6 +134,7 @@ impl Apply {
             allow_empty: self.allow_empty,
             reject_risky: self.reject_risky,
             issues_certificates: false,
+            keep_old: self.keep_old.filter(|time| !time.is_zero()),
             reserved_users: self.reserved_user.clone(),
             deselected: loaded.deselected.into_iter().map(|it| (it.id, it.origin)).collect(),
         })

@@ -120,6 +120,9 @@ impl Page {
     /// Sets the password for the checked mechanisms. It removes the other credentials, so the old password stops working.
     async fn set_password(&mut self, context: &Context, name: &str) -> Result<bool, Error> {
         let form = &mut self.form;
+        if security::is_reserved_name(name) {
+            form.reject("password", "Names with O=vltava-system are reserved for certificates, and get no password.");
+        }
         let checked: Vec<_> = ScramMechanism::ALL.into_iter().filter(|it| form.is_checked(it.name())).collect();
         if checked.is_empty() {
             form.reject("mechanisms", "Choose at least one mechanism.");

@@ -2,6 +2,7 @@
 
 mod connectors;
 mod handovers;
+mod rotations;
 
 use serde_json::{Value, json};
 use vltava_client::{ConfigValueKind, ScramMechanism};

@@ -1,11 +1,18 @@
-//! `vltava users list|set|delete`: manages SCRAM credentials.
+//! `vltava users`: manages SCRAM credentials. `add` and `rotate` also write the configuration of the user's clients.
 
+mod add;
+mod connection;
+mod directory;
+mod rotate;
+
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use activity::passwords::PasswordError;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use terminal::connect::Connect;
+use terminal::connect::{Connect, block_on};
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, counted};
 use terminal::password::Password;
@@ -27,7 +34,9 @@ pub struct Users {
 #[derive(Debug, Subcommand)]
 enum Verb {
     List(List),
+    Add(add::Add),
     Set(Set),
+    Rotate(rotate::Rotate),
     Delete(Delete),
 }
 
@@ -46,6 +55,7 @@ struct List {
 #[derive(Debug, Args)]
 #[command(
     after_help = "The password is never passed on the command line. The cluster receives only a salted hash of it.
+Earlier passwords end at once; `vltava users rotate` keeps the old one for some time.
 
 Examples:
   vltava users set alice --password-file alice.password
@@ -53,7 +63,7 @@ Examples:
 )]
 struct Set {
     /// The user.
-    #[arg(value_name = "USER")]
+    #[arg(value_name = "USER", value_parser = login_name)]
     user: String,
     #[command(flatten)]
     password: Password,
@@ -91,13 +101,77 @@ impl Users {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let Users { mut connect, verb } = self;
-        connect.is_destructive = matches!(verb, Verb::Delete(_));
-        connect.run(async |admin: Admin| match verb {
-            Verb::List(verb) => verb.run(&admin).await,
-            Verb::Set(verb) => verb.run(&admin).await,
-            Verb::Delete(verb) => verb.run(&admin).await,
-        })
+        connect.is_destructive = match &verb {
+            Verb::Delete(_) => true,
+            Verb::Rotate(verb) => verb.ends_old_password(),
+            Verb::List(_) | Verb::Add(_) | Verb::Set(_) => false,
+        };
+        let report = block_on(async {
+            match verb {
+                Verb::List(verb) => verb.run(&connect.admin()?).await,
+                Verb::Add(verb) => verb.run(&connect).await,
+                Verb::Set(verb) => verb.run(&connect.admin()?).await,
+                Verb::Rotate(verb) => verb.run(&connect).await,
+                Verb::Delete(verb) => verb.run(&connect.admin()?).await,
+            }
+        })?;
+        Ok(report.print(connect.json)?)
     }
+}
+
+/// Parses the name of a user that gets a password.
+fn login_name(text: &str) -> Result<String, String> {
+    if security::is_reserved_name(text) { Err(security::RESERVED_NAME_REASON.to_owned()) } else { Ok(text.to_owned()) }
+}
+
+/// Parses the value of `--keep-old`.
+pub(crate) fn keep_old(text: &str) -> Result<Duration, String> {
+    if text == "0" {
+        return Ok(Duration::ZERO);
+    }
+    // A number alone would be milliseconds, and whoever writes 7 means days.
+    let has_unit = text.bytes().any(|byte| byte.is_ascii_alphabetic());
+    let ms = terminal::parse::duration(text).ok().filter(|_| has_unit).and_then(|ms| u64::try_from(ms).ok());
+    ms.map(Duration::from_millis).ok_or_else(|| "expected a duration with its unit, such as 12h or 7d, or 0".to_owned())
+}
+
+/// The user's mechanisms with their iteration counts. It is empty if the user does not exist.
+async fn credentials_of(admin: &Admin, user: &str) -> Result<BTreeMap<ScramMechanism, u32>, AdminError> {
+    match admin.describe_scram_credentials([user]).await?.remove(user) {
+        Some(Err(error)) if error.code() == Some(ErrorCode::ResourceNotFound) => Ok(BTreeMap::new()),
+        Some(described) => described,
+        None => Err(AdminError::Unanswered("describe_scram_credentials")),
+    }
+}
+
+/// Sets a password with a new salt, which ends every earlier one.
+async fn set_password(
+    admin: &Admin,
+    user: &str,
+    password: &str,
+    credentials: impl IntoIterator<Item = (ScramMechanism, Option<u32>)>,
+) -> Result<(), AdminError> {
+    let changes = credentials.into_iter().map(|(mechanism, iterations)| {
+        (user.to_owned(), ScramChange::Set { mechanism, password: password.into(), iterations })
+    });
+    admin.alter_scram_credentials(changes).await.into_values().collect()
+}
+
+fn failure(user: &str, error: PasswordError) -> Failure {
+    let failure = match error {
+        PasswordError::Request(error) => Failure::from(error),
+        PasswordError::InProgress(end_ms) => Failure::new(format!(
+            "the old password of the last rotation works until {}; wait for that, or end it with --keep-old 0",
+            minute(end_ms)
+        )),
+        error => Failure::new(error),
+    };
+    failure.about(format!("user {}", terminal::visible(user)))
+}
+
+/// `2027-01-11 15:30 UTC`.
+fn minute(time_ms: i64) -> String {
+    terminal::output::time::in_utc(time_ms).strftime("%Y-%m-%d %H:%M UTC").to_string()
 }
 
 impl List {

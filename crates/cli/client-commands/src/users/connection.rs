@@ -1,0 +1,89 @@
+//! How an application reaches the cluster: with the addresses, the protocol and the CAs of the command's own
+//! connection. Nothing of the command's login is copied.
+
+use std::path::Path;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use terminal::connect::Connect;
+use terminal::exit::Failure;
+use terminal::pairs::{Pairs, value};
+use tls::{Roots, StoreKind, store};
+use vltava_client::{Admin, AdminConfig, ScramMechanism};
+
+/// RFC 7468 limits a line to 64 characters, which encode this many bytes.
+const PEM_LINE_BYTES: usize = 48;
+
+/// Connects, and also returns the settings. They are read once, because their file may be a pipe.
+pub(super) fn open(connect: &Connect) -> Result<(Admin, Pairs), Failure> {
+    let settings = connect.settings(&[])?;
+    let (config, warnings) =
+        AdminConfig::from_properties(settings.pairs.clone()).map_err(|error| connect.explain(&error))?;
+    if !config.bootstrap_controllers.is_empty() {
+        return Err(Failure::usage("this command needs the brokers; use --bootstrap-server"));
+    }
+    settings.warn(&warnings);
+    let admin = settings.admin(config.client)?;
+    Ok((admin, settings.pairs))
+}
+
+/// What the configuration of a client needs besides its user and password.
+pub(super) struct Connection {
+    pub(super) servers: String,
+    pub(super) has_tls: bool,
+    pub(super) mechanism: ScramMechanism,
+    /// The trusted CAs in PEM. `None` without TLS, or if the system's CAs are trusted.
+    pub(super) trust: Option<String>,
+}
+
+impl Connection {
+    /// `mechanisms` are those that the user has or can get.
+    pub(super) fn of(pairs: &[(String, String)], mechanisms: &[ScramMechanism]) -> Result<Connection, Failure> {
+        let protocol = value(pairs, "security.protocol").unwrap_or("PLAINTEXT").to_ascii_uppercase();
+        if !protocol.starts_with("SASL_") {
+            return Err(Failure::new(format!(
+                "the user's files get this command's addresses, but that listener has the protocol {protocol} and \
+                 takes no password; connect through the listener that the application will use"
+            )));
+        }
+        let has_tls = protocol == "SASL_SSL";
+
+        // The command's own mechanism is the only one that the listener is known to have.
+        let own = value(pairs, "sasl.mechanism").and_then(ScramMechanism::named).filter(|own| mechanisms.contains(own));
+        let mechanism = own.or(mechanisms.iter().copied().max()).unwrap_or(ScramMechanism::Sha512);
+        if own.is_none() {
+            terminal::note(&format!(
+                "the user's files need {} in the listener's sasl.enabled.mechanisms",
+                mechanism.name()
+            ));
+        }
+
+        let roots = if has_tls { roots(pairs)? } else { None };
+        let servers = value(pairs, "bootstrap.servers").unwrap_or_default().to_owned();
+        Ok(Connection { servers, has_tls, mechanism, trust: roots.as_ref().map(pem) })
+    }
+}
+
+/// Only the certificates are taken, because the same file can have the caller's private key.
+fn roots(pairs: &[(String, String)]) -> Result<Option<Roots>, Failure> {
+    if let Some(text) = value(pairs, "ssl.truststore.certificates") {
+        return Ok(Some(store::roots_of_pem(text.as_bytes())?));
+    }
+    let Some(location) = value(pairs, "ssl.truststore.location") else { return Ok(None) };
+    let kind = value(pairs, "ssl.truststore.type").and_then(StoreKind::parse).unwrap_or(StoreKind::Java);
+    let bytes = terminal::input::bytes(Path::new(location), store::MAX_STORE_BYTES)?;
+    Ok(Some(store::roots(&bytes, kind, value(pairs, "ssl.truststore.password"))?))
+}
+
+fn pem(roots: &Roots) -> String {
+    let mut text = String::new();
+    for certificate in roots {
+        text.push_str("-----BEGIN CERTIFICATE-----\n");
+        for line in certificate.chunks(PEM_LINE_BYTES) {
+            text.push_str(&STANDARD.encode(line));
+            text.push('\n');
+        }
+        text.push_str("-----END CERTIFICATE-----\n");
+    }
+    text
+}

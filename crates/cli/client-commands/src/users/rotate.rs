@@ -1,0 +1,168 @@
+//! `vltava users rotate`: changes a password, and keeps the old one valid while the clients get the new one.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use activity::owners::{Credential, Owners, USER};
+use activity::passwords::{self, PasswordError, Stored};
+use clap::Args;
+use serde_json::json;
+use terminal::connect::Connect;
+use terminal::exit::Failure;
+use terminal::output::{Report, time};
+use types::TimestampMs;
+use vltava_client::{Admin, ScramMechanism};
+
+use super::connection::{self, Connection};
+use super::directory::{Directory, generate_password};
+use super::{credentials_of, failure, keep_old, login_name, minute, set_password};
+
+/// An end within this time is printed with its time of day.
+const NEAR_MS: i64 = 2 * 86_400_000;
+
+/// Change a user's password without an outage, and rewrite the files for its clients.
+#[derive(Debug, Args)]
+#[command(after_help = "Both passwords work until the old one ends. \
+The condition old-password-in-use names the clients that still need the new one. \
+Repeat the command to finish an interrupted run.
+
+Examples:
+  vltava users rotate shop --keep-old 7d
+  vltava users rotate shop --keep-old 0                    after a leak: ends all earlier passwords
+  vltava users rotate alice --keep-old 1d --password-file alice.password")]
+pub(super) struct Rotate {
+    /// The user.
+    #[arg(value_name = "USER", value_parser = login_name)]
+    user: String,
+    /// How long the old password stays valid, such as 12h or 7d.
+    #[arg(long, value_name = "DURATION", value_parser = keep_old)]
+    keep_old: Duration,
+    /// The directory of `vltava users add`; missing files are created [default: the user's name].
+    #[arg(long, value_name = "DIRECTORY")]
+    dir: Option<PathBuf>,
+    /// Take the new password from the first line of this file, and write no files; - reads standard input.
+    #[arg(long, value_name = "FILE", conflicts_with = "dir")]
+    password_file: Option<PathBuf>,
+}
+
+/// The iteration count of each of a user's mechanisms.
+type Credentials = BTreeMap<ScramMechanism, u32>;
+
+impl Rotate {
+    pub(super) fn ends_old_password(&self) -> bool {
+        self.keep_old.is_zero()
+    }
+
+    pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
+        let user = self.user.as_str();
+        let (admin, pairs) = connection::open(connect)?;
+        let credentials = credentials_of(&admin, user).await?;
+        if credentials.is_empty() {
+            return Err(failure(user, PasswordError::NoPassword));
+        }
+        reject_owned_user(&admin, user, &credentials).await?;
+
+        if let Some(file) = &self.password_file {
+            let password = terminal::password::in_file(file)?;
+            let stored = self.check(&admin, &password).await?;
+            let end_ms = self.change(&admin, &password, &credentials, &stored).await?;
+            return Ok(report(user, &format!("user {user}: password changed"), Vec::new(), end_ms));
+        }
+
+        let directory = Directory::open(self.dir.clone(), user, &admin.describe_cluster(false).await?.cluster_id)?;
+        let mechanisms: Vec<ScramMechanism> = credentials.keys().copied().collect();
+        let connection = directory.lacks_properties().then(|| Connection::of(&pairs, &mechanisms)).transpose()?;
+        let password = self.choose_password(&admin, &directory).await?;
+        let stored = self.check(&admin, &password).await?;
+
+        directory.save_pending(&password)?;
+        let changed = self.change(&admin, &password, &credentials, &stored).await;
+        let end_ms = changed.map_err(|failure| directory.unfinished(failure))?;
+        let written =
+            directory.publish(&password, connection.as_ref()).map_err(|failure| directory.unfinished(failure))?;
+
+        let verb = if directory.password().is_some() { "rewrote" } else { "wrote" };
+        Ok(report(user, &format!("{verb} {}", directory.name()), written, end_ms))
+    }
+
+    /// The password of an interrupted run, or else a new one.
+    async fn choose_password(&self, admin: &Admin, directory: &Directory) -> Result<String, Failure> {
+        if let Some(password) = directory.unpublished() {
+            return Ok(password.to_owned());
+        }
+        // A run that was killed between its files is finished only while its rotation lasts. Later, a new one is meant.
+        if let Some(password) = directory.pending().filter(|_| !self.ends_old_password()) {
+            let stored = passwords::compare(admin, &self.user, password).await;
+            let stored = stored.map_err(|error| failure(&self.user, error))?;
+            if stored.iter().all(|credential| credential.is_equal && credential.old_end_ms.is_some()) {
+                return Ok(password.to_owned());
+            }
+        }
+        Ok(generate_password())
+    }
+
+    async fn check(&self, admin: &Admin, password: &str) -> Result<Vec<Stored>, Failure> {
+        if self.ends_old_password() {
+            return Ok(Vec::new());
+        }
+        passwords::check(admin, &self.user, password).await.map_err(|error| failure(&self.user, error))
+    }
+
+    /// Returns the end of the old password, if that is still valid.
+    async fn change(
+        &self,
+        admin: &Admin,
+        password: &str,
+        credentials: &Credentials,
+        stored: &[Stored],
+    ) -> Result<Option<TimestampMs>, Failure> {
+        let user = self.user.as_str();
+        if self.ends_old_password() {
+            // The files' password is now invalid, so the new one does not wait for the slowest broker.
+            let credentials = credentials.iter().map(|(mechanism, iterations)| (*mechanism, Some(*iterations)));
+            set_password(admin, user, password, credentials).await?;
+            return Ok(None);
+        }
+
+        terminal::progress("waiting until every broker has the new password");
+        let rotated = passwords::rotate(admin, user, password, stored, self.keep_old).await;
+        terminal::end_progress();
+        rotated.map_err(|error| failure(user, error))
+    }
+}
+
+/// A rotation keeps the iteration count, by which an owner recognizes its own password. The owner's next run would
+/// therefore set the Secret's password again, and lock out every client that has the new one.
+async fn reject_owned_user(admin: &Admin, user: &str, credentials: &Credentials) -> Result<(), Failure> {
+    let mut owners = Owners::default();
+    let owner = match Box::pin(owners.refresh(admin)).await {
+        Ok(()) => {
+            let claim = owners.claim_on(USER, &format!("User:{user}"));
+            let claim = claim.filter(|claim| claim.credential == Some(Credential::Password) && !claim.is_orphaned());
+            claim.map(|claim| format!("the owner {}", claim.owner))
+        }
+        Err(error) => {
+            let is_owned = credentials.values().any(|iterations| manifests::OWNER_ITERATIONS.contains(iterations));
+            is_owned.then(|| format!("an owner, whose name cannot be read ({error})"))
+        }
+    };
+    let Some(owner) = owner else { return Ok(()) };
+    Err(Failure::new(terminal::visible(&format!(
+        "user {user} belongs to {owner}; put the new password into its Secret, and run `vltava apply` with --keep-old"
+    ))))
+}
+
+fn report(user: &str, done: &str, files: Vec<String>, end_ms: Option<TimestampMs>) -> Report {
+    let now_ms = runtime::Clock::system().now_ms();
+    let old_password = match end_ms {
+        Some(end_ms) if end_ms.saturating_sub(now_ms) < NEAR_MS => format!("works until {}", minute(end_ms)),
+        Some(end_ms) => format!("works until {}", time::in_utc(end_ms).date()),
+        None => "no longer works".to_owned(),
+    };
+    let mut report = Report::new();
+    report.line(format!("{done}; the old password {old_password}"));
+    report.set("users", vec![json!({ "name": user, "old_password_end_ms": end_ms })]);
+    report.set("files", files);
+    report
+}
