@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rcgen::{CertificateRevocationListParams, KeyIdMethod, RevokedCertParams, SerialNumber};
 use tls::rustls::ClientConfig;
 use tls::{Choice, ClientTls, client_config, store};
 
@@ -45,6 +46,26 @@ impl Authority {
         params.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(end);
         let certificate = params.signed_by(&key, &self.0).expect("a certificate");
         (key.serialize_pem(), certificate.pem())
+    }
+
+    /// A revocation list with these certificates. Both are in PEM.
+    pub fn revocation_list(&self, certificates: &[&str]) -> String {
+        let start = rcgen::date_time_ymd(1970, 1, 1);
+        let entry = |pem: &&str| {
+            let chain = store::roots_of_pem(pem.as_bytes()).expect("PEM");
+            let (_, certificate) = x509_parser::parse_x509_certificate(&chain[0]).expect("a certificate");
+            let serial_number = SerialNumber::from_slice(certificate.raw_serial());
+            RevokedCertParams { serial_number, revocation_time: start, reason_code: None, invalidity_date: None }
+        };
+        let params = CertificateRevocationListParams {
+            this_update: start,
+            next_update: start + Duration::from_secs(FAR_AWAY),
+            crl_number: 1_u64.into(),
+            issuing_distribution_point: None,
+            revoked_certs: certificates.iter().map(entry).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        params.signed_by(&self.0).and_then(|list| list.pem()).expect("a list")
     }
 
     /// A client that trusts this CA. It has a certificate for `name`, if one is given.

@@ -5,6 +5,7 @@
 //! `lag` measures how far groups are behind, and `doubts` questions what a user has typed.
 
 pub mod alerts;
+pub mod certificates;
 pub mod checks;
 pub mod conditions;
 pub mod doubts;

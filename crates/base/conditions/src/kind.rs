@@ -86,6 +86,8 @@ pub struct Kind {
     pub severity: Severity,
     /// The component that detects it.
     pub source: Source,
+    /// A service in its own process raises it too, although its source is [`Source::Node`].
+    pub is_also_in_services: bool,
     /// The row's doc comment, for the manual and the alert. Its links are relative to `docs`.
     pub meaning: &'static str,
     /// What is wrong. A finding groups the conditions for which this text is the same.
@@ -117,6 +119,7 @@ impl Kind {
             name,
             severity: Severity::Error,
             source: Source::Node,
+            is_also_in_services: false,
             meaning: "",
             problem: "",
             usual_cause: "",
@@ -137,6 +140,10 @@ impl Kind {
 
     pub(crate) const fn source(self, source: Source) -> Kind {
         Kind { source, ..self }
+    }
+
+    pub(crate) const fn also_in_services(self) -> Kind {
+        Kind { is_also_in_services: true, ..self }
     }
 
     pub(crate) const fn problem(self, problem: &'static str) -> Kind {

@@ -95,7 +95,7 @@ impl Reports {
 
 /// `None` for a name that is not a service's, or that this version does not know.
 fn rendered(reported: Active, (owner, reporter): &(Owner, String)) -> Option<Active> {
-    let kind = table::kind(&reported.name).filter(|kind| kind.source == Source::Service)?;
+    let kind = table::kind(&reported.name).filter(|kind| kind.source == Source::Service || kind.is_also_in_services)?;
     let condition = Condition { subject: reported.subject, values: reported.values, ..kind.because(reported.cause) };
     Some(Active { owner: Some(owner.clone()), ..condition.describe(reporter, None, reported.since_ms) })
 }

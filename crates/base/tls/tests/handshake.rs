@@ -69,7 +69,7 @@ fn run_handshake(server: ServerTls, client: ClientTls, name: &'static str) -> Re
 }
 
 /// Runs a handshake, and returns the server side of the connection.
-fn connected(
+pub(crate) fn connected(
     server: &Arc<ServerConfig>,
     client: &Arc<ClientConfig>,
     name: &'static str,

@@ -65,6 +65,9 @@ pub(crate) struct Operator {
     /// Authenticate to the API server with the token in this file, which is read for each request.
     #[arg(long, value_name = "FILE", requires = "kubernetes_url")]
     kubernetes_token_file: Option<PathBuf>,
+    /// Reject servers whose certificates the revocation lists in this PEM file name. It is reloaded when it changes.
+    #[arg(long, value_name = "FILE")]
+    crl_file: Option<String>,
     /// Serve /metrics and the probes /live and /ready on this address, such as :9644, without authentication.
     #[arg(long, value_name = "HOST:PORT", value_parser = listener, overrides_with = "metrics_listener")]
     metrics_listener: Option<Listener>,
@@ -88,6 +91,9 @@ impl Operator {
             let clusters = [cluster()?, cluster()?, cluster()?];
             let settings = self.settings(&server.namespace, clusters[0].connect.is_some());
             let operator = operator::Operator::new(server, settings, clusters).map_err(Failure::new)?;
+            let revocations = self.crl_file.as_deref().map(|file| tls::RevocationFile::open(file, Vec::new()));
+            let _revocations = revocations.transpose().map_err(Failure::new)?;
+            tokio::spawn(health::certificates::watch_own_process("the operator".to_owned(), None));
             let _server = match &self.metrics_listener {
                 Some(listener) => Some(operator.serve_metrics(listener.clone()).await.map_err(Failure::new)?),
                 None => None,

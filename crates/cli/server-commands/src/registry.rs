@@ -70,6 +70,10 @@ impl HttpService for schema_registry::Registry {
         config.http()
     }
 
+    fn owner(config: &RegistryConfig) -> Option<conditions::Owner> {
+        Some(conditions::Owner::Topic(config.topic().to_owned()))
+    }
+
     async fn start(config: RegistryConfig) -> Result<Self, Failure> {
         schema_registry::Registry::start(config).await.map_err(Failure::new)
     }

@@ -36,6 +36,11 @@ impl RegistryConfig {
         &self.http
     }
 
+    /// The topic that has the schemas.
+    pub fn topic(&self) -> &str {
+        &self.topic
+    }
+
     /// Whether callers of the REST API must authenticate.
     pub fn requires_authentication(&self) -> bool {
         self.http.requires_authentication()

@@ -117,14 +117,25 @@ kinds! {
         ))
         .after_seconds(5);
 
-    /// A listener's certificate, or a CA that has signed it, has expired or expires within 30 days.
+    /// The certificate of a listener or of a client, in a node or a service, or a CA that has signed it, has expired or expires within 30 days.
     CERTIFICATE_EXPIRING = Kind::warning("certificate-expiring")
         .affects_clients_if("it has expired")
         .problem("{certificate} {end}")
         .remedy(
-            "replace the certificate's file, after the CA if that expires; the node loads both within 10 s, which \
+            "replace the certificate's file, after the CA if that expires; the process loads both within 10 s, which \
              `vltava cluster conditions --name certificate-expiring` shows",
         )
+        .also_in_services()
+        .private_cause();
+
+    /// A file with [revocation lists](security.md#revocation-lists) cannot be reloaded, or a list in it has expired. The loaded lists stay in force.
+    REVOCATION_LIST_STALE = Kind::warning("revocation-list-stale")
+        .problem("{reporter} may accept certificates that have been revoked")
+        .remedy(
+            "replace the file with the current lists of its CAs; the process loads it within 5 s, which \
+             `vltava cluster conditions --name revocation-list-stale` shows",
+        )
+        .also_in_services()
         .private_cause();
 
     /// An ACL denies a group something, but a broker ignores groups.

@@ -1,6 +1,7 @@
 //! Each test causes a condition, runs the commands of its remedy as an operator would paste them, and sees work continue.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests run the program and touch real files")]
 
+mod certificates;
 mod logins;
 mod logs;
 mod mirrors;

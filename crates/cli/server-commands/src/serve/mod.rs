@@ -229,6 +229,7 @@ impl Serve {
             if self.from_env {
                 terminal::tell(environment::STARTED_LINE);
             }
+            crate::service::certificates::watch_in_node(&server);
             let services =
                 services::Services::start(&server, &settings, self.file.as_deref(), |key| self.is_requested(key));
             self.announce(&server, &settings, &warnings, &services.addresses);

@@ -3,6 +3,7 @@
 //! In a node, reading a service's keys is a step of its own, which `vltava serve --check` runs too.
 
 pub(crate) mod attempts;
+pub(crate) mod certificates;
 pub(crate) mod exposure;
 pub(crate) mod identity;
 pub(crate) mod log_filter;
@@ -96,6 +97,10 @@ pub(crate) trait HttpService: Sized + 'static {
 
     fn http(config: &Self::Config) -> &HttpSettings;
     fn store(_: &Self::Config) -> Option<StoreConfig> {
+        None
+    }
+    /// The resource in whose name it reports conditions, if that is not its group.
+    fn owner(_: &Self::Config) -> Option<conditions::Owner> {
         None
     }
     async fn start(config: Self::Config) -> Result<Self, Failure>;
@@ -229,6 +234,7 @@ async fn serve_alone<S: HttpService>(config: S::Config, expansion: &Expansion) -
         () = signals.any() => return Ok(()),
     }
     tokio::spawn(exposure::watch(S::http(&config).clone()));
+    certificates::watch_alone(S::http(&config), S::owner(&config));
     let mut service = S::start(config).await?;
     tokio::select! {
         biased;

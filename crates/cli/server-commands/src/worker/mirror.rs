@@ -52,6 +52,10 @@ async fn run_flows(flows: Vec<(WorkerConfig, MirrorWorker)>) -> Result<(), Failu
     let mut signals = StopSignals::listen()?;
     let mut started = Vec::new();
     let mut lines = String::new();
+    // All flows share the certificates of the process.
+    if let Some((config, _)) = flows.first() {
+        crate::service::certificates::watch_alone(config.http(), None);
+    }
     for (config, flow) in flows {
         tokio::spawn(exposure::watch(config.http().clone()));
         let worker = Worker::start(config, super::plugins()).await;

@@ -73,6 +73,7 @@ impl Serve {
         let outcome = runtime.block_on(async {
             let mut signals = StopSignals::listen()?;
             tokio::spawn(exposure::watch(config.http().clone()));
+            service::certificates::watch_alone(config.http(), None);
             let worker = tokio::select! {
                 worker = Worker::start(config, super::plugins()) => worker?,
                 () = signals.any() => return Ok(()),

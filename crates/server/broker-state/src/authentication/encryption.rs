@@ -115,6 +115,11 @@ impl Encryption {
         Some(Ending { issuer: expiry.issuer.clone(), end, certificate: expiry.subject() })
     }
 
+    /// Whether the listener presents the certificate from this file or key, and that expires at this time.
+    pub fn presents(&self, location: &str, end: i64) -> bool {
+        self.loaded.lock().ends.first.as_ref().is_some_and(|own| own.location == location && own.end == end)
+    }
+
     /// Reloads the files if they have changed, and returns true if it did. Waits for the disk.
     pub fn look_at_files(&self) -> bool {
         self.renew(&mut self.loaded.lock())

@@ -254,6 +254,15 @@ impl Server {
         all.filter_map(|directory| Some((directory.path().to_owned(), directory.failure()?))).collect()
     }
 
+    /// Returns a function that takes a certificate's location and its expiry in seconds since 1970, and reports whether
+    /// a Kafka listener presents it. The node raises `certificate-expiring` for those certificates itself.
+    pub fn certificate_filter(&self) -> impl Fn(&str, i64) -> bool + Send + use<> {
+        let listeners = self.node.listener_security.clone();
+        move |location: &str, end: i64| {
+            listeners.iter().filter_map(|security| security.encryption()).any(|tls| tls.presents(location, end))
+        }
+    }
+
     /// Returns a function that reports whether automatic repairs are enabled at the time of its call.
     pub fn repair_switch(&self) -> impl Fn() -> bool + Send + use<> {
         let node = Arc::downgrade(&self.node);
