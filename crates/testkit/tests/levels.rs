@@ -9,7 +9,7 @@ const LEVELS: &[(u8, &[&str])] = &[
     (0, &["types", "schema", "data", "runtime", "thread-handover"]),
     (1, &["wire-codec", "batch", "config", "observe", "state-machine", "tasks", "allocator"]),
     (2, &["wire", "balancing", "security", "tls", "http-client", "streams-plan", "conditions", "activity-reports"]),
-    (3, &["internal-records", "replication", "storage", "bucket-client", "net", "oauth", "aws", "kerberos"]),
+    (3, &["internal-records", "replication", "storage", "bucket-client", "net", "oauth", "aws", "kerberos", "issuer"]),
     (4, &["quorum", "metadata", "groups", "transactions", "shares", "tiering", "client"]),
     (5, &["formats", "http-server", "activity", "health", "redrive", "record-filter"]),
     (
