@@ -19,7 +19,8 @@ const UNEVEN_PERCENT: usize = 10;
 
 Examples:
   vltava cluster health
-  vltava cluster health --wait 300       after a restart: waits until all replicas are in sync
+  vltava cluster health --wait 300 --ignore-services
+                                         after a restart: waits until all replicas are in sync
   vltava cluster health --wait 300 --expect-brokers 3
                                          for a new cluster: also waits until three brokers run
   vltava cluster health --strict --json")]
@@ -29,6 +30,10 @@ pub(super) struct Health {
     /// Report the findings of these checks, but do not fail on them. For example: disk-low,uneven.
     #[arg(long, value_name = "CHECK", value_delimiter = ',')]
     ignore: Vec<String>,
+    /// Report the findings about connectors, tables and other services, but do not fail on them. Use it in a rolling
+    /// restart.
+    #[arg(long)]
+    ignore_services: bool,
     /// Fail unless at least this many brokers run. The cluster knows no broker that has never registered.
     #[arg(long, value_name = "COUNT", default_value_t = 0, hide_default_value = true)]
     expect_brokers: usize,
@@ -42,10 +47,20 @@ impl Health {
             passed += &format!(" (ignored: {})", self.ignore.join(", "));
         }
         self.flags.ignore = self.ignore;
+        if self.ignore_services {
+            passed += ", apart from its services";
+            self.flags.ignore.extend(service_checks().map(str::to_owned));
+        }
         self.flags.groups_by_cause = true;
         let check = async || examine(admin, self.expect_brokers).await;
         self.flags.run(admin, Verdict { field: "healthy", passed, failed }, check).await
     }
+}
+
+/// The conditions that services raise, and the one with which a node reports a service that does not run.
+fn service_checks() -> impl Iterator<Item = &'static str> {
+    let raised = conditions::table::all().filter(|kind| kind.source == conditions::Source::Service);
+    raised.map(|kind| kind.name).chain([conditions::table::services::SERVICE_STOPPED.name])
 }
 
 async fn examine(admin: &Admin, expected_brokers: usize) -> Result<Vec<Finding>, Failure> {
