@@ -59,7 +59,7 @@ const RARE_FLAGS: [&str; 5] = ["bootstrap_controller", "command_config", "settin
 
 /// The headings of the top help with their commands. A build may lack some commands.
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Run a node", &["serve", "dev", "format"]),
+    ("Run a node", &["serve", "dev", "setup", "format"]),
     (
         "Records and applications",
         &["produce", "consume", "sql", "topics", "groups", "schemas", "connect", "tables", "transactions"],

@@ -33,6 +33,7 @@ struct Arguments {
 enum Command {
     Serve(server_commands::serve::Serve),
     Dev(dev::Dev),
+    Setup(client_commands::setup::Setup),
     Format(server_commands::format::Format),
     Restore(server_commands::restore::Restore),
     Produce(client_commands::produce_consume::produce::Produce),
@@ -107,6 +108,7 @@ fn main() -> ExitCode {
     let result = match command {
         Command::Serve(command) => command.run(),
         Command::Dev(command) => command.run(),
+        Command::Setup(command) => command.run(),
         Command::Format(command) => command.run(),
         Command::Restore(command) => command.run(),
         Command::Produce(command) => command.run(),

@@ -1,20 +1,22 @@
-//! `vltava certs dev`: a CA for development, and the certificates that it signs.
+//! `vltava certs`. `dev` creates a CA for development, and the certificates that it signs. `renew` and `revoke` work on
+//! the directory of `vltava setup`, so they are in `setup/renewal.rs`.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair};
+use issuer::{Authority, Purpose, Request, SECONDS_PER_DAY};
 use runtime::Clock;
 use serde_json::json;
 use terminal::exit::Failure;
-use terminal::output::{Report, time};
+use terminal::output::Report;
+
+use crate::setup::renewal::{Renew, Revoke};
 
 const DEFAULT_CLIENT_FILE: &str = "client.pem";
-const MS_PER_DAY: i64 = 86_400_000;
 
-/// Create TLS certificates.
+/// Create, renew and revoke TLS certificates.
 #[derive(Debug, Args)]
 pub struct Certs {
     #[command(subcommand)]
@@ -24,6 +26,8 @@ pub struct Certs {
 #[derive(Debug, Subcommand)]
 enum Verb {
     Dev(Dev),
+    Renew(Renew),
+    Revoke(Revoke),
 }
 
 /// Create development certificates for a CA, a server and clients.
@@ -55,8 +59,13 @@ struct Dev {
 impl Certs {
     /// Runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
-        let Certs { verb: Verb::Dev(dev) } = self;
-        Ok(dev.make()?.print(dev.json)?)
+        let (report, as_json) = match self.verb {
+            Verb::Dev(verb) => (verb.make(), verb.json),
+            Verb::Renew(verb) => (verb.run(), verb.json),
+            Verb::Revoke(verb) => (verb.run(), verb.json),
+        };
+        terminal::end_progress();
+        Ok(report?.print(as_json)?)
     }
 }
 
@@ -67,16 +76,25 @@ impl Dev {
                 "a client cannot be named `{name}`: the name must be a valid file name"
             )));
         }
-        let mut params = self.params("Vltava development authority", Vec::new())?;
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let authority = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
+        // The certificates are valid from yesterday, to allow for clock skew.
+        let now = Clock::system().now_ms() / 1000;
+        let validity = now - SECONDS_PER_DAY..now + i64::from(self.days) * SECONDS_PER_DAY;
+        let (authority, own) = Authority::generate("Vltava development authority", validity.clone())?;
+        // A key store in PEM has the private key and the chain in one file.
+        let key_store = |common_name: &str, hosts: Vec<String>| -> Result<String, Failure> {
+            let purpose = Purpose::ClientAndServer;
+            let request = Request { common_name, organization: None, hosts, purpose, validity: validity.clone() };
+            let issued = authority.issue(&request)?;
+            Ok(format!("{}{}{}", issued.key_pem, issued.certificate_pem, own.certificate_pem))
+        };
+
         let mut hosts = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()];
         hosts.extend(self.host.iter().cloned());
-        let mut files = vec![("ca.pem".to_owned(), authority.pem())];
-        files.push(("server.pem".to_owned(), self.issue("localhost", hosts, &authority)?));
+        let mut files = vec![("ca.pem".to_owned(), own.certificate_pem.clone())];
+        files.push(("server.pem".to_owned(), key_store("localhost", hosts)?));
         for name in &self.client {
             let file = if name == "client" { DEFAULT_CLIENT_FILE.to_owned() } else { format!("client-{name}.pem") };
-            files.push((file, self.issue(name, Vec::new(), &authority)?));
+            files.push((file, key_store(name, Vec::new())?));
         }
         make_directory(&self.directory)?;
         let directory = std::path::absolute(&self.directory)?;
@@ -107,31 +125,6 @@ impl Dev {
         let clients = self.client.iter().zip(&paths[2..]).map(|(name, path)| json!({ "name": name, "file": path }));
         report.set("clients", clients.collect::<Vec<_>>());
         Ok(report)
-    }
-
-    /// A certificate for a name. It is valid from yesterday, to allow for clock skew.
-    fn params(&self, name: &str, hosts: Vec<String>) -> Result<CertificateParams, Failure> {
-        let mut params = CertificateParams::new(hosts)?;
-        params.distinguished_name = DistinguishedName::new();
-        params.distinguished_name.push(DnType::CommonName, name);
-        let date = |days: i64| {
-            let day = time::in_utc(Clock::system().now_ms().saturating_add(days * MS_PER_DAY));
-            rcgen::date_time_ymd(day.year().into(), day.month().unsigned_abs(), day.day().unsigned_abs())
-        };
-        (params.not_before, params.not_after) = (date(-1), date(self.days.into()));
-        Ok(params)
-    }
-
-    /// Private key and chain in one text, as key stores in PEM have them.
-    fn issue(
-        &self,
-        name: &str,
-        hosts: Vec<String>,
-        authority: &CertifiedIssuer<'_, KeyPair>,
-    ) -> Result<String, Failure> {
-        let key = KeyPair::generate()?;
-        let certificate = self.params(name, hosts)?.signed_by(&key, authority)?;
-        Ok(format!("{}{}{}", key.serialize_pem(), certificate.pem(), authority.pem()))
     }
 }
 

@@ -30,6 +30,7 @@ pub mod quorum;
 pub mod quotas;
 #[cfg(feature = "registry")]
 pub mod schemas;
+pub mod setup;
 #[cfg(feature = "sql")]
 pub mod sql;
 pub mod tokens;

@@ -34,7 +34,7 @@ use terminal::output::{Report, Table, counted, dash};
 use vltava_client::{Admin, AdminError, Unknowns};
 
 use self::findings::Outcome;
-pub(crate) use self::snapshot::require_brokers;
+pub(crate) use self::snapshot::{STYLE, failure as read_failure, require_brokers};
 
 /// Describe, check and rebalance the cluster, and remove nodes.
 #[derive(Debug, Args)]

@@ -8,7 +8,7 @@ use vltava_client::Admin;
 
 use super::progress;
 
-pub(super) const STYLE: Style = Style { error: explain, size: size::format, progress: progress::show };
+pub(crate) const STYLE: Style = Style { error: explain, size: size::format, progress: progress::show };
 
 /// Controllers do not describe topics or log directories.
 pub(crate) fn require_brokers(admin: &Admin) -> Result<(), Failure> {
@@ -22,7 +22,7 @@ pub(super) async fn read_snapshot(admin: &Admin, parts: Parts) -> Result<Snapsho
     Snapshot::read(admin, parts, STYLE).await.map_err(failure)
 }
 
-pub(super) fn failure(ReadError { subject, error }: ReadError) -> Failure {
+pub(crate) fn failure(ReadError { subject, error }: ReadError) -> Failure {
     match subject {
         Some(subject) => Failure::from(error).about(subject),
         None => Failure::from(error),

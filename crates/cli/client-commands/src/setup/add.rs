@@ -1,0 +1,111 @@
+//! `vltava setup add`: writes the directory of a new broker, from that of an existing one.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use terminal::exit::Failure;
+use terminal::output::Report;
+use terminal::pairs::{self, Pairs};
+
+use super::certificates::{self, Signer};
+use super::deploy::{self, Options};
+use super::host::{self, Host, Part};
+use super::init::write_host;
+use super::properties::{self, CONSOLE_CONNECT_URL};
+use super::site::Site;
+
+/// The server certificate from a company's CA. It names one host.
+const PUBLIC: &str = "public.pem";
+const RACK: &str = "broker.rack";
+
+/// Add a broker, with the settings of the first one.
+#[derive(Debug, Args)]
+#[command(after_help = "The host gets a Connect worker if the first broker's host has one.
+
+Examples:
+  vltava setup add prod node-4.example --deploy
+  vltava setup add prod node-5.example --set broker.rack=zone-b")]
+pub(super) struct Add {
+    /// The directory that `vltava setup init` has written.
+    directory: PathBuf,
+    /// The new host's DNS name or IPv4 address.
+    #[arg(value_parser = host::name)]
+    host: String,
+    /// Set a key on the new node; may be repeated. A secret is written to a file of its own.
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Then run `vltava setup deploy`.
+    #[arg(long)]
+    deploy: bool,
+}
+
+/// The pairs of `--set`. A malformed argument is not printed, because it may be a secret.
+pub(super) fn settings(arguments: &[String]) -> Result<Pairs, Failure> {
+    terminal::config_file::arguments("--set", arguments).map_err(|_| Failure::usage("--set takes KEY=VALUE"))
+}
+
+impl Add {
+    pub(super) fn run(self) -> Result<Report, Failure> {
+        let settings = settings(&self.set)?;
+        let site = Site::open(&self.directory)?;
+        let hosts = site.hosts()?;
+        let directory = site.directory.join(&self.host);
+
+        let mut report = Report::new();
+        match hosts.iter().find(|host| host.name == self.host) {
+            Some(host) if !host.has(Part::Node) => {
+                return Err(Failure::new(format!(
+                    "{} runs a worker apart from the nodes; choose another host",
+                    host.name
+                )));
+            }
+            Some(_) => report.line(format!("kept {}/, which exists already", directory.display())),
+            None => {
+                self.write(&site, &hosts, &settings)?;
+                report.line(format!("wrote {}/", directory.display()));
+            }
+        }
+        report.set("node_id", Host::read(&directory, &self.host)?.node_id()?);
+        if self.deploy {
+            deploy::run(&site, &Options::default())?.add_to(&mut report);
+        }
+        Ok(report)
+    }
+
+    fn write(&self, site: &Site, hosts: &[Host], settings: &Pairs) -> Result<(), Failure> {
+        let (active, _) = certificates::active_and_revoked(site)?;
+        let Some(model) = active.iter().find(|host| host.has_role("broker")) else {
+            return Err(Failure::new(format!("{} has no broker to copy", site.directory.display())));
+        };
+        let highest_id = hosts.iter().filter_map(|host| host.node_id().ok()).max().unwrap_or(0);
+
+        let mut parts = model.parts.clone();
+        let mut bundle = model.bundle(&Part::ALL)?;
+        for (part, own) in &mut parts {
+            properties::move_listeners(own, &model.name, &self.host);
+            let own_files = bundle.entry(*part).or_default();
+            if own_files.remove(PUBLIC).is_some() {
+                terminal::warn(&format!("{} has a {PUBLIC}; give {} one too", model.name, self.host));
+            }
+            if *part == Part::Node {
+                properties::make_broker(own, highest_id.saturating_add(1));
+                if pairs::value(own, CONSOLE_CONNECT_URL) == Some(properties::worker_url(&model.name).as_str()) {
+                    properties::set(own, CONSOLE_CONNECT_URL, &properties::worker_url(&self.host));
+                }
+                // A copied rack would put replicas into one zone without anybody noticing.
+                if pairs::value(own, RACK).is_some() && pairs::value(settings, RACK).is_none() {
+                    return Err(Failure::usage(format!("the brokers have racks; pass --set {RACK}=RACK")));
+                }
+                own_files.extend(properties::apply(own, settings)?);
+                properties::validate(own, settings)?.iter().for_each(|warning| terminal::warn(warning));
+            }
+        }
+
+        let host = Host { name: self.host.clone(), directory: site.directory.join(&self.host), parts };
+        let id = host.node_id()?;
+        if let Some(other) = hosts.iter().find(|other| other.node_id().ok() == Some(id)) {
+            return Err(Failure::usage(format!("{} has the node.id {id} already", other.name)));
+        }
+        write_host(site, &Signer::open(site)?, &host, bundle)
+    }
+}

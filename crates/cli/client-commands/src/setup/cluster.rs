@@ -1,0 +1,171 @@
+//! What `deploy` asks of the running cluster. It connects to the listener `SERVICES` with `admin.pem`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use conditions::table::cluster::{OFFLINE, UNDER_MIN_ISR, UNDER_REPLICATED, VOTER_BEHIND};
+use health::finding::{Finding, Severity};
+use terminal::exit::Failure;
+use terminal::roles::Service;
+use tokio::time::Instant;
+use types::NodeId;
+use vltava_client::{AclFilter, Admin, AdminConfig, ScramChange, ScramMechanism};
+
+use super::host::{self, Host, SERVICES};
+use super::site::{ADMIN_CERTIFICATE, ADMIN_PASSWORD, CLUSTER_ID, Site, TRUST};
+use crate::cluster::{STYLE, read_failure};
+
+pub(super) const ADMIN_USER: &str = "admin";
+const REQUEST_TIMEOUT_MS: &str = "15000";
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A wait that lasts is reported this often, also where there is no terminal for a progress line.
+const REPORT_INTERVAL: Duration = Duration::from_secs(20);
+
+/// Repeats an attempt until it succeeds. After `limit`, it fails with the last reason.
+pub(super) async fn wait_for<T>(
+    what: &str,
+    limit: Duration,
+    mut attempt: impl AsyncFnMut() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let began = Instant::now();
+    let mut reported = began;
+    loop {
+        let reason = match attempt().await {
+            Ok(done) => return Ok(done),
+            Err(reason) => terminal::visible(&reason.to_string()),
+        };
+        if began.elapsed() >= limit {
+            return Err(Failure::new(format!("waited {} s for {what}: {reason}", limit.as_secs())));
+        }
+        if reported.elapsed() >= REPORT_INTERVAL {
+            reported = Instant::now();
+            terminal::end_progress();
+            terminal::note(&format!("waiting for {what}: {reason}"));
+        }
+        terminal::progress(&format!("waiting for {what}"));
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn failure_of(finding: &Finding) -> Failure {
+    Failure::new(format!("{}, because {}; {}", finding.problem, finding.cause, finding.remedy))
+}
+
+pub(super) struct Cluster<'a> {
+    site: &'a Site,
+    pub(super) admin: Admin,
+}
+
+impl<'a> Cluster<'a> {
+    /// No profile and no variable applies, so the requests go to this site's brokers. It needs a runtime.
+    pub(super) fn connect(site: &'a Site, hosts: &[Host]) -> Result<Cluster<'a>, Failure> {
+        let path = |file: &str| site.private(file).to_string_lossy().into_owned();
+        let settings = [
+            ("bootstrap.servers", host::bootstrap_servers(hosts, SERVICES)?),
+            ("client.id", "vltava-setup".to_owned()),
+            ("default.api.timeout.ms", REQUEST_TIMEOUT_MS.to_owned()),
+            ("security.protocol", "SSL".to_owned()),
+            ("ssl.keystore.type", "PEM".to_owned()),
+            ("ssl.keystore.location", path(ADMIN_CERTIFICATE)),
+            ("ssl.truststore.type", "PEM".to_owned()),
+            ("ssl.truststore.location", path(TRUST)),
+        ];
+        let (config, _) = AdminConfig::from_properties(settings.map(|(key, value)| (key.to_owned(), value)).to_vec())?;
+        Ok(Cluster { site, admin: Admin::new(config)? })
+    }
+
+    /// Succeeds if the quorum has a leader. Returns the ids of the voters and of all registered brokers.
+    pub(super) async fn known_nodes(&self) -> Result<BTreeSet<NodeId>, Failure> {
+        let quorum = self.admin.describe_quorum().await?;
+        let cluster = self.admin.describe_cluster(true).await?;
+        let expected = self.site.cluster_id()?;
+        if cluster.cluster_id != expected {
+            let file = self.site.private(CLUSTER_ID);
+            let found = cluster.cluster_id;
+            return Err(Failure::new(format!("the cluster has the id {found}, but {} has {expected}", file.display())));
+        }
+        let voters = quorum.voters.iter().map(|voter| voter.id);
+        Ok(voters.chain(cluster.nodes.iter().map(|broker| broker.node.id)).collect())
+    }
+
+    /// Succeeds if these nodes serve, and are caught up with the quorum and, with `needs_replicas`, in all their ISRs.
+    /// The state of connectors, tables and other nodes does not count.
+    pub(super) async fn require_ready(&self, hosts: &[&Host], needs_replicas: bool) -> Result<(), Failure> {
+        let (findings, snapshot) = health::checks::examine(&self.admin, STYLE).await.map_err(read_failure)?;
+        if snapshot.voters.is_none() {
+            return Err(Failure::new("the quorum has no leader"));
+        }
+        let replica_checks = [OFFLINE.name, UNDER_MIN_ISR.name, UNDER_REPLICATED.name];
+        let counts = |check: &str| check == VOTER_BEHIND.name || (needs_replicas && replica_checks.contains(&check));
+        for host in hosts {
+            let id = host.node_id()?;
+            if host.has_role("broker") && !snapshot.is_alive(id) {
+                let name = &host.name;
+                return Err(Failure::new(format!(
+                    "broker {id} does not serve; `ssh root@{name} journalctl -u vltava` shows its log"
+                )));
+            }
+            if let Some(finding) = findings.iter().find(|finding| counts(finding.check) && finding.nodes.contains(&id))
+            {
+                return Err(failure_of(finding));
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until no partition and no majority of the quorum depends on a node.
+    pub(super) async fn wait_until_safe_to_stop(
+        &self,
+        id: NodeId,
+        limit: Duration,
+        accepts_unavoidable: bool,
+    ) -> Result<(), Failure> {
+        // As warnings, the outages that no wait can avoid end the wait at once.
+        let warnings = wait_for(&format!("node {id} to be safe to stop"), limit, async || {
+            let examined = health::safe_to_stop::examine(&self.admin, id, Severity::Warning, STYLE).await;
+            let findings = examined.map_err(read_failure)?;
+            match findings.iter().find(|finding| finding.severity == Severity::Error) {
+                Some(error) => Err(failure_of(error)),
+                None => Ok(findings),
+            }
+        })
+        .await?;
+        match warnings.iter().find(|finding| ["no-redundancy", "quorum-majority"].contains(&finding.check)) {
+            Some(outage) if !accepts_unavoidable => {
+                Err(failure_of(outage).about(format!("node {id} was not restarted")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds the user `admin` and the services' ACLs where they are missing. An existing password stays.
+    pub(super) async fn add_missing_rights(&self) -> Result<(), Failure> {
+        let users = self.admin.describe_scram_credentials(Vec::<String>::new()).await?;
+        if !users.contains_key(ADMIN_USER) {
+            let password = terminal::password::in_file(&self.site.private(ADMIN_PASSWORD))?.into();
+            let change = ScramChange::Set { mechanism: ScramMechanism::Sha512, password, iterations: None };
+            for outcome in self.admin.alter_scram_credentials([(ADMIN_USER.to_owned(), change)]).await.into_values() {
+                outcome?;
+            }
+        }
+
+        let existing = self.admin.describe_acls(&AclFilter::default()).await?;
+        let missing: Vec<_> =
+            Service::ALL.into_iter().flat_map(Service::acls).filter(|acl| !existing.contains(acl)).collect();
+        if !missing.is_empty() {
+            for outcome in self.admin.create_acls(missing).await.into_values() {
+                outcome?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Succeeds if `vltava cluster health` finds no error.
+    pub(super) async fn require_healthy(&self) -> Result<(), Failure> {
+        let (findings, _) = health::checks::examine(&self.admin, STYLE).await.map_err(read_failure)?;
+        match findings.iter().find(|finding| finding.severity == Severity::Error) {
+            Some(error) => Err(Failure::new(&error.problem)),
+            None => Ok(()),
+        }
+    }
+}

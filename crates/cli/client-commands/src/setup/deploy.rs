@@ -1,0 +1,434 @@
+//! `vltava setup deploy`: brings the hosts to the state of the directory. [`run`] lists the steps.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use terminal::connect::block_on_workers;
+use terminal::exit::Failure;
+use terminal::output::{Report, counted};
+
+use super::certificates::{self, Revocations, Signer};
+use super::cluster::{ADMIN_USER, Cluster, wait_for};
+use super::host::{self, Host, Part};
+use super::install::State;
+use super::listeners::{self, Probe};
+use super::plan::{self, Action, Facts, Obstacle};
+use super::site::{ADMIN_PASSWORD, Site};
+use super::{profile, ssh};
+
+const DEFAULT_WAIT_SECONDS: u32 = 600;
+/// How long services may take to notice their ACLs and to start. After that, their problems are only reported.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Install the files on the hosts through ssh, and start or restart what needs it.
+#[derive(Debug, Args)]
+#[command(after_help = "It needs ssh as root to each host, and Vltava's package there. It can be repeated.
+Changed properties cause a rolling restart. Changed certificates need none.
+
+Examples:
+  vltava setup deploy prod
+  vltava setup deploy prod --replace node-2.example       after a new disk or machine
+  vltava setup deploy prod --no-ssh       after `vltava setup install` on each host")]
+pub(super) struct Deploy {
+    /// The directory that `vltava setup init` has written.
+    directory: PathBuf,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Options {
+    /// Format this host's empty log directories although it has run, and give it new keys if its own are revoked; may
+    /// be repeated.
+    #[arg(long, value_name = "HOST", value_parser = host::name)]
+    replace: Vec<String>,
+    /// Install nothing. Only wait for the nodes, and add the user admin, the services' ACLs and the profile.
+    #[arg(long, conflicts_with = "no_start")]
+    no_ssh: bool,
+    /// Only install the files: format, start and restart nothing. A restore begins with this.
+    #[arg(long)]
+    no_start: bool,
+    /// Restart a node although that interrupts partitions without a spare replica, or a quorum of one voter.
+    #[arg(long)]
+    accept_unavoidable: bool,
+    /// The limit for each wait, such as for a restarted node's replicas.
+    #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_WAIT_SECONDS, value_parser = terminal::parse::seconds::<u32>)]
+    wait: u32,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        let wait = DEFAULT_WAIT_SECONDS;
+        Options { replace: Vec::new(), no_ssh: false, no_start: false, accept_unavoidable: false, wait }
+    }
+}
+
+impl Options {
+    pub(super) fn wait(&self) -> Duration {
+        Duration::from_secs(self.wait.into())
+    }
+}
+
+impl Deploy {
+    pub(super) fn run(self) -> Result<Report, Failure> {
+        let mut report = Report::new();
+        run(&Site::open(&self.directory)?, &self.options)?.add_to(&mut report);
+        Ok(report)
+    }
+}
+
+/// What a deployment has done.
+#[derive(Debug, Default)]
+pub(super) struct Outcome {
+    /// The hosts whose files have changed.
+    updated: Vec<String>,
+    started: Vec<(String, Part)>,
+    restarted: Vec<(String, Part)>,
+    skipped: Vec<String>,
+    /// The first problem of the cluster, or `Ok`. It is `None` if the cluster was not asked.
+    health: Option<Result<(), String>>,
+    /// How to use the cluster.
+    advice: Vec<String>,
+}
+
+impl Outcome {
+    pub(super) fn add_to(&self, report: &mut Report) {
+        let mut clauses = Vec::new();
+        for (verb, processes) in [("started", &self.started), ("restarted", &self.restarted)] {
+            let mut counts = Vec::new();
+            for part in Part::ALL {
+                let hosts: Vec<&str> =
+                    processes.iter().filter(|(_, own)| *own == part).map(|(host, _)| host.as_str()).collect();
+                if !hosts.is_empty() {
+                    counts.push(counted(hosts.len(), part.noun()));
+                }
+                report.set(&format!("{verb}_{}s", part.noun()), hosts);
+            }
+            if !counts.is_empty() {
+                clauses.push(format!("{verb} {}", counts.join(" and ")));
+            }
+        }
+        if clauses.is_empty() {
+            clauses.push(match self.updated.len() {
+                0 => "no host has changed".to_owned(),
+                count => format!("updated the files of {}", counted(count, "host")),
+            });
+        }
+        clauses.push(match &self.health {
+            None => "nothing was started".to_owned(),
+            Some(Ok(())) => "the cluster is healthy".to_owned(),
+            Some(Err(problem)) => format!("the cluster is not healthy: {problem}; run `vltava cluster health`"),
+        });
+
+        for host in &self.skipped {
+            report.line(format!("skipped {host}, whose certificates are revoked; --replace {host} gives it new ones"));
+        }
+        report.line(clauses.join("; "));
+        self.advice.iter().for_each(|line| report.line(line));
+        report.set("updated", self.updated.clone());
+        report.set("skipped", self.skipped.clone());
+        report.set("healthy", self.health.as_ref().map(Result::is_ok));
+    }
+}
+
+/// A node or a worker on its host.
+struct Process<'a> {
+    host: &'a Host,
+    part: Part,
+    state: State,
+    action: Action,
+}
+
+impl Process<'_> {
+    /// Runs `install` for this process alone.
+    fn install(&self, activity: &str, flags: &[&'static str]) -> Result<(), Failure> {
+        terminal::progress(&format!("{activity} the {} on {}", self.part.noun(), self.host.name));
+        ssh::install(self.host, &[self.part], flags).map(drop)
+    }
+
+    fn name(&self) -> (String, Part) {
+        (self.host.name.clone(), self.part)
+    }
+}
+
+/// Deploys a site.
+pub(super) fn run(site: &Site, options: &Options) -> Result<Outcome, Failure> {
+    let (hosts, revoked) = prepare_directory(site, options)?;
+    let processes = if options.no_ssh { Vec::new() } else { check_hosts(site, &hosts, options)? };
+
+    let mut outcome = Outcome { skipped: revoked.iter().map(|host| host.name.clone()).collect(), ..Outcome::default() };
+    install_files(&processes, options, &mut outcome)?;
+    if options.no_start {
+        return Ok(outcome);
+    }
+
+    block_on_workers(async {
+        let cluster = Cluster::connect(site, &hosts)?;
+        let probe = Probe::new(site)?;
+        let mut rollout = Rollout { site, options, cluster, probe, processes: &processes, outcome: &mut outcome };
+        rollout.start_formatted_nodes()?;
+        rollout.join_empty_nodes().await?;
+        rollout.wait_for_nodes(&hosts).await?;
+        rollout.restart_changed_nodes().await?;
+        rollout.add_missing_rights().await?;
+        rollout.start_workers().await?;
+        rollout.check_health(&hosts, revoked.is_empty()).await;
+        Ok(())
+    })?;
+
+    outcome.advice.push(profile::save(site, &hosts, &revoked)?);
+    if let Some(url) = hosts.iter().find_map(|host| host.service_url("console")) {
+        let password = site.private(ADMIN_PASSWORD);
+        outcome.advice.push(format!("console {url}, user {ADMIN_USER}, password in {}", password.display()));
+    }
+    Ok(outcome)
+}
+
+/// Completes the hosts' directories. Returns the hosts to deploy, and the revoked ones.
+fn prepare_directory(site: &Site, options: &Options) -> Result<(Vec<Host>, Vec<Host>), Failure> {
+    let all = site.hosts()?;
+    let revocations = Revocations::read(site)?;
+    for name in &options.replace {
+        let host = all.iter().find(|host| host.name == *name).ok_or_else(|| site.unknown_host(name))?;
+        if revocations.has_host(host)? {
+            Signer::open(site)?.renew_host(host)?;
+        }
+    }
+    revocations.distribute(&all)?;
+    site.distribute_cluster_id(&all)?;
+
+    let (hosts, revoked) = certificates::active_and_revoked(site)?;
+    if !hosts.iter().any(|host| host.has_role("broker")) {
+        return Err(Failure::new(format!(
+            "{} has no broker to deploy; repeat `vltava setup init`, or name revoked hosts with --replace",
+            site.directory.display()
+        )));
+    }
+    Ok((hosts, revoked))
+}
+
+/// Asks every host for its state, and decides what to do. If anything is in the way, no host has been changed.
+fn check_hosts<'a>(site: &Site, hosts: &'a [Host], options: &Options) -> Result<Vec<Process<'a>>, Failure> {
+    let mut processes = Vec::new();
+    let mut problems = Vec::new();
+    for host in hosts {
+        terminal::progress(&format!("checking {}", host.name));
+        match ssh::install(host, &Part::ALL, &["--check"]) {
+            Ok(states) => processes.extend(states.into_iter().map(|(part, state)| {
+                let action = if state.is_running { Action::Keep } else { Action::Start };
+                Process { host, part, state, action }
+            })),
+            Err(failure) => problems.push(failure.to_string()),
+        }
+    }
+    // A host that could not be asked may be the one that knows that the cluster has run.
+    if problems.is_empty() && !options.no_start {
+        problems = plan_nodes(site, &mut processes, options)?;
+    }
+
+    if problems.is_empty() {
+        return Ok(processes);
+    }
+    problems.push("no host was changed".to_owned());
+    Err(Failure::all(problems))
+}
+
+/// Sets the nodes' actions. Returns what is in the way.
+fn plan_nodes(site: &Site, processes: &mut [Process<'_>], options: &Options) -> Result<Vec<String>, Failure> {
+    let started = site.started_hosts()?;
+    let mut nodes: Vec<&mut Process<'_>> = processes.iter_mut().filter(|process| process.part == Part::Node).collect();
+    let facts: Vec<Facts<'_>> = nodes
+        .iter()
+        .map(|node| Facts {
+            state: &node.state,
+            is_controller: node.host.has_role("controller"),
+            is_marked_started: started.contains(&node.host.name),
+            is_replaced: options.replace.contains(&node.host.name),
+        })
+        .collect();
+    let decisions = plan::decide(&facts, !started.is_empty());
+
+    let mut problems = Vec::new();
+    for (node, decision) in nodes.iter_mut().zip(decisions) {
+        let name = &node.host.name;
+        match decision {
+            Ok(action) => node.action = action,
+            Err(Obstacle::Unusable(reason)) => problems.push(format!("{name}: {}", terminal::visible(&reason))),
+            Err(Obstacle::EmptyDisk(directory)) => problems.push(format!(
+                "{name}: {} is empty, but the cluster has run; mount its disk, or, if the data is lost, run `vltava \
+                 setup deploy {} --replace {name}`",
+                terminal::visible(&directory),
+                site.argument()
+            )),
+        }
+    }
+    let has_data = |node: &&mut Process<'_>| matches!(node.action, Action::Keep | Action::Start | Action::Found);
+    if problems.is_empty() && !nodes.iter().any(has_data) {
+        problems.push("no node has the cluster's data; mount the disks, or see docs/how-to/restore.md".to_owned());
+    }
+    Ok(problems)
+}
+
+/// Installs the changed files, and formats the nodes of a new cluster. Nothing starts before all are formatted.
+fn install_files(processes: &[Process<'_>], options: &Options, outcome: &mut Outcome) -> Result<(), Failure> {
+    for process in processes {
+        if process.action == Action::Found && !options.no_start {
+            process.install("formatting", &["--no-start", "--format"])?;
+        } else if process.state.has_changes {
+            process.install("updating", &["--no-start"])?;
+        }
+        if process.state.has_changes && !outcome.updated.contains(&process.host.name) {
+            outcome.updated.push(process.host.name.clone());
+        }
+    }
+    Ok(())
+}
+
+/// The steps that start and restart processes.
+struct Rollout<'a> {
+    site: &'a Site,
+    options: &'a Options,
+    cluster: Cluster<'a>,
+    probe: Probe,
+    processes: &'a [Process<'a>],
+    outcome: &'a mut Outcome,
+}
+
+impl<'a> Rollout<'a> {
+    fn select(&self, part: Part, actions: &[Action]) -> Vec<&'a Process<'a>> {
+        self.processes.iter().filter(|process| process.part == part && actions.contains(&process.action)).collect()
+    }
+
+    fn start_formatted_nodes(&mut self) -> Result<(), Failure> {
+        for node in self.select(Part::Node, &[Action::Keep, Action::Start, Action::Found]) {
+            self.site.mark_started(node.host)?;
+            if node.action != Action::Keep {
+                node.install("starting", &[])?;
+                self.outcome.started.push(node.name());
+            }
+        }
+        Ok(())
+    }
+
+    /// Formats and starts the new and the replaced nodes. A quorum that responds without them has the cluster's data.
+    async fn join_empty_nodes(&mut self) -> Result<(), Failure> {
+        let nodes = self.select(Part::Node, &[Action::Join, Action::Replace]);
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        let what = "the quorum, without which no disk is formatted (see docs/how-to/repair-the-quorum.md)";
+        let known = wait_for(what, self.options.wait(), async || self.cluster.known_nodes().await).await?;
+
+        for node in nodes {
+            let id = node.host.node_id()?;
+            let name = &node.host.name;
+            if node.action == Action::Join && known.contains(&id) {
+                return Err(Failure::new(format!(
+                    "{name} has an empty disk, but the cluster already knows node {id}; mount the disk, give a new node \
+                     another node.id, or, if the data is lost, run `vltava setup deploy {} --replace {name}`",
+                    self.site.argument()
+                )));
+            }
+            let flag = if node.action == Action::Join { "--format" } else { "--replace" };
+            node.install("formatting", &["--no-start", flag])?;
+            self.site.mark_started(node.host)?;
+            node.install("starting", &[])?;
+            self.outcome.started.push(node.name());
+        }
+        Ok(())
+    }
+
+    /// Waits until the nodes serve. One that waits for its restart may be unable to, so it is left out.
+    async fn wait_for_nodes(&self, hosts: &[Host]) -> Result<(), Failure> {
+        let stale: Vec<_> = self.select(Part::Node, &[Action::Keep]);
+        let is_stale = |host: &Host| stale.iter().any(|node| node.host.name == host.name && node.state.needs_restart);
+        let nodes: Vec<&Host> = hosts.iter().filter(|host| host.has(Part::Node) && !is_stale(host)).collect();
+        wait_for("the nodes", self.options.wait(), async || {
+            self.cluster.known_nodes().await?;
+            self.cluster.require_ready(&nodes, false).await
+        })
+        .await?;
+
+        if self.options.no_ssh {
+            nodes.iter().try_for_each(|host| self.site.mark_started(host))?;
+        }
+        Ok(())
+    }
+
+    /// The rolling restart. With the active controller last, the quorum needs only one election.
+    async fn restart_changed_nodes(&mut self) -> Result<(), Failure> {
+        let mut nodes = self.select(Part::Node, &[Action::Keep]);
+        nodes.retain(|node| node.state.needs_restart);
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        let leader = self.cluster.admin.describe_quorum().await?.leader;
+        nodes.sort_by_key(|node| node.host.node_id().ok() == Some(leader));
+
+        let limit = self.options.wait();
+        for node in nodes {
+            let id = node.host.node_id()?;
+            self.cluster.wait_until_safe_to_stop(id, limit, self.options.accept_unavoidable).await?;
+            node.install("restarting", &["--restart"])?;
+            let what = format!("node {id} to catch up");
+            wait_for(&what, limit, async || self.cluster.require_ready(&[node.host], true).await).await?;
+            self.outcome.restarted.push(node.name());
+        }
+        Ok(())
+    }
+
+    async fn add_missing_rights(&self) -> Result<(), Failure> {
+        let what = "the user admin and the services' ACLs";
+        wait_for(what, self.options.wait(), async || self.cluster.add_missing_rights().await).await
+    }
+
+    /// Starts the stopped workers together, and then restarts the changed ones, one at a time.
+    async fn start_workers(&mut self) -> Result<(), Failure> {
+        let stopped = self.select(Part::Connect, &[Action::Start]);
+        for worker in &stopped {
+            worker.install("starting", &[])?;
+            self.outcome.started.push(worker.name());
+        }
+        for worker in stopped {
+            self.wait_for_worker(worker.host).await?;
+        }
+        for worker in self.select(Part::Connect, &[Action::Keep]) {
+            if worker.state.needs_restart {
+                worker.install("restarting", &["--restart"])?;
+                self.wait_for_worker(worker.host).await?;
+                self.outcome.restarted.push(worker.name());
+            }
+        }
+        Ok(())
+    }
+
+    async fn wait_for_worker(&self, host: &Host) -> Result<(), Failure> {
+        let name = &host.name;
+        let what = format!("the worker (`ssh root@{name} journalctl -u vltava-connect` shows its log)");
+        wait_for(&what, self.options.wait(), async || self.require_listening(host, Part::Connect)).await
+    }
+
+    fn require_listening(&self, host: &Host, part: Part) -> Result<(), Failure> {
+        for address in listeners::addresses(host, part)? {
+            self.probe.certificate(&address).map_err(Failure::new)?;
+        }
+        Ok(())
+    }
+
+    /// Reports the cluster's health. A problem does not fail the deployment, because it may be any team's connector.
+    async fn check_health(&mut self, hosts: &[Host], is_complete: bool) {
+        let check = async || {
+            for host in hosts {
+                host.parts.keys().try_for_each(|part| self.require_listening(host, *part))?;
+            }
+            self.cluster.require_healthy().await
+        };
+        let may_settle = is_complete && (self.options.no_ssh || !self.outcome.started.is_empty());
+        let health = match may_settle {
+            true => wait_for("a healthy cluster", SETTLE_TIMEOUT.min(self.options.wait()), check).await,
+            false => check().await,
+        };
+        self.outcome.health = Some(health.map_err(|problem| problem.to_string()));
+    }
+}

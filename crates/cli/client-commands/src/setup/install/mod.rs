@@ -1,0 +1,245 @@
+//! `vltava setup install`: runs on a host as root, installs its files, and formats and starts what it is told to.
+//!
+//! `record.rs` knows which files were edited on the host, `disk.rs` examines and formats the log directories, and
+//! `system.rs` calls systemd and changes the user.
+
+mod disk;
+mod record;
+mod system;
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use config::Properties;
+use serde::{Deserialize, Serialize};
+use terminal::exit::Failure;
+use terminal::output::Report;
+
+pub(super) use self::disk::DiskState;
+use self::disk::LogDirectories;
+use self::record::{Installation, Stage};
+use super::files::{self, Files};
+use super::host::{Bundle, Host, Part};
+use super::site::CLUSTER_ID;
+
+const MAX_INPUT_BYTES: u64 = 64 * 1024 * 1024;
+/// A killed `deploy` leaves its `install` running, and the next one must wait for it.
+const LOCK: &str = "/run/vltava-setup.lock";
+/// The configurations for one node that the Debian package and the archive bring. Nobody has edited those.
+const SAMPLES: [&str; 2] =
+    ["/usr/share/vltava/single-node/server.properties", "/usr/local/share/vltava/single-node/server.properties"];
+
+/// On a host: install its files, and start its node and its worker.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Run it as root. `vltava setup deploy` runs it through ssh. It stops at a file that was edited here.
+
+Examples:
+  vltava setup install node-1.example --format       on a new host
+  vltava setup install node-1.example
+  vltava setup install node-1.example --restart       after `vltava cluster safe-to-stop`"
+)]
+pub(super) struct Install {
+    /// A copy of this host's directory, with node/, connect/ or both. `-` reads what `vltava setup deploy` sends.
+    directory: PathBuf,
+    /// Only report what would change.
+    #[arg(long, conflicts_with_all = ["format", "replace", "no_start", "restart"])]
+    check: bool,
+    /// Format empty log directories, unless a node has run on this host.
+    #[arg(long)]
+    format: bool,
+    /// Format empty log directories although a node has run here. The other nodes must have a quorum.
+    #[arg(long)]
+    replace: bool,
+    /// Start nothing.
+    #[arg(long, conflicts_with = "restart")]
+    no_start: bool,
+    /// Restart a process that runs with earlier properties. This does not wait until that is safe.
+    #[arg(long)]
+    restart: bool,
+}
+
+/// The state of a node or a worker on its host.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct State {
+    /// The installed files differ from the wanted ones.
+    pub(super) has_changes: bool,
+    pub(super) is_running: bool,
+    /// It runs, and has not read the wanted version of a file that it reads only at its start.
+    pub(super) needs_restart: bool,
+    /// A node has run on this host, or something else has formatted its disk, such as a restore.
+    pub(super) has_run: bool,
+    pub(super) disk: DiskState,
+}
+
+impl Install {
+    pub(super) fn run(self) -> Result<Report, Failure> {
+        let bundle = self.read_bundle()?;
+        let _lock =
+            files::lock(Path::new(LOCK)).map_err(|failure| failure.about("`setup install` must run as root"))?;
+        // An edited file of one part keeps the other unchanged too.
+        let mut targets: Vec<Target> =
+            bundle.into_iter().map(|(part, files)| Target::examine(part, files)).collect::<Result<_, _>>()?;
+
+        let mut report = Report::new();
+        let mut states = BTreeMap::new();
+        for target in &mut targets {
+            let mut steps = if self.check { Vec::new() } else { self.apply(target)? };
+            let state = target.state()?;
+            if state.has_changes {
+                steps.push("its files would change");
+            }
+            if let DiskState::Foreign(reason) | DiskState::Unusable(reason) = &state.disk {
+                steps.push(reason);
+            }
+            steps.push(match (state.needs_restart, state.is_running) {
+                (true, _) => "needs a restart",
+                (false, true) => "running",
+                (false, false) => "stopped",
+            });
+            report.line(format!("{}: {}", target.part.noun(), steps.join(", ")));
+            states.insert(target.part, state);
+        }
+        report.set("parts", serde_json::to_value(states)?);
+        Ok(report)
+    }
+
+    fn read_bundle(&self) -> Result<Bundle, Failure> {
+        let bundle: Bundle = if self.directory == Path::new("-") {
+            let mut input = Vec::new();
+            std::io::stdin().take(MAX_INPUT_BYTES).read_to_end(&mut input)?;
+            // The parser's message could quote a key.
+            serde_json::from_slice(&input)
+                .map_err(|_| Failure::new("the input is incomplete, or is not from this version's `setup deploy`"))?
+        } else {
+            Host::read(&self.directory, "")?.bundle(&Part::ALL)?
+        };
+
+        if bundle.is_empty() {
+            return Err(Failure::usage(format!("{} has neither node/ nor connect/", self.directory.display())));
+        }
+        if let Some(name) = bundle.values().flat_map(Files::keys).find(|name| !files::is_plain_name(name)) {
+            return Err(Failure::new(format!("`{}` is not the name of a file", terminal::visible(name))));
+        }
+        Ok(bundle)
+    }
+
+    /// Returns what it has done.
+    fn apply(&self, target: &mut Target) -> Result<Vec<&'static str>, Failure> {
+        let mut steps = Vec::new();
+        if target.installation.has_changes() {
+            target.write_files()?;
+            steps.push("installed its files");
+        }
+
+        let state = target.state()?;
+        if matches!(state.disk, DiskState::Empty(_)) && !state.is_running && (self.format || self.replace) {
+            if state.has_run && !self.replace {
+                return Err(Failure::new(
+                    "a log directory is empty, but a node has run on this host; mount its disk, or, if the data is lost \
+                     and the other nodes have a quorum, pass --replace",
+                ));
+            }
+            target.format()?;
+            steps.push("formatted its log directories");
+        }
+
+        if !self.no_start && (!state.is_running || (state.needs_restart && self.restart)) {
+            target.start()?;
+            steps.push(if state.is_running { "restarted" } else { "started" });
+        }
+        Ok(steps)
+    }
+}
+
+/// A node or a worker on this host.
+struct Target {
+    part: Part,
+    /// The Unix group of its user.
+    group: u32,
+    installation: Installation,
+    /// A worker has none.
+    disks: Option<LogDirectories>,
+}
+
+impl Target {
+    /// Fails if a file was edited on this host.
+    fn examine(part: Part, wanted: Files) -> Result<Target, Failure> {
+        let group = system::group_of(part)?;
+        let file =
+            |name: &str| wanted.get(name).ok_or_else(|| Failure::new(format!("{}/ lacks {name}", part.folder())));
+        let (properties, _) = Properties::parse(part.properties_file(), file(part.properties_file())?)?.effective();
+        let disks = match part {
+            Part::Node => Some(LogDirectories::of(&properties, &String::from_utf8_lossy(file(CLUSTER_ID)?))?),
+            Part::Connect => None,
+        };
+
+        let directory = Path::new(part.installed_directory());
+        let mut by_path: BTreeMap<PathBuf, Vec<u8>> =
+            wanted.into_iter().map(|(name, content)| (directory.join(name), content)).collect();
+        if let Some(disks) = &disks {
+            by_path.extend(system::writable_paths_drop_in(&disks.written_paths()));
+        }
+        let mut samples = Vec::new();
+        for sample in SAMPLES {
+            samples.extend(files::read_if_present(Path::new(sample))?);
+        }
+        let installation = Installation::examine(directory, by_path, &samples)?;
+        Ok(Target { part, group, installation, disks })
+    }
+
+    fn properties_path(&self) -> PathBuf {
+        Path::new(self.part.installed_directory()).join(self.part.properties_file())
+    }
+
+    fn state(&self) -> Result<State, Failure> {
+        let pid = system::main_pid(self.part)?;
+        let stage = self.installation.stage();
+        let has_meta_properties = self.disks.as_ref().is_some_and(LogDirectories::is_any_formatted);
+        Ok(State {
+            has_changes: self.installation.has_changes(),
+            is_running: pid.is_some(),
+            needs_restart: pid.is_some_and(|pid| self.installation.needs_restart(pid)),
+            has_run: stage == Stage::Started || (stage == Stage::New && has_meta_properties),
+            disk: self
+                .disks
+                .as_ref()
+                .map_or(DiskState::Formatted, |disks| disks.state(self.installation.is_formatting())),
+        })
+    }
+
+    fn write_files(&mut self) -> Result<(), Failure> {
+        let part = self.part;
+        let properties = self.properties_path();
+        system::restrict_directory(Path::new(part.installed_directory()), self.group)?;
+        // A running process would stop at its next restart, perhaps a reboot at night, with properties that are wrong.
+        let check = |staged: &Path| match system::main_pid(part)? {
+            Some(_) => system::check_properties(part, staged),
+            None => Ok(()),
+        };
+        self.installation.apply(self.group, &properties, &check, &|| system::main_pid(part))
+    }
+
+    fn format(&mut self) -> Result<(), Failure> {
+        let Some(disks) = &self.disks else { return Ok(()) };
+        self.installation.begin_format()?;
+        disks.format(&self.properties_path(), self.group)?;
+        self.installation.end_format()
+    }
+
+    fn start(&mut self) -> Result<(), Failure> {
+        match self.state()?.disk {
+            DiskState::Formatted => {}
+            DiskState::Empty(directory) => {
+                return Err(Failure::new(format!(
+                    "{directory} is not formatted; mount its disk, or pass --format if this is a new node"
+                )));
+            }
+            DiskState::Foreign(reason) | DiskState::Unusable(reason) => return Err(Failure::new(reason)),
+        }
+        self.installation.mark_started()?;
+        system::enable_and_restart(self.part)
+    }
+}

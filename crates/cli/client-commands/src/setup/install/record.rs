@@ -1,0 +1,281 @@
+//! The record of what `install` has put on a host, in the hidden file `.installed` beside those files.
+//!
+//! A file counts as edited if it matches neither the record nor the wanted content. Before a file is replaced, the
+//! record lists both of its versions, so a kill at any point leaves no file that looks edited.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use issuer::RevocationList;
+use serde::{Deserialize, Serialize};
+use siphasher::sip128::SipHasher24;
+use terminal::exit::Failure;
+
+use crate::setup::files::{self, Readers};
+use crate::setup::site::{CLUSTER_ID, CRL};
+
+const RECORD: &str = ".installed";
+
+/// How far a node has got on this host.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Stage {
+    #[default]
+    New,
+    /// `install` has begun to format its disk.
+    Formatted,
+    Started,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Record {
+    /// The hashes of the versions that each file may have. It is one, except during a change.
+    files: BTreeMap<PathBuf, BTreeSet<String>>,
+    stage: Stage,
+    /// A format has begun and not ended, so it may have left files in a log directory.
+    is_formatting: bool,
+    /// The process that ran when a file changed that it reads only at its start.
+    stale_pid: Option<u32>,
+}
+
+/// It tells versions apart, and need not resist an attacker: only root can write these files.
+fn hash(content: &[u8]) -> String {
+    format!("{:032x}", SipHasher24::new().hash(content).as_u128())
+}
+
+/// The installed files of one part, and the wanted ones.
+pub(super) struct Installation {
+    directory: PathBuf,
+    record: Record,
+    wanted: BTreeMap<PathBuf, Vec<u8>>,
+    /// The files to write or to remove, with the hashes of their present contents.
+    changes: BTreeMap<PathBuf, Option<String>>,
+}
+
+impl Installation {
+    /// Fails if a file was edited. A file with the content of one of the `samples` was not.
+    pub(super) fn examine(
+        directory: &Path,
+        wanted: BTreeMap<PathBuf, Vec<u8>>,
+        samples: &[Vec<u8>],
+    ) -> Result<Installation, Failure> {
+        let record_path = directory.join(RECORD);
+        let record: Record = match files::read_if_present(&record_path)? {
+            Some(bytes) => {
+                serde_json::from_slice(&bytes).map_err(|error| Failure::new(error).about(record_path.display()))?
+            }
+            None => Record::default(),
+        };
+
+        let mut changes = BTreeMap::new();
+        let mut edited = Vec::new();
+        let paths: BTreeSet<&PathBuf> = wanted.keys().chain(record.files.keys()).collect();
+        for path in paths {
+            let present = files::read_if_present(path)?;
+            let wanted = wanted.get(path);
+            let recorded = record.files.get(path).cloned().unwrap_or_default();
+            if let Some(present) = present.as_ref().filter(|present| Some(*present) != wanted) {
+                if !recorded.contains(&hash(present)) && !samples.contains(present) {
+                    edited.push(path.display().to_string());
+                } else if let Some(wanted) = wanted.filter(|_| path.ends_with(CRL)) {
+                    require_all_revocations(path, present, wanted)?;
+                }
+            }
+            // A file that was edited here and then copied to the workstation differs only from the record.
+            if present.as_ref() != wanted || recorded != BTreeSet::from_iter(wanted.map(|content| hash(content))) {
+                changes.insert(path.clone(), present.as_deref().map(hash));
+            }
+        }
+
+        if !edited.is_empty() {
+            return Err(Failure::new(format!(
+                "edited on the host: {}; copy each file into the host's directory on the workstation to keep the edit, \
+                 or delete it on the host",
+                edited.join(", ")
+            )));
+        }
+        Ok(Installation { directory: directory.to_owned(), record, wanted, changes })
+    }
+
+    pub(super) fn has_changes(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
+    pub(super) fn stage(&self) -> Stage {
+        self.record.stage
+    }
+
+    pub(super) fn is_formatting(&self) -> bool {
+        self.record.is_formatting
+    }
+
+    /// Whether the process with this id must restart to use the wanted files.
+    pub(super) fn needs_restart(&self, pid: u32) -> bool {
+        self.record.stale_pid == Some(pid) || self.changes_need_restart()
+    }
+
+    /// A process reloads its PEM files, but looks only at its start which of them exist.
+    fn changes_need_restart(&self) -> bool {
+        self.changes.keys().any(|path| {
+            let is_kept = self.wanted.contains_key(path) && self.record.files.contains_key(path);
+            let is_reloaded = is_kept && path.extension().is_some_and(|extension| extension == "pem");
+            !is_reloaded && !path.ends_with(CLUSTER_ID)
+        })
+    }
+
+    /// Makes the changes. The file `properties` comes last, and only if `check` accepts its next version, which may
+    /// refer to the other files. `running_pid` returns the id of the process that uses the files.
+    pub(super) fn apply(
+        &mut self,
+        group: u32,
+        properties: &Path,
+        check: &dyn Fn(&Path) -> Result<(), Failure>,
+        running_pid: &dyn Fn() -> Result<Option<u32>, Failure>,
+    ) -> Result<(), Failure> {
+        let needs_restart = self.changes_need_restart();
+        for (path, present) in &self.changes {
+            let versions = self.record.files.entry(path.clone()).or_default();
+            versions.extend(present.clone());
+            versions.extend(self.wanted.get(path).map(|content| hash(content)));
+        }
+        if needs_restart {
+            self.record.stale_pid = running_pid()?;
+        }
+        self.save()?;
+
+        for path in self.changes.keys().filter(|path| *path != properties) {
+            match self.wanted.get(path) {
+                Some(content) if path.starts_with(&self.directory) => {
+                    files::write(path, content, Readers::Group(group))?
+                }
+                // This is systemd's drop-in, which has no secret.
+                Some(content) => {
+                    let parent = path.parent().unwrap_or(path);
+                    runtime::Disk::os()
+                        .create_dir_all(parent)
+                        .map_err(|error| files::cannot("create", parent, &error))?;
+                    files::write(path, content, Readers::All)?;
+                }
+                None => {}
+            }
+        }
+        if let Some(content) = self.wanted.get(properties).filter(|_| needs_restart) {
+            let staged = files::stage(properties, content, Readers::Group(group))?;
+            check(&staged)?;
+            files::rename(&staged, properties)?;
+        }
+        // The earlier properties may have referred to these.
+        for path in self.changes.keys().filter(|path| !self.wanted.contains_key(*path)) {
+            files::remove(path)?;
+        }
+
+        // The process may have restarted meanwhile, with only some of the changes.
+        if needs_restart {
+            self.record.stale_pid = running_pid()?;
+        }
+        self.record.files = self.wanted.iter().map(|(path, content)| (path.clone(), [hash(content)].into())).collect();
+        self.changes.clear();
+        self.save()
+    }
+
+    pub(super) fn begin_format(&mut self) -> Result<(), Failure> {
+        self.record.stage = self.record.stage.max(Stage::Formatted);
+        self.record.is_formatting = true;
+        self.save()
+    }
+
+    pub(super) fn end_format(&mut self) -> Result<(), Failure> {
+        self.record.is_formatting = false;
+        self.save()
+    }
+
+    /// This precedes a start, so that no kill leaves a node with data unmarked.
+    pub(super) fn mark_started(&mut self) -> Result<(), Failure> {
+        self.record.stage = Stage::Started;
+        self.end_format()
+    }
+
+    fn save(&self) -> Result<(), Failure> {
+        files::write(&self.directory.join(RECORD), &serde_json::to_vec_pretty(&self.record)?, Readers::Owner)
+    }
+}
+
+/// A directory from an old backup must not make a stolen key valid again.
+fn require_all_revocations(path: &Path, present: &[u8], wanted: &[u8]) -> Result<(), Failure> {
+    let lists = |content: &[u8]| {
+        let parsed = RevocationList::parse_all(&String::from_utf8_lossy(content));
+        parsed.map_err(|error| Failure::new(error).about(path.display()))
+    };
+    let earlier = lists(present)?;
+    if lists(wanted)?.iter().any(|list| earlier.iter().any(|earlier| list.undoes(earlier))) {
+        return Err(Failure::new(format!(
+            "{} revokes certificates that the new list lacks; copy it to private/{CRL} on the workstation",
+            path.display()
+        )));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use runtime::Random;
+
+    use super::*;
+
+    const NAMES: [&str; 4] = ["server.properties", "node.pem", "public.pem", "proxy.secret"];
+
+    /// Installations that succeed or are interrupted, edits on the host, and restarts, in any order.
+    #[test]
+    fn only_edits_stop_an_installation_and_no_needed_restart_is_forgotten() {
+        for seed in types::test_size::seeds(0..20) {
+            let random = Random::seeded(seed);
+            let below = |limit: u64| random.next_u64() % limit;
+            let temporary = tempfile::tempdir().unwrap();
+            let directory = temporary.path();
+            let group = directory.metadata().unwrap().gid();
+            let properties = directory.join(NAMES[0]);
+            // What a process reads only at its start: the other files' contents, and which PEM files exist.
+            let read_at_start = || {
+                NAMES.map(|name| {
+                    let content = files::read_if_present(&directory.join(name)).unwrap();
+                    content.map(|content| if name.ends_with(".pem") { Vec::new() } else { content })
+                })
+            };
+            let mut pid = 1;
+            let mut loaded = read_at_start();
+
+            for _ in 0..25 {
+                let names = NAMES.iter().filter(|name| **name == NAMES[0] || below(8) > 0);
+                let wanted: BTreeMap<_, _> =
+                    names.map(|name| (directory.join(name), vec![below(5) as u8 / 4])).collect();
+                if below(4) == 0 {
+                    let earlier = files::read_if_present(&properties).unwrap();
+                    files::write(&properties, b"edited", Readers::Owner).unwrap();
+                    assert!(Installation::examine(directory, wanted.clone(), &[]).is_err(), "seed {seed}");
+                    match earlier {
+                        Some(content) => files::write(&properties, &content, Readers::Owner).unwrap(),
+                        None => files::remove(&properties).unwrap(),
+                    }
+                }
+
+                let mut installation = Installation::examine(directory, wanted.clone(), &[]).unwrap();
+                let is_interrupted = below(3) == 0;
+                let check = |_: &Path| if is_interrupted { Err(Failure::new("interrupted")) } else { Ok(()) };
+                if installation.apply(group, &properties, &check, &|| Ok(Some(pid))).is_ok() {
+                    let installation = Installation::examine(directory, wanted.clone(), &[]).unwrap();
+                    assert!(!installation.has_changes(), "seed {seed}");
+                    assert_eq!(files::read_all(directory).unwrap().len(), wanted.len(), "seed {seed}");
+                    assert!(installation.needs_restart(pid) || loaded == read_at_start(), "seed {seed}");
+                    if below(2) == 0 {
+                        pid += 1;
+                        loaded = read_at_start();
+                        assert!(!installation.needs_restart(pid), "seed {seed}");
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Connects to the hosts' TLS listeners, to see that they are up and which certificate they present.
+
+use std::io;
+use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+
+use issuer::Serial;
+use terminal::exit::Failure;
+use tls::rustls::pki_types::ServerName;
+use tls::rustls::{ClientConfig, ClientConnection};
+use tls::{Choice, ClientTls};
+
+use super::files;
+use super::host::{Host, Part, SERVICES};
+use super::site::{ADMIN_CERTIFICATE, Site, TRUST};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The `HOST:PORT` of a part's listeners. The workstation need not reach those for replication and the quorum, which
+/// reload the same file as `SERVICES` does.
+pub(super) fn addresses(host: &Host, part: Part) -> Result<Vec<String>, Failure> {
+    let urls = match part {
+        Part::Node => ["registry", "tables", "proxy", "console"].map(|service| host.service_url(service)).to_vec(),
+        Part::Connect => vec![host.worker_url()],
+    };
+    let mut addresses: Vec<String> = urls.into_iter().flatten().map(|url| url.replacen("https://", "", 1)).collect();
+    if part == Part::Node && host.has_role("broker") {
+        addresses.push(host.address(SERVICES)?);
+    }
+    Ok(addresses)
+}
+
+/// A TLS client with the administrator's certificate.
+pub(super) struct Probe(Arc<ClientConfig>);
+
+impl Probe {
+    pub(super) fn new(site: &Site) -> Result<Probe, Failure> {
+        let own = files::read(&site.private(ADMIN_CERTIFICATE))?;
+        Ok(Probe(tls::client_config(ClientTls {
+            identity: Some(tls::store::identity(&own, tls::StoreKind::Pem, None, None)?),
+            roots: tls::store::roots_of_pem(&files::read(&site.private(TRUST))?)?,
+            checks_name: true,
+            choice: Choice::all(),
+        })?))
+    }
+
+    /// The certificate that a listener presents.
+    pub(super) fn certificate(&self, address: &str) -> Result<Serial, String> {
+        self.handshake(address).map_err(|error| format!("{address} does not respond: {error}"))
+    }
+
+    fn handshake(&self, address: &str) -> io::Result<Serial> {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let mut connection = ClientConnection::new(self.0.clone(), name).map_err(io::Error::other)?;
+
+        let mut connected = Err(io::Error::other("its name has no address"));
+        for candidate in address.to_socket_addrs()? {
+            connected = connected.or_else(|_| TcpStream::connect_timeout(&candidate, TIMEOUT));
+        }
+        let mut socket = connected?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
+        socket.set_write_timeout(Some(TIMEOUT))?;
+        connection.complete_io(&mut socket)?;
+
+        let presented = connection.peer_certificates().filter(|_| !connection.is_handshaking());
+        let serial = presented.and_then(|chain| Serial::of(chain.first()?));
+        // Otherwise the server would log a truncated connection.
+        connection.send_close_notify();
+        let _ = connection.write_tls(&mut socket);
+        serial.ok_or_else(|| io::Error::other("the TLS handshake did not complete"))
+    }
+}

@@ -1,0 +1,81 @@
+//! The administrator's profile, which `deploy` saves on the workstation.
+
+use terminal::exit::Failure;
+use terminal::pairs::{self, Pairs};
+use terminal::profiles::Store;
+
+use super::cluster::ADMIN_USER;
+use super::host::{self, CLIENT, Host};
+use super::properties;
+use super::site::{ADMIN_PASSWORD, Site, TRUST};
+
+const TRUST_KEY: &str = "ssl.truststore.location";
+
+/// The keys that list the hosts' addresses, with these hosts' entries.
+fn address_lists(hosts: &[Host]) -> Result<[(&'static str, Vec<String>); 4], Failure> {
+    let brokers = hosts.iter().filter(|host| host.has_role("broker"));
+    let urls = |service: &str| hosts.iter().filter_map(|host| host.service_url(service)).collect::<Vec<_>>();
+    Ok([
+        ("bootstrap.servers", brokers.map(|host| host.address(CLIENT)).collect::<Result<_, _>>()?),
+        ("schema.registry.url", urls("registry")),
+        ("tables.url", urls("tables")),
+        ("connect.url", hosts.iter().filter_map(Host::worker_url).collect()),
+    ])
+}
+
+/// Creates the profile. In an existing one, it only adds the addresses of new hosts, and removes those of revoked ones,
+/// which must not receive the password. Returns a line for the user.
+pub(super) fn save(site: &Site, hosts: &[Host], revoked: &[Host]) -> Result<String, Failure> {
+    let store = Store::find()?;
+    let name = &site.name;
+    let trust = site.private(TRUST).canonicalize()?.to_string_lossy().into_owned();
+    let existing = store.has(name).then(|| store.read(name)).transpose()?;
+    if existing.as_ref().is_some_and(|settings| pairs::value(settings, TRUST_KEY) != Some(trust.as_str())) {
+        let remedy = format!("to replace it, run `vltava profile delete {name}` and deploy again");
+        return Ok(format!("kept the profile {name}, which does not use this directory; {remedy}"));
+    }
+
+    let mut settings = match &existing {
+        Some(settings) => settings.clone(),
+        None => login(site, trust)?,
+    };
+    for ((key, wanted), (_, unwanted)) in address_lists(hosts)?.into_iter().zip(address_lists(revoked)?) {
+        let mut entries: Vec<String> = host::list(&settings, key).into_iter().map(str::to_owned).collect();
+        entries.retain(|entry| !unwanted.contains(entry));
+        for entry in wanted {
+            if !entries.contains(&entry) {
+                entries.push(entry);
+            }
+        }
+        if !entries.is_empty() {
+            properties::set(&mut settings, key, &entries.join(","));
+        }
+    }
+    if existing.as_ref() != Some(&settings) {
+        store.write(name, &settings)?;
+    }
+
+    // A later deployment must not redirect the commands of someone who has switched to another cluster.
+    match store.current()?.filter(|current| current != name && existing.is_some()) {
+        Some(current) => {
+            Ok(format!("the current profile is {current}; `vltava profile use {name}` selects this cluster"))
+        }
+        None => {
+            store.set_current(Some(name))?;
+            Ok(format!("the current profile is {name}"))
+        }
+    }
+}
+
+fn login(site: &Site, trust: String) -> Result<Pairs, Failure> {
+    let settings = [
+        ("security.protocol", "SASL_SSL".to_owned()),
+        ("sasl.mechanism", "SCRAM-SHA-512".to_owned()),
+        ("sasl.username", ADMIN_USER.to_owned()),
+        ("sasl.password", terminal::password::in_file(&site.private(ADMIN_PASSWORD))?),
+        ("ssl.truststore.type", "PEM".to_owned()),
+        (TRUST_KEY, trust),
+        ("basic.auth.credentials.source", "SASL_INHERIT".to_owned()),
+    ];
+    Ok(settings.map(|(key, value)| (key.to_owned(), value)).to_vec())
+}

@@ -1,0 +1,126 @@
+//! The commands that work on the directory alone. `interop/setup` tests the deployment.
+
+use std::path::Path;
+
+use clap::Parser;
+use terminal::exit::Failure;
+use terminal::pairs;
+
+use super::certificates::{self, Signer};
+use super::files::{self, Files, Readers};
+use super::host::{self, Part};
+use super::site::{CRL, Site};
+use super::{Setup, Verb};
+
+#[derive(Parser)]
+struct Arguments {
+    #[command(flatten)]
+    setup: Setup,
+}
+
+/// Runs `init` or `add`. `line` has the subcommand, and the arguments after the directory.
+fn run(directory: &Path, line: &str) -> Result<(), Failure> {
+    let mut words: Vec<&str> = line.split(' ').collect();
+    words.insert(1, directory.to_str().expect("UTF-8"));
+    words.insert(0, "setup");
+    match Arguments::try_parse_from(words)?.setup.verb {
+        Verb::Init(verb) => verb.run().map(drop),
+        Verb::Add(verb) => verb.run().map(drop),
+        other => panic!("{other:?} needs hosts"),
+    }
+}
+
+fn node_files(directory: &Path, host: &str) -> Files {
+    files::read_all(&directory.join(host).join("node")).expect("readable files")
+}
+
+#[test]
+fn host_name_is_only_a_dns_name_or_an_address() {
+    for name in ["a", "node-1.Example", "10.0.0.1"] {
+        assert_eq!(host::name(name), Ok(name.to_lowercase()));
+    }
+    for name in
+        ["", "-oProxyCommand=x", "a b", "a;b", "$(a)", "a/b", "..", "a.", "me@a", "a:22", "1.2.3", "private", "a\n"]
+    {
+        assert!(host::name(name).is_err(), "{name}");
+    }
+}
+
+#[test]
+fn repeated_init_completes_the_directory_and_overwrites_nothing() {
+    let temporary = tempfile::tempdir().unwrap();
+    let prod = temporary.path().join("prod");
+    run(&prod, "init a b c").unwrap();
+    files::write(&prod.join("b/node/trust.pem"), b"edited", Readers::Owner).unwrap();
+    let before = node_files(&prod, "b");
+    // A kill leaves the next host under its hidden name.
+    files::rename(&prod.join("c"), &prod.join(".c.new")).unwrap();
+
+    run(&prod, "init a b c --set num.partitions=7").unwrap();
+    assert_eq!(node_files(&prod, "b"), before);
+    for shared in ["proxy.secret", "ca.pem", "cluster-id", CRL] {
+        assert_eq!(node_files(&prod, "c")[shared], before[shared], "{shared}");
+    }
+    assert!(run(&prod, "init a b d").unwrap_err().to_string().contains("other controllers"));
+    assert!(!prod.join("d").exists());
+}
+
+#[test]
+fn wrong_setting_writes_nothing() {
+    let temporary = tempfile::tempdir().unwrap();
+    let prod = temporary.path().join("prod");
+    for line in ["init a --set num.partitions=many", "init a a", "init a --store ftp://x", "init a b --set node.id=1"] {
+        assert!(run(&prod, line).is_err() && !prod.exists(), "{line}");
+    }
+}
+
+#[test]
+fn added_broker_has_the_settings_and_secrets_but_its_own_names_and_keys() {
+    let temporary = tempfile::tempdir().unwrap();
+    let prod = temporary.path().join("prod");
+    let store = "--store s3://lake/a --set vltava.store.access.key.id=id --set vltava.store.secret.access.key=hunter2";
+    run(&prod, &format!("init a b c --connect w {store}")).unwrap();
+    run(&prod, "add d").unwrap();
+
+    let hosts = Site::open(&prod).unwrap().hosts().unwrap();
+    let parts: Vec<_> =
+        hosts.iter().map(|host| (host.name.as_str(), host.has(Part::Node), host.has(Part::Connect))).collect();
+    assert_eq!(parts[2..], [("c", true, false), ("d", true, false), ("w", false, true)]);
+    let value = |key: &str| pairs::value(&hosts[3].parts[&Part::Node], key).unwrap();
+    assert_eq!(value("node.id"), "4");
+    assert_eq!(value("listeners"), "CLIENT://d:9092,INTERNAL://d:9094,SERVICES://d:9095");
+    assert_eq!(value("controller.quorum.voters"), "1@a:9093,2@b:9093,3@c:9093");
+    assert_eq!(value("vltava.metrics.listener"), "d:9644");
+    assert_eq!(value("vltava.store.url"), "s3://lake/a");
+
+    let added = node_files(&prod, "d");
+    assert_eq!(added["vltava.store.secret.access.key.secret"], b"hunter2");
+    assert!(!String::from_utf8_lossy(&added["server.properties"]).contains("hunter2"));
+    assert_ne!(added["node.pem"], node_files(&prod, "a")["node.pem"]);
+}
+
+#[test]
+fn revocation_keeps_other_cas_lists_and_renewal_keeps_foreign_certificates() {
+    let temporary = tempfile::tempdir().unwrap();
+    let prod = temporary.path().join("prod");
+    let other = temporary.path().join("other");
+    run(&prod, "init a b c").unwrap();
+    run(&other, "init a").unwrap();
+    let foreign = node_files(&other, "a");
+    let both = [foreign[CRL].clone(), node_files(&prod, "a")[CRL].clone()].concat();
+    files::write(&prod.join("a/node").join(CRL), &both, Readers::Owner).unwrap();
+    files::write(&prod.join("a/node/console.pem"), &foreign["console.pem"], Readers::Owner).unwrap();
+    let before = node_files(&prod, "a");
+
+    let site = Site::open(&prod).unwrap();
+    let signer = Signer::open(&site).unwrap();
+    assert_eq!(signer.revoke(&signer.issued_to("c").unwrap()).unwrap(), 7);
+    let (active, revoked) = certificates::active_and_revoked(&site).unwrap();
+    assert_eq!((active.len(), revoked[0].name.as_str()), (2, "c"));
+    signer.renew_host(&active[0]).unwrap();
+
+    let after = node_files(&prod, "a");
+    assert_eq!(after[CRL], [foreign[CRL].clone(), files::read(&site.private(CRL)).unwrap()].concat());
+    assert_eq!(after["console.pem"], before["console.pem"]);
+    assert_ne!(after["node.pem"], before["node.pem"]);
+}
