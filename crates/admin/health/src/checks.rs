@@ -11,7 +11,7 @@ use wire::fitness::{Cause, Problem, Stage};
 use crate::finding::{Finding, Severity, named, named_are, some_of};
 use crate::snapshot::{Liveness, Partition, Parts, Snapshot, throttled_topics};
 use crate::voters::{self, Voters, majority, replacement_steps};
-use crate::{ReadError, Style, remedies};
+use crate::{ReadError, Style, cut_off, remedies};
 
 /// A disk with less free space than this, in percent, is a warning or an error.
 const LOW_DISK_PERCENT: u64 = 10;
@@ -24,7 +24,8 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
     let voters = voters::read_or_finding(admin, style).await?;
     let parts = Parts { disks: true, reassignments: voters.is_ok(), ..Parts::default() };
     let mut snapshot = Snapshot::read(admin, parts, style).await?;
-    let mut alerts = crate::alerts::read(admin, &snapshot.alive()).await;
+    let alive = snapshot.alive();
+    let (mut alerts, cut_off) = tokio::join!(crate::alerts::read(admin, &alive), cut_off::read(admin, &snapshot));
     alerts.extend(crate::tiers::differing_stores(admin, &snapshot).await);
     alerts.extend(crate::mirrors::read(admin, &snapshot.alive(), &alerts).await);
     let quorum = match voters {
@@ -39,7 +40,10 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
     // No election is possible without a quorum.
     all.retain(|it| snapshot.voters.is_some() || it.check != "not-preferred-leader");
     debug_assert!(all.iter().all(|it| conditions::table::kind(it.check).is_some()), "a check has no row: {all:?}");
-    all.iter_mut().for_each(|finding| note_leaderships(&snapshot, finding));
+    for finding in &mut all {
+        note_leaderships(&snapshot, finding);
+        cut_off::explain(&cut_off, finding);
+    }
     // An unfit node is the cause of the other findings, such as a voter that is behind.
     all.shared_sort_by_key(|it| !Cause::ALL.iter().any(|cause| cause.name() == it.check));
     Ok((all, snapshot))
@@ -53,11 +57,22 @@ fn note_leaderships(snapshot: &Snapshot, finding: &mut Finding) {
     let Some(problems) = snapshot.unfit.get(&id).filter(|_| causes.iter().any(|it| it.name() == finding.check)) else {
         return;
     };
-    let leads = snapshot.partitions.iter().any(|it| it.leader == Some(id));
-    // With several log directories, the partitions that it leads may be on the others.
-    if !leads || !problems.iter().any(is_confirmed) {
+    let Some(problem) = problems.iter().find(|problem| is_confirmed(problem)) else {
         finding.clients = ClientImpact::Unaffected;
-    } else if snapshot.brokers.get(&id).is_some_and(|it| it.directories.len() <= 1) {
+        return;
+    };
+
+    let leads = snapshot.partitions.iter().any(|it| it.leader == Some(id));
+    let Some(broker) = snapshot.brokers.get(&id) else {
+        // It is only a controller.
+        finding.clients = ClientImpact::Unaffected;
+        return;
+    };
+    if !leads {
+        // A node that applies no metadata does not learn that its leaderships have moved.
+        finding.clients = if problem.cause.stops_node() { cut_off::STALE_LEADER } else { ClientImpact::Unaffected };
+    } else if broker.directories.len() <= 1 {
+        // With several log directories, the partitions that it leads may be on the others.
         finding.clients = ClientImpact::Affected;
     }
 }

@@ -8,6 +8,7 @@ pub mod alerts;
 pub mod certificates;
 pub mod checks;
 pub mod conditions;
+mod cut_off;
 pub mod doubts;
 pub mod fitness;
 pub mod lag;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use types::NodeId;
 use wire::update_features_request::FeatureUpdate as UpdatedFeature;
@@ -13,7 +14,7 @@ use wire::{
 use super::collect::CollectMap;
 use super::rounds::{Call, Route, is_controller_retry, key_result};
 use super::{Admin, AdminError, Each, Execution, only};
-use crate::cluster::{Node, Purpose, error_of};
+use crate::cluster::{Cluster, Node, Purpose, error_of};
 use crate::connection::{Connection, Features, ServerKind};
 use crate::join_all::Boxed;
 
@@ -100,6 +101,16 @@ impl Admin {
     /// Java's equivalent is `Admin.describeCluster`.
     pub async fn describe_cluster(&self, fenced: bool) -> Result<ClusterDescription, AdminError> {
         self.describe_cluster_boxed(fenced).await
+    }
+
+    /// Returns the brokers as this one lists them. It uses a connection of its own, so the broker may be fenced.
+    #[doc(hidden)]
+    pub async fn nodes_listed_by(&self, broker: &Node) -> Result<Vec<Node>, AdminError> {
+        let mut client = self.cluster().config().clone();
+        // A closed port fails the call at once.
+        client.bootstrap_connect_timeout = Duration::from_millis(1);
+        let cluster = Cluster::new(&client, &[broker.address()], ServerKind::Broker, false);
+        Admin::with_cluster(cluster, self.config().clone()).within(self.timeout()).nodes().await
     }
 
     fn describe_cluster_boxed(&self, fenced: bool) -> Boxed<'_, Result<ClusterDescription, AdminError>> {

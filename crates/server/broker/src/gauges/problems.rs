@@ -42,6 +42,9 @@ fn stopped_nodes(node: &Node, image: &ClusterImage) -> Vec<Finding> {
             let leads = || image.topics().flat_map(|it| it.partitions.values()).any(|it| it.leader == id);
             let clients = if problem.stage == Stage::Confirmed && leads() {
                 ClientImpact::Affected
+            } else if problem.stage == Stage::Confirmed && problem.cause.stops_node() && image.broker(id).is_some() {
+                // It applies no metadata, so it does not learn that its leaderships have moved.
+                ClientImpact::AffectedIf("consumers still fetch from it")
             } else {
                 ClientImpact::Unaffected
             };

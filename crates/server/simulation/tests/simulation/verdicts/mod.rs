@@ -269,7 +269,13 @@ fn play(seed: u64, reported: &mut BTreeSet<&'static str>) -> Option<String> {
 
     let violation = run.compare_verdicts(reported).or_else(|| run.compare_safe_stops()).or(unrecovered)?;
     let history = run.world.history.lock();
-    let events: Vec<&str> = history.trace().iter().map(String::as_str).filter(|line| line.contains("world:")).collect();
+    // The first leaders, of epoch 0, explain nothing.
+    let events: Vec<&str> = history
+        .trace()
+        .iter()
+        .map(String::as_str)
+        .filter(|line| line.contains("world:") && !line.ends_with(" 0"))
+        .collect();
     Some(format!("seed {seed}: {violation}\n{shape:?}\n{}", events.join("\n")))
 }
 
@@ -292,8 +298,8 @@ fn run_all(seeds: impl Iterator<Item = u64>) -> BTreeSet<&'static str> {
 
 #[test]
 fn health_agrees_with_the_clients() {
-    let count = if is_short() { 3 } else { STEPS.len() as u64 };
-    let reported = run_all(0..count);
+    // In the seeds 5 and 9, a leader does not learn that it was replaced: it is cut off, or its disk hangs.
+    let reported = if is_short() { run_all([0, 1, 2, 5, 9].into_iter()) } else { run_all(0..STEPS.len() as u64) };
     // Without outages, the runs would compare nothing.
     assert!(reported.contains("under-min-isr") && reported.contains("broker-unreachable"), "{reported:?}");
 }

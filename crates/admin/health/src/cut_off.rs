@@ -1,0 +1,58 @@
+//! Fenced brokers that still run, and have not learned that they are fenced.
+//!
+//! Such a broker rejects producers, which then find the new leaders. But it gives consumers empty responses without an
+//! error, so they stay with it until they refresh their metadata.
+
+use std::time::Duration;
+
+use conditions::ClientImpact;
+use conditions::table::cluster::BROKER_DOWN;
+use types::NodeId;
+use vltava_client::Admin;
+
+use crate::finding::Finding;
+use crate::remedies::before_stop;
+use crate::snapshot::{Liveness, Snapshot};
+
+/// The impact of a broker that does not know that its leaderships have moved.
+pub(crate) const STALE_LEADER: ClientImpact = ClientImpact::AffectedIf("consumers still fetch from it");
+/// A machine that is off delays a check for this long.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The fenced brokers that respond, and list themselves among the active ones.
+pub(crate) async fn read(admin: &Admin, snapshot: &Snapshot) -> Vec<NodeId> {
+    let is_fenced = |id: &NodeId| snapshot.brokers.get(id).is_some_and(|broker| broker.liveness == Liveness::Fenced);
+    if !snapshot.brokers.keys().any(is_fenced) {
+        return Vec::new();
+    }
+    // Apache Kafka before 4.0 does not list fenced brokers. The client records any other failure for the report.
+    let Ok(cluster) = admin.describe_cluster(true).await else { return Vec::new() };
+
+    let mut probes = tokio::task::JoinSet::new();
+    for node in cluster.nodes.into_iter().map(|described| described.node).filter(|node| is_fenced(&node.id)) {
+        let admin = admin.within(TIMEOUT);
+        probes.spawn(async move {
+            // A broker that this client cannot reach holds no client like it.
+            let listed = admin.nodes_listed_by(&node).await.ok()?;
+            listed.iter().any(|other| other.id == node.id).then_some(node.id)
+        });
+    }
+    probes.join_all().await.into_iter().flatten().collect()
+}
+
+/// Corrects the finding that one of these brokers is down.
+pub(crate) fn explain(cut_off: &[NodeId], finding: &mut Finding) {
+    let [id] = finding.nodes[..] else { return };
+    if finding.check != BROKER_DOWN.name || !cut_off.contains(&id) {
+        return;
+    }
+    finding.clients = STALE_LEADER;
+    finding.cause =
+        "it runs, but is cut off from the controllers and has not learned that it is fenced; consumers that \
+                     still fetch from it get no new records until they refresh their metadata"
+            .to_owned();
+    finding.remedy = format!(
+        "restore its network to the other nodes, or stop it, so that its consumers find the new leaders; {}",
+        before_stop(id)
+    );
+}
