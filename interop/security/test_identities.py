@@ -9,6 +9,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from harness.environment import Kind
+from harness.ports import reserve_address
 from harness.waiting import wait_for
 from security.identities import OtherServer, Platform, issue, principal
 
@@ -82,14 +83,17 @@ def test_services_in_a_node_and_a_worker_need_one_key(platform, worker):
     check_all_services(platform, worker)
 
     query = {"connector.class": "sql-query", "query": "SELECT item, :end AS step FROM orders", "topic": "items",
-             "every.ms": "1000", "window.ms": "600000"}
+             "every.ms": "1000", "window.ms": "600000",
+             # As `vltava sql --into` writes it from a profile that has a newer node than the worker's file.
+             "schema.registry.url": f"https://{reserve_address()},{platform.urls['registry']}"}
     platform.as_admin("topics", "create", "items")
     platform.grant(principal("connectors"), "items")
     succeeds(platform, f"PUT {worker}/connectors/items/config", query)
     wait_for("the query", lambda: "pear" in platform.as_admin("consume", "items", "--from", "earliest"))
     succeeds(platform, f"DELETE {worker}/connectors/items")
 
-    assert "orders-value" in platform.console_page("alice", "schemas")
+    page = platform.console_page("alice", "schemas")
+    assert "orders-value" in page and "lines-value" not in page
 
 
 def test_services_run_against_apache_kafka(folder):
@@ -207,11 +211,27 @@ def test_a_connector_cannot_use_the_identity_directory(platform, worker):
         assert (status, "connectors may not" in body["message"]) == (400, True), (keys, body)
 
 
-def test_a_worker_in_a_node_inherits_nothing(platform):
-    keys = ["vltava.connect.listener=127.0.0.1:0", "vltava.connect.bootstrap.servers=" + platform.services]
-    done = platform.run("serve", platform.node.properties, "--check", "--offline", *[f"--set={key}" for key in keys])
-    inherited = [line for line in done.stderr.splitlines() if "inherit " in line]
-    assert inherited and not any("vltava.connect." in line for line in inherited)
+def test_a_worker_in_a_node_inherits_nothing_and_denies_the_directory(folder):
+    platform = Platform(folder, Kind.VLTAVA)
+    address = reserve_address()
+    keys = {"listener": address, "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "admin", "sasl.password": "admin",
+            "ssl.ca.location": shutil.copy(platform.node_files / "trust.pem", folder), "offset.storage.partitions": 1}
+    with platform.node.properties.open("a") as file:
+        file.writelines(f"vltava.connect.{key}={value}\n" for key, value in keys.items())
+    inherited = json.loads(platform.run("serve", platform.node.properties, "--check", "--json").stdout)["inherited"]
+    assert not any(key.startswith("vltava.connect.") for key in inherited)
+
+    source = file_source(platform, "files", file="node/proxy.secret")
+    with platform.node:
+        _, body = wait_for("the verdict", lambda: platform.call(f"PUT http://{address}/connectors/files/config", source),
+                           until=lambda response: response[0] != 503)
+    assert "connectors may not" in body["message"]
+
+
+def test_an_override_that_loses_the_identity_gets_a_warning(platform, worker):
+    source = file_source(platform, "warned", **{"producer.override.ssl.protocol": "TLSv1.3"})
+    _, body = platform.call(f"PUT {worker}/connector-plugins/file-source/config/validate", {"name": "warned", **source})
+    assert "inherits no identity" in json.dumps(body)
 
 
 @pytest.mark.parametrize("key", ["producer.override.bootstrap.servers", "value.converter.schema.registry.url"])

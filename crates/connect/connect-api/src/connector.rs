@@ -65,7 +65,7 @@ pub trait FileAccess: Send + Sync {
     }
 
     /// The `schema.registry.*` keys that a Schema Registry client with the connector's `own` keys inherits from the
-    /// worker. Add them as they are: [`resolve`](FileAccess::resolve) denies the files that they name.
+    /// worker. They replace its own. Set them as they are: [`resolve`](FileAccess::resolve) denies their files.
     fn inherited_registry_keys(&self, _own: &Properties) -> Properties {
         Properties::new()
     }

@@ -48,13 +48,14 @@ pub(crate) struct Setup {
 pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Result<Herder> {
     let mut retry = setup.conditions.retry(Backoff::constant(RETRY_DELAY));
     let standby = setup.conditions.raiser();
+    let mut has_checked_identity = false;
     loop {
         let probed = async {
             let cluster = probe.cluster().await?;
-            setup.config.expansion.check_privileges().await.map_err(|error| match error {
-                PrivilegeError::SuperUser(_) => Error::fatal(error),
-                PrivilegeError::Unknown(..) => Error::retriable(error),
-            })?;
+            if !has_checked_identity {
+                require_no_super_user(&setup.config).await?;
+                has_checked_identity = true;
+            }
             Ok((cluster, probe.standby().await?))
         };
         let outcome = match probed.await {
@@ -83,6 +84,13 @@ pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Resul
             outcome => return outcome,
         }
     }
+}
+
+async fn require_no_super_user(config: &WorkerConfig) -> Result<()> {
+    config.expansion.check_privileges().await.map_err(|error| match error {
+        PrivilegeError::SuperUser(_) => Error::fatal(error),
+        PrivilegeError::Unknown(..) => Error::retriable(error),
+    })
 }
 
 async fn open(setup: &Setup, probe: &Probe, cluster: ClusterDescription) -> Result<Herder> {

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::access::Service;
 use crate::access::settings::get;
+use crate::config::split_list;
 use crate::{ConfigError, Properties};
 
 const CERTIFICATE_FILE: &str = "connectors.pem";
@@ -81,10 +82,22 @@ impl ConnectorIdentity {
         is_withheld
     }
 
-    /// The keys to add to a registry's client that a connector configures with the keys `own`.
+    /// The keys to set in a registry's client that a connector configures with the keys `own`.
     pub fn for_connector(&self, own: &Properties) -> Properties {
-        let is_elsewhere = get(own, URL_KEY).is_some_and(|urls| !is_within(urls, &self.registry));
-        if is_elsewhere { Properties::new() } else { self.for_worker(own) }
+        let Some(urls) = get(own, URL_KEY) else { return self.for_worker(own) };
+        let mut known = split_list(urls);
+        known.retain(|url| is_within(url, &self.registry));
+        if known.is_empty() {
+            return Properties::new();
+        }
+
+        // A list names instances of one registry, and may have some that are newer than the worker's file. The client
+        // would present its certificate to each, so it gets only those that the operator has named.
+        let mut added = self.for_worker(own);
+        if !added.is_empty() {
+            added.insert(URL_KEY.to_owned(), known.join(","));
+        }
+        added
     }
 
     /// The same for a converter in the worker's own file, whose URL the operator has chosen.

@@ -123,7 +123,7 @@ fn the_connectors_certificate_goes_only_to_the_workers_registry() {
     for (own, certificate, trust) in [
         ("", true, true),
         ("schema.registry.url=https://b:2/", true, true),
-        ("schema.registry.url=https://b:2,https://c:2", false, false),
+        ("schema.registry.url=https://c:2", false, false),
         ("schema.registry.url=https://b:2@c:2", false, false),
         ("schema.registry.ssl.endpoint.identification.algorithm=", false, false),
         ("basic.auth.user.info=a:b", false, true),
@@ -132,4 +132,7 @@ fn the_connectors_certificate_goes_only_to_the_workers_registry() {
         assert_eq!(added.contains_key("schema.registry.ssl.keystore.location"), certificate, "{own}");
         assert_eq!(added.contains_key("schema.registry.ssl.truststore.location"), trust, "{own}");
     }
+
+    let mixed = connectors().for_connector(&keys("schema.registry.url=https://c:2,https://b:2"));
+    assert_eq!((mixed["schema.registry.url"].as_str(), mixed.len()), ("https://b:2", 5));
 }
