@@ -42,7 +42,7 @@ async fn can_ask(client: &mut Client) -> bool {
     client.try_ask(9, &MetadataRequest { topics: None, ..Default::default() }).await.is_ok()
 }
 
-fn upsertion(user: &str, hash: ScramHash, password: &str) -> Upsertion {
+pub(crate) fn upsertion(user: &str, hash: ScramHash, password: &str) -> Upsertion {
     Upsertion {
         name: user.into(),
         mechanism: hash.code(),
@@ -54,7 +54,12 @@ fn upsertion(user: &str, hash: ScramHash, password: &str) -> Upsertion {
 }
 
 /// Runs a SCRAM exchange and returns the last response.
-async fn scram(client: &mut Client, mechanism: &str, user: &str, password: &str) -> SaslAuthenticateResponse {
+pub(crate) async fn scram(
+    client: &mut Client,
+    mechanism: &str,
+    user: &str,
+    password: &str,
+) -> SaslAuthenticateResponse {
     let hash = if mechanism == "SCRAM-SHA-256" { ScramHash::Sha256 } else { ScramHash::Sha512 };
     assert_eq!(handshake(client, mechanism).await.error_code, 0);
     let mut scram = ScramClient::new(hash, user, password, "a-nonce-of-a-test");

@@ -31,6 +31,7 @@ mod one_of_each;
 mod power_cuts;
 mod quotas;
 mod records;
+mod reserved_names;
 mod rights;
 mod stored_format;
 mod token_groups;

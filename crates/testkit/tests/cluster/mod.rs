@@ -16,6 +16,7 @@ mod listeners;
 mod logs;
 mod missing_changes;
 mod offsets;
+mod passwords;
 mod peer_limits;
 mod probes;
 mod problems;

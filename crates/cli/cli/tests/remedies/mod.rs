@@ -6,6 +6,7 @@ mod logins;
 mod logs;
 mod mirrors;
 mod nodes;
+mod passwords;
 mod proxy;
 mod queues;
 mod services;

@@ -1,0 +1,197 @@
+//! `users add`, `users rotate` and `apply --keep-old`, on a listener with TLS and SCRAM.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use testkit::{Authority, BrokerProcess};
+
+use super::{Operator, VLTAVA};
+
+const ADD: &str = "users add shop --role producer,consumer --topic orders --group shop";
+const ROTATE: &str = "users rotate shop --keep-old 7d";
+const FILES: [&str; 2] = ["shop/client.properties", "shop/librdkafka.properties"];
+
+/// A node, and the working directory of its administrator.
+struct Site {
+    node: BrokerProcess,
+    operator: Operator,
+    directory: tempfile::TempDir,
+}
+
+impl Site {
+    async fn start() -> Site {
+        let directory = tempfile::tempdir().unwrap();
+        let authority = Authority::default();
+        let (key, chain) = authority.issue("localhost");
+        let store = directory.path().join("node.pem");
+        // The administrator's trust store has a private key, which must not reach an application.
+        std::fs::write(&store, key + &chain + &authority.certificate()).unwrap();
+        let store = store.display().to_string();
+        let set = [
+            ("ssl.keystore.type", "PEM"),
+            ("ssl.keystore.location", store.as_str()),
+            ("sasl.enabled.mechanisms", "SCRAM-SHA-512"),
+            ("connection.failed.authentication.delay.ms", "0"),
+            ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+            ("super.users", "User:admin;User:ANONYMOUS"),
+            ("group.initial.rebalance.delay.ms", "0"),
+        ];
+        let mut node = BrokerProcess::prepare_with(Path::new(VLTAVA), &["PLAINTEXT", "SASL_SSL", "CONTROLLER"], &set);
+        node.format();
+        node.start().await;
+
+        Operator::of(node.address()).run("P=admin-secret vltava users set admin --password-env P");
+        let admin = format!(
+            "security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\nsasl.username=admin\nsasl.password=admin-secret\n\
+             ssl.ca.location={store}\n"
+        );
+        std::fs::write(directory.path().join("admin.properties"), admin).unwrap();
+        Site { operator: Operator::of(node.address_of("SASL_SSL")), node, directory }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    /// The command line that runs `vltava` in the directory, with these client properties.
+    fn line(&self, properties: &str, arguments: &str) -> String {
+        let directory = self.directory.path().display();
+        format!("env -C {directory} vltava {arguments} --command-config {properties}")
+    }
+
+    fn run(&self, arguments: &str) -> String {
+        self.operator.run(&self.line("admin.properties", arguments))
+    }
+
+    /// Runs a command that must fail, and returns its standard error.
+    fn fail(&self, arguments: &str) -> String {
+        let output = self.operator.try_run(&self.line("admin.properties", arguments));
+        assert!(!output.status.success(), "{arguments}: {output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    }
+
+    /// Whether a client with these properties authenticates.
+    fn works(&self, properties: &str) -> bool {
+        let output = self.operator.try_run(&self.line(properties, "topics list"));
+        assert!(
+            output.status.success() || String::from_utf8_lossy(&output.stderr).contains("uthentication"),
+            "{output:?}"
+        );
+        output.status.success()
+    }
+
+    fn keep_copy(&self, name: &str) {
+        std::fs::copy(self.path(FILES[0]), self.path(name)).unwrap();
+    }
+
+    fn password(&self) -> String {
+        self.read(FILES[1]).lines().find_map(|line| line.strip_prefix("sasl.password=")).unwrap().to_owned()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn generated_files_work_through_a_rotation_and_keep_their_edits() {
+    let site = Site::start().await;
+    site.run("topics create orders");
+    assert_eq!(site.run(ADD), "wrote shop/client.properties, shop/librdkafka.properties, shop/trust.pem\n");
+    assert_eq!(site.run(ADD), "the user exists, and shop/ has its password\n");
+    assert!(!site.read("shop/trust.pem").contains("PRIVATE"));
+    for file in FILES {
+        assert_eq!(site.path(file).metadata().unwrap().permissions().mode() & 0o077, 0);
+        site.operator.run(&format!("echo one | {}", site.line(file, "produce orders")));
+    }
+
+    let edited = site.read(FILES[0]) + "client.id=till\n";
+    std::fs::write(site.path(FILES[0]), &edited).unwrap();
+    site.keep_copy("first.properties");
+    let first = site.password();
+    let printed = site.run(ROTATE);
+    assert!(printed.starts_with("rewrote shop/; the old password works until 20"), "{printed}");
+    assert_eq!(site.read(FILES[0]), edited.replace(&first, &site.password()));
+    assert!(site.password() != first && FILES.iter().all(|file| site.works(file)) && site.works("first.properties"));
+
+    let observer = Operator::of(site.node.address());
+    let condition = observer.wait_for("old-password-in-use").await;
+    assert!(condition["cause"].as_str().unwrap().contains("\"till\" at 127.0.0.1"), "{condition}");
+    assert!(observer.run_command(&condition).contains("till"));
+
+    assert!(site.fail(ROTATE).contains("--keep-old 0"));
+    site.keep_copy("second.properties");
+    assert_eq!(site.run("users rotate shop --keep-old 0"), "rewrote shop/; the old password no longer works\n");
+    assert!(site.works(FILES[0]) && !site.works("first.properties") && !site.works("second.properties"));
+
+    // No command takes over another user, another user's files, an edited login or a service's name.
+    let before = site.read(FILES[0]);
+    assert!(site.fail("users add admin").contains("exists") && !site.path("admin").exists());
+    assert!(site.fail("users add other --dir shop").contains("not written for this user"));
+    assert!(site.fail("users add CN=registry,O=vltava-system").contains("reserved"));
+    assert!(site.fail("users set CN=node,O=vltava-system --password-env HOME").contains("reserved"));
+    assert!(site.fail("users rotate shop --keep-old 7").contains("with its unit"));
+    std::fs::write(site.path(FILES[1]), site.read(FILES[1]) + "sasl.password=mine\n").unwrap();
+    assert!(site.fail(ROTATE).contains("was edited"));
+    assert!(site.read(FILES[0]) == before && site.works(FILES[0]));
+}
+
+/// The rule: whenever a rotation stops, both files still work, and repeating it ends with a new password in both.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn interrupted_rotation_locks_nobody_out_and_can_be_repeated() {
+    let site = Site::start().await;
+    site.run("users add shop");
+    let finish = |first: &str, case: &str| {
+        assert!(FILES.iter().all(|file| site.works(file)), "{case}");
+        if site.password() == first || site.path("shop/.new-password").exists() {
+            site.run(ROTATE);
+        }
+        assert!(site.password() != first && site.read(FILES[0]).contains(&site.password()), "{case}");
+        assert!(site.works(FILES[0]) && !site.path("shop/.new-password").exists(), "{case}");
+        site.run("users rotate shop --keep-old 0");
+    };
+
+    // A directory in the place of a temporary file stops the command exactly there.
+    for obstacle in ["shop/..new-password.tmp", "shop/.client.properties.tmp", "shop/.librdkafka.properties.tmp"] {
+        let first = site.password();
+        std::fs::create_dir(site.path(obstacle)).unwrap();
+        site.fail(ROTATE);
+        std::fs::remove_dir(site.path(obstacle)).unwrap();
+        finish(&first, obstacle);
+    }
+
+    for seed in types::test_size::seeds(0..16) {
+        let first = site.password();
+        let command = site.operator.spawn(&site.line("admin.properties", ROTATE));
+        tokio::time::sleep(Duration::from_millis(runtime::Random::seeded(seed).next_u64() % 200)).await;
+        drop(command);
+        finish(&first, &format!("seed {seed}"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn owned_user_rotates_with_apply() {
+    let site = Site::start().await;
+    for password in ["first", "second", "third"] {
+        let documents = format!(
+            "apiVersion: kafka.strimzi.io/v1\nkind: KafkaUser\nmetadata: {{name: shop}}\nspec:\n  authentication:\n    \
+             type: scram-sha-512\n    password: {{valueFrom: {{secretKeyRef: {{name: shop, key: password}}}}}}\n---\n\
+             apiVersion: v1\nkind: Secret\nmetadata: {{name: shop}}\nstringData: {{password: {password}}}\n"
+        );
+        std::fs::write(site.path(&format!("{password}.yaml")), documents).unwrap();
+        let properties = site.read("admin.properties").replace("admin-secret", password).replace("=admin", "=shop");
+        std::fs::write(site.path(password), properties).unwrap();
+    }
+    let valid = || Vec::from_iter(["first", "second", "third"].into_iter().filter(|password| site.works(password)));
+
+    site.run("apply -f first.yaml --owner team --keep-old 7d");
+    assert!(site.fail(ROTATE).contains("belongs to the owner team"));
+    site.run("apply -f second.yaml --owner team --keep-old 7d");
+    site.run("apply -f second.yaml --owner team");
+    site.fail("apply -f third.yaml --owner team --keep-old 7d");
+    assert_eq!(valid(), ["first", "second"]);
+
+    site.run("apply -f third.yaml --owner team");
+    assert_eq!(valid(), ["third"]);
+}
