@@ -118,6 +118,24 @@ fn a_verification_names_the_file_and_position_of_each_corruption() {
 }
 
 #[test]
+fn a_verification_fails_if_it_cannot_read_a_record_of_the_first_segment() {
+    // Without offset 0, only the log directory's files show whether segments are missing.
+    let partition = Partition::new();
+    std::fs::remove_file(partition.directory.join("00000000000000000000.log")).expect("it exists");
+    partition.write("00000000000000000001.log", &partition.log[partition.size..]);
+    assert!(partition.run("verify", &[]).status.success());
+
+    for name in [".kafka_cleanshutdown", "vltava-run", "replication-offset-checkpoint"] {
+        // Unlike a missing permission, this also stops root.
+        let unreadable = partition.directory.with_file_name(name);
+        std::fs::create_dir(&unreadable).expect("it can be made");
+        let errors = partition.document("verify", &[])["errors"].to_string();
+        assert!(errors.contains("the check for missing offsets needs") && errors.contains(name), "{errors}");
+        std::fs::remove_dir(&unreadable).expect("it is empty");
+    }
+}
+
+#[test]
 fn a_path_without_files_of_kafkas_is_named() {
     let directory = tempfile::tempdir().expect("a directory");
     std::fs::write(directory.path().join("notes.txt"), "nothing").expect("a file can be written");

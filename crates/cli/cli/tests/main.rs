@@ -22,6 +22,7 @@ mod log_files;
 mod measuring;
 mod memory;
 mod open_files;
+mod partial_answers;
 mod proxied;
 mod remedies;
 mod restart;

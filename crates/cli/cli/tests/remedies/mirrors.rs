@@ -61,6 +61,23 @@ impl Pair {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn writes_of_a_mirror_count_as_a_use_after_its_failover() {
+    let pair = Pair::start().await;
+    pair.create("--topics a.b");
+    pair.until_copied("a.b", "1\n").await;
+    pair.target.run("vltava mirrors failover dr");
+
+    let describe = async || {
+        let described = pair.target.run("vltava topics describe a.b --long --json");
+        serde_json::from_str::<Value>(&described).unwrap()["topics"][0].take()
+    };
+    // A topic that a mirror still writes has that mirror as a dependent.
+    let topic =
+        wait_until("the mirror has stopped", describe, |topic| topic["dependents"] == Value::Array(vec![])).await;
+    assert!(topic["last_written_ms"].is_i64(), "{topic}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn topics_and_patterns_that_are_not_copied_are_named_also_without_the_source() {
     let mut pair = Pair::start().await;
     let warnings =
