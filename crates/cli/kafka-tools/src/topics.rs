@@ -7,11 +7,11 @@ use client_commands::ownership;
 use client_commands::topics::describe::{DescribedTopic, Unwell, gather, gather_by_id};
 use regex::Regex;
 use terminal::exit::Failure;
-use terminal::output::list;
+use terminal::output::{list, warn_of_unknowns};
 use terminal::parse;
 use types::{ErrorCode, Uuid};
 use vltava_client::{
-    Admin, AdminError, ConfigEntry, ConfigSource, Execution, NewPartitions, NewTopic, PartitionDescription,
+    Admin, AdminError, ConfigEntry, ConfigSource, Execution, NewPartitions, NewTopic, PartitionDescription, Unknowns,
 };
 
 use super::arguments::Bootstrap;
@@ -258,6 +258,7 @@ impl Topics {
             Some(Ok(id)) => Some(id).filter(|id| *id != Uuid::ZERO),
             Some(Err(error)) => return Err(error.to_string()),
         };
+        let admin = &admin.recording(&Unknowns::default());
         let outcomes: Vec<Result<DescribedTopic, AdminError>> = match id {
             Some(id) => self.by_id(admin, id).await?,
             None => {
@@ -278,6 +279,8 @@ impl Topics {
         for outcome in outcomes {
             self.print_result(printed, &outcome.map_err(|error| message(&error))?, &live);
         }
+        // Settings that could not be read would look like an empty list.
+        warn_of_unknowns(&admin.unknowns(), &[]);
         Ok(())
     }
 
