@@ -1,5 +1,6 @@
 //! The crate's integration tests. They are one binary, so that they compile and link once.
 
+mod answers;
 mod audit;
 mod bad_input;
 mod calls;
@@ -22,7 +23,6 @@ mod log_files;
 mod measuring;
 mod memory;
 mod open_files;
-mod partial_answers;
 mod proxied;
 mod remedies;
 mod restart;

@@ -8,7 +8,6 @@ use activity_reports::usage::UsageQuery;
 use config::units::format_duration;
 use serde::Serialize;
 
-use crate::findings::capitalized;
 use crate::frame::Context;
 
 /// The dependents that a list names for one topic.
@@ -58,7 +57,7 @@ impl Uses {
         let reports = activity::ask_all(&context.admin(), &query, |report| report.usage.is_some()).await;
         let Some(mut reports) = context.partial("The writers and readers", reports) else { return Uses::default() };
         for note in reports.notes("its writers and readers are unknown") {
-            context.missing(capitalized(&note) + ".");
+            context.missing(note + ".");
         }
 
         let hides_clients = reports.of_brokers.values().flat_map(|it| &it.usage).any(|it| it.hides_users);

@@ -74,7 +74,7 @@ fn every_command_is_listed() {
     assert!(commands.contains(&"vltava groups reset-offsets".to_owned()), "{commands:?}");
 
     commands.retain(|command| !listed.iter().any(|line| format!("{line} ").contains(&format!(" {command} "))));
-    assert!(commands.is_empty(), "add these to partial_answers/commands.txt: {commands:?}");
+    assert!(commands.is_empty(), "add these to answers/commands.txt: {commands:?}");
 }
 
 #[test]
@@ -97,5 +97,5 @@ fn every_route_that_changes_nothing_is_listed() {
         RouteKind::Check => !is_listed("POST", pattern),
         RouteKind::Change => false,
     });
-    assert!(routes.is_empty(), "add these to partial_answers/pages.txt: {routes:?}");
+    assert!(routes.is_empty(), "add these to answers/pages.txt: {routes:?}");
 }

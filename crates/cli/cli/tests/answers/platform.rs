@@ -105,7 +105,7 @@ pub(super) struct Platform {
 
 /// The lines of a file beside this one, without comments.
 pub(super) fn lines_of(name: &str) -> Vec<String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/partial_answers").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/answers").join(name);
     let text = std::fs::read_to_string(path).unwrap().replace("\\\n", "");
     text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned).collect()
 }
