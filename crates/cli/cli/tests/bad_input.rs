@@ -123,6 +123,18 @@ fn check_beside_a_running_broker_checks_everything_else() {
     tokio::runtime::Runtime::new().expect("a runtime").block_on(running.start());
     let output = vltava(&["serve", &running.configuration().display().to_string(), "--check"], directory.path());
     refused(&output, &[&running.address().port().to_string(), "in use by another process", "all other checks passed"]);
+
+    let file = running.configuration().display().to_string();
+    let beside = |more: &[&str]| vltava(&[&["serve", &file, "--check", "--running"], more].concat(), directory.path());
+    let output = beside(&[]);
+    assert!(output.status.success(), "{output:?}");
+    let broken =
+        ["--set", "vltava.registry.listener=127.0.0.1:0", "--set", "vltava.registry.csrf.prevention.enable=true"];
+    refused(&beside(&broken), &["the registry service"]);
+    // The ports of a stopped node belong to another process.
+    let taken_port = format!("vltava.metrics.listener={first}");
+    running.stop();
+    refused(&beside(&["--set", &taken_port]), &[&first]);
 }
 
 #[test]

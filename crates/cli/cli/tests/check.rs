@@ -155,6 +155,41 @@ async fn store_is_opened_without_a_change() {
     assert_eq!(std::fs::read_dir(parent.path()).unwrap().count(), 0);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn store_that_can_be_read_but_not_written_is_rejected() {
+    let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("vltava.store.endpoint=http://{}", server.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((mut socket, _)) = server.accept().await {
+            let mut request = [0; 4096];
+            let _ = socket.read(&mut request).await;
+            let request = String::from_utf8_lossy(&request);
+            let (status, body) = match request.split_once(' ') {
+                Some(("GET", rest)) if rest.contains("list-type") => {
+                    ("200 OK", "<ListBucketResult></ListBucketResult>")
+                }
+                Some(("GET" | "HEAD", _)) => ("404 Not Found", ""),
+                _ => ("403 Forbidden", ""),
+            };
+            let head = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", body.len());
+            let _ = socket.write_all((head + body).as_bytes()).await;
+            let _ = socket.read(&mut [0; 4096]).await;
+        }
+    });
+    let node = ["listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0", "vltava.metrics.listener="];
+    let bucket = [
+        "vltava.store.url=s3://bucket",
+        "vltava.store.region=us-east-1",
+        "vltava.store.access.key.id=id",
+        "vltava.store.secret.access.key=secret",
+        &endpoint,
+    ];
+    let run = || check("serve", &[&node[..], &bucket].concat(), "");
+    assert_result(run, "rejected").await;
+    let (_, text) = run();
+    assert!(text.contains("/probe"), "the write is what fails: {text}");
+}
+
 #[test]
 fn error_of_a_service_does_not_stop_a_start_by_systemd_and_is_not_called_valid() {
     let keys = [

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use broker::{DirectoryPreview, Preview, ServerOptions, preview_beside};
+use broker::{DirectoryPreview, Preview, ServerOptions, StartError, preview_beside};
 use config::Warning;
 use serde_json::{Value, json};
+use storage::DirectoryError;
 use terminal::exit::Failure;
 use terminal::output::Report;
 
@@ -14,17 +15,25 @@ use crate::service::{exposure, java_warnings};
 
 const ONLY_IN_USE: &str = "the node cannot start until these ports and directories are free; all other checks passed";
 
+/// The flags that change the check.
+#[derive(Clone, Copy)]
+pub(super) struct Flags {
+    /// No server is contacted.
+    pub(super) is_offline: bool,
+    /// A running node's ports and directories are no errors.
+    pub(super) may_be_running: bool,
+}
+
 /// Exit code 0 means that a start would succeed as things are now, provided that the controller quorum accepts the
-/// node, that each service would start and none is open by accident, and that no server has rejected a login. With
-/// `is_offline`, no server is contacted.
+/// node, that each service would start and none is open by accident, and that no server has rejected a request.
 pub(super) fn run(
     options: &ServerOptions,
     file: Option<&Path>,
     warnings: &[Warning],
-    is_offline: bool,
+    flags: Flags,
 ) -> Result<Report, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let report = runtime.block_on(check(options, file, warnings, is_offline));
+    let report = runtime.block_on(check(options, file, warnings, flags));
     // A host name that is still being looked up must not keep the program.
     runtime.shutdown_background();
     report
@@ -34,7 +43,7 @@ async fn check(
     options: &ServerOptions,
     file: Option<&Path>,
     warnings: &[Warning],
-    is_offline: bool,
+    flags: Flags,
 ) -> Result<Report, Failure> {
     let settings = &options.settings;
     let checked = services::check(settings, file);
@@ -51,7 +60,7 @@ async fn check(
     preview.warnings.iter().for_each(|warning| terminal::warn(warning));
     told.extend(preview.warnings.iter().cloned());
 
-    let attempts = if is_offline {
+    let attempts = if flags.is_offline {
         Attempts::default()
     } else {
         logins::attempts(settings, &preview, &checked.services, !in_use.is_empty())
@@ -72,7 +81,10 @@ async fn check(
     }
     findings.warnings.iter().for_each(|warning| terminal::warn(warning));
 
-    if !in_use.is_empty() {
+    // Without a locked directory, the ports belong to some other process.
+    let is_running = in_use.iter().any(|error| matches!(error, StartError::Directory(DirectoryError::Locked(_))));
+    let is_expected = flags.may_be_running && is_running;
+    if !in_use.is_empty() && !is_expected {
         findings.lines().for_each(|line| terminal::note(line.trim()));
         let errors = findings.errors.iter().map(|(subject, message)| format!("{subject}: {message}"));
         let conclusion = findings.is_valid().then(|| ONLY_IN_USE.to_owned());
@@ -80,6 +92,10 @@ async fn check(
     }
     let mut report = Report::new();
     describe(&preview, options, &findings, &mut report);
+    if is_expected {
+        report.line("  running      the node holds its directories, so ports that are in use were not tried");
+    }
+    report.set("running", is_expected);
     findings.add_to(&mut report, told);
     Ok(report)
 }
@@ -114,7 +130,7 @@ fn describe(preview: &Preview, options: &ServerOptions, findings: &Findings, rep
         }));
     }
     if let Some(store) = settings.store() {
-        report.line(format!("  store        {}; `vltava store check` tests writes too", store.url));
+        report.line(format!("  store        {}; `vltava store check` tests it in depth", store.url));
         report.set("store", store.url);
     }
     let node = settings.node_id();

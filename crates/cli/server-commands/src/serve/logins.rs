@@ -8,6 +8,7 @@ use vltava_client::{ConnectFailure, SecurityProtocol};
 
 use super::{roles, services};
 use crate::service::attempts::{Attempts, SOFTWARE_NAME, Verdict};
+use crate::service::store_access::Writes;
 use crate::service::{Configured, exposure};
 
 /// `is_running` says that another process has the node's ports or directories, usually the node itself.
@@ -35,10 +36,22 @@ pub(super) fn attempts(settings: &Settings, preview: &Preview, services: &[Confi
             }
         }
     }
-    for store in settings.store().iter().chain(services.iter().filter_map(|it| it.store.as_ref())) {
-        attempts.add_store(store);
-    }
+    add_stores(&mut attempts, settings, preview, services);
     attempts
+}
+
+fn add_stores(attempts: &mut Attempts, settings: &Settings, preview: &Preview, services: &[Configured]) {
+    let own = settings.store();
+    let writes = match own.as_ref().and_then(|config| bucket_client::Store::open(config).ok()) {
+        Some(store) => Writes::IfOwner { store, cluster_id: preview.cluster_id.clone() },
+        None => Writes::Always,
+    };
+    if let Some(own) = &own {
+        attempts.add_store_that(own, if settings.is_broker() { writes.clone() } else { Writes::Never });
+    }
+    for store in services.iter().filter_map(|service| service.store.as_ref()) {
+        attempts.add_store_that(store, writes.clone());
+    }
 }
 
 /// What the listeners need to verify their clients.

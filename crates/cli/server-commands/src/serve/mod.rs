@@ -73,6 +73,9 @@ pub struct Serve {
     /// With --check: contact no server.
     #[arg(long, requires = "check")]
     offline: bool,
+    /// With --check: the node may be running, as before a restart, so its own ports and directories are no errors.
+    #[arg(long, requires = "check")]
+    running: bool,
     /// Print the node's addresses as one line of JSON when it is ready, or the result of --check as one JSON document.
     #[arg(long)]
     json: bool,
@@ -97,6 +100,7 @@ impl Serve {
             log: None,
             check: false,
             offline: false,
+            running: false,
             json: false,
             stop_on_eof: false,
             local: Local::default(),
@@ -181,7 +185,8 @@ impl Serve {
         warnings.extend(roles::replication_warning(&settings, 1).filter(|_| !self.has_file() && is_alone(&settings)));
         if self.check {
             let inherited = identity::inherited_keys(inherited, &settings, self.file.as_deref());
-            let report = check::run(&options, self.file.as_deref(), &warnings, self.offline);
+            let flags = check::Flags { is_offline: self.offline, may_be_running: self.running };
+            let report = check::run(&options, self.file.as_deref(), &warnings, flags);
             let mut report = report.inspect_err(|_| crate::service::identity::note(&inherited))?;
             crate::service::identity::describe(&inherited, &mut report);
             return Ok(report.print(self.json)?);

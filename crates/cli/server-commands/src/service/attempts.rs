@@ -5,13 +5,14 @@ use std::fmt::Display;
 use std::pin::Pin;
 use std::time::Duration;
 
-use bucket_client::{ErrorKind, Store, StoreConfig};
+use bucket_client::{Store, StoreConfig};
 use http_server::access::HttpSettings;
 use serde_json::{Value, json};
 use terminal::output::Report;
 use vltava_client::{ConnectError, ConnectFailure};
 
 use super::exposure;
+use super::store_access::{self, Writes};
 
 /// For each attempt. They all run at once.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -21,6 +22,8 @@ pub(crate) enum Verdict {
     Passed,
     Unreachable(String),
     Rejected(String),
+    /// The rest of the attempt would not be safe.
+    Skipped(String),
 }
 
 impl Verdict {
@@ -73,8 +76,12 @@ impl Attempts {
         });
     }
 
-    /// Lists a directory that has no objects, which changes nothing.
+    /// Tries to read and to write the store of a service's own process.
     pub(crate) fn add_store(&mut self, config: &StoreConfig) {
+        self.add_store_that(config, Writes::Always);
+    }
+
+    pub(crate) fn add_store_that(&mut self, config: &StoreConfig, writes: Writes) {
         let store = match Store::open(config) {
             Ok(store) => store,
             Err(error) => {
@@ -83,14 +90,7 @@ impl Attempts {
                 return self.add("the keys of an object store".to_owned(), std::future::ready(verdict));
             }
         };
-        self.add(format!("the object store {}", store.url()), async move {
-            match store.list(SOFTWARE_NAME).await {
-                Ok(_) => Verdict::Passed,
-                // A start creates the directory of a `file://` store.
-                Err(error) if error.kind() == ErrorKind::NotFound => Verdict::Passed,
-                Err(error) => Verdict::failure(&error, error.kind() == ErrorKind::Unavailable),
-            }
-        });
+        self.add(format!("the object store {}", store.url()), store_access::try_out(store, writes));
     }
 
     pub(crate) async fn run(self) -> Findings {
@@ -104,6 +104,10 @@ impl Attempts {
                 Verdict::Unreachable(cause) => {
                     findings.warnings.push(format!("cannot try {subject}: {cause}"));
                     "unreachable"
+                }
+                Verdict::Skipped(cause) => {
+                    findings.warnings.push(format!("did not try to write to {subject}: {cause}"));
+                    "skipped"
                 }
                 Verdict::Rejected(cause) => {
                     findings.add_error(subject.clone(), cause);

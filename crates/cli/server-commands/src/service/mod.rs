@@ -7,6 +7,7 @@ pub(crate) mod certificates;
 pub(crate) mod exposure;
 pub(crate) mod identity;
 pub(crate) mod log_filter;
+pub(crate) mod store_access;
 
 use std::fmt::Display;
 use std::io::IsTerminal;

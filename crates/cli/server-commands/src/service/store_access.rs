@@ -1,0 +1,95 @@
+//! Whether this process could use an object store, for `--check`. It leaves the store's objects as they are.
+#![expect(clippy::disallowed_methods, reason = "runtime::Disk does not know who may write a directory")]
+
+use std::path::{Path, PathBuf};
+
+use bucket_client::{ErrorKind, Store, StoreError};
+use bytes::Bytes;
+use config::shell_word;
+use runtime::Random;
+use rustix::fs::Access;
+use rustix::process::{getegid, geteuid};
+
+use super::attempts::{SOFTWARE_NAME, Verdict};
+
+const PROBE: &[u8] = b"vltava serve --check";
+
+/// What decides whether the process would write to a store.
+#[derive(Clone)]
+pub(crate) enum Writes {
+    Always,
+    /// As on a node that is only a controller.
+    Never,
+    /// A node writes nothing while its own store belongs to another cluster, as in the rehearsal of a restore.
+    IfOwner {
+        store: Store,
+        cluster_id: Option<String>,
+    },
+}
+
+pub(super) async fn try_out(store: Store, writes: Writes) -> Verdict {
+    let directory = store.location().strip_prefix("file://").map(PathBuf::from);
+    let readable = match store.list(SOFTWARE_NAME).await {
+        // A start creates the directory of a `file://` store.
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    };
+    let other_owner = match &writes {
+        Writes::Never => return verdict(readable),
+        Writes::IfOwner { store, cluster_id } if readable.is_ok() => {
+            broker::owning_cluster(store).await.map(|owner| owner.filter(|owner| Some(owner) != cluster_id.as_ref()))
+        }
+        Writes::IfOwner { .. } | Writes::Always => Ok(None),
+    };
+    if let Ok(Some(owner)) = &other_owner {
+        return Verdict::Skipped(format!("the node's store belongs to cluster {owner}, so the node would not write"));
+    }
+
+    // This comes before the errors of the reads, which it explains.
+    if let Some(problem) = directory.as_deref().and_then(unwritable) {
+        return Verdict::Rejected(problem);
+    }
+    let readable = readable.and(other_owner.map(drop));
+    // A write would create the directory, perhaps for the wrong user.
+    if readable.is_err() || directory.is_some() {
+        return verdict(readable);
+    }
+    verdict(write_and_delete(&store).await)
+}
+
+fn verdict(result: Result<(), StoreError>) -> Verdict {
+    match result {
+        Ok(()) => Verdict::Passed,
+        Err(error) => Verdict::failure(&error, error.kind() == ErrorKind::Unavailable),
+    }
+}
+
+/// Only a request shows what a bucket's policy allows.
+async fn write_and_delete(store: &Store) -> Result<(), StoreError> {
+    let name = format!("{SOFTWARE_NAME}-{:016x}/probe", Random::system().next_u64());
+    store.put(&name, Bytes::from_static(PROBE)).await?;
+    let read = store.get(&name, PROBE.len() as u64).await;
+    store.delete(&name).await?;
+    read.map(drop)
+}
+
+/// Why this user cannot write to the store's directory, or cannot create it.
+fn unwritable(store: &Path) -> Option<String> {
+    let existing = store.ancestors().find(|path| path.exists())?;
+    // The brokers' own directories can have another owner than the store's, as after a restore by root.
+    let own = store.join("vltava");
+    let below = std::fs::read_dir(&own).into_iter().flatten().flatten().map(|entry| entry.path());
+    let below = [own].into_iter().chain(below).filter(|path| path.is_dir());
+
+    let (path, error) = [existing.to_owned()].into_iter().chain(below).find_map(|path| {
+        let error = rustix::fs::access(&path, Access::WRITE_OK | Access::EXEC_OK).err()?;
+        Some((path, error))
+    })?;
+    let (user, group) = (geteuid().as_raw(), getegid().as_raw());
+    let word = shell_word(&store.display().to_string());
+    let remedy = match error == rustix::io::Errno::ACCESS {
+        true => format!("; run `mkdir -p {word} && chown -R {user}:{group} {word}` as root"),
+        false => String::new(),
+    };
+    Some(format!("user {user} cannot write to {}: {error}{remedy}", path.display()))
+}
