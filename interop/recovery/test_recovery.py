@@ -105,12 +105,14 @@ def test_restore(folder):
         printed = shell.run(Step(restore.commands))
         assert re.search(r"words-counts-changelog +0 +diskless", printed)
         assert "rolls the state back" in printed
+        assert set(re.findall(r"source connector (\S+): its topics may lack", printed)) == {"lines"}
         node.start()
         await_leaders(nodes, "jobs")
         wait_for("the registry", lambda: application.queue.stored(nodes), transient=(CheckError,))
         assert application.queue.done().keys() <= application.queue.stored(nodes).keys(), "committed jobs are lost"
         application.queue.note_loss(nodes)
         check(application, nodes)
+        assert "cluster (loss)" in vltava(nodes, "consume connect-offsets --json"), "the source has stored a difference"
 
 
 def test_promotion(folder):

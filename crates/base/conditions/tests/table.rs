@@ -164,6 +164,8 @@ fn remedy_that_stops_a_node_warns_of_the_outage() {
         "stop the worker",
         "restart the group's consumers",
         "vltava connect restart",
+        "vltava connect serve",
+        "vltava tables serve",
         "stop it; to register it again, start it with `vltava serve",
         "if this cluster was replaced, stop it; otherwise stop the other one",
     ];

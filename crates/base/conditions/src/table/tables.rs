@@ -30,8 +30,8 @@ kinds! {
         .affects_clients_if(QUERIES_TABLE)
         .problem("no service writes the table of topic {topic}")
         .remedy(
-            "start a table service that has Describe, DescribeConfigs and Read on the topic, with vltava.tables.listener \
-             in a node or with `vltava tables serve tables.properties`; or do without the table: \
+            "start a table service that has Describe, DescribeConfigs and Read on the topic, as with \
+             `vltava tables serve tables.properties`; or do without the table: \
              `vltava configs alter --topic {topic} --set vltava.table.enable=false`",
         );
 

@@ -189,22 +189,30 @@ fn refuse_loss(report: &mut Report, store: &Store) {
 fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
     let (mut report, mut partitions) = (Report::new(), Vec::new());
     let mut table = Table::new(&["TOPIC", "PARTITION", "KIND", "START", "END", "GAPS"]);
+    let mut of_connect: BTreeMap<(&str, &str), usize> = BTreeMap::new();
     for it in &restored.partitions {
         let (start, end) = (it.offsets.start, it.offsets.end);
         let gaps: Vec<String> = it.gaps.iter().map(|gap| format!("{}-{}", gap.start, gap.end - 1)).collect();
-        table.row([
-            it.topic.clone(),
-            it.partition.to_string(),
-            it.kind.to_owned(),
-            start.to_string(),
-            end.to_string(),
-            list(&gaps),
-        ]);
+        if gaps.is_empty() && is_connect_bookkeeping(&it.topic) {
+            *of_connect.entry((it.topic.as_str(), it.kind)).or_default() += 1;
+        } else {
+            table.row([
+                it.topic.clone(),
+                it.partition.to_string(),
+                it.kind.to_owned(),
+                start.to_string(),
+                end.to_string(),
+                list(&gaps),
+            ]);
+        }
         let gaps: Vec<Value> = it.gaps.iter().map(|gap| json!({ "start": gap.start, "end": gap.end })).collect();
         partitions.push(json!({ "topic": it.topic, "partition": it.partition, "kind": it.kind, "start": start, "end": end, "gaps": gaps }));
     }
-    if !table.is_empty() {
+    if !restored.partitions.is_empty() {
         report.table(&table, "");
+        for ((topic, kind), count) in of_connect {
+            report.line(format!("{topic}: {} without gaps, {kind}", counted(count, "partition")));
+        }
         report.line(counted(restored.group_offsets, "group offset"));
         if restored.share_offsets > 0 {
             let offsets = counted(restored.share_offsets, "start offset");
@@ -241,6 +249,7 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
     }
     restored.not_carried.iter().for_each(|line| report.line(format!("not carried: {line}")));
     report.set("not_carried", restored.not_carried.clone());
+    describe_sources(restored, &mut report);
     report.set("share_group_offsets", restored.share_offsets);
     restored.unreadable.iter().for_each(|name| report.line(format!("corrupt or missing: {name}")));
     if restored.partitions.iter().any(|it| !it.gaps.is_empty()) {
@@ -264,6 +273,25 @@ fn describe(restored: &Restored, is_rehearsal: bool) -> Report {
     report.set("unreadable_objects", restored.unreadable.clone());
     report.set("formatted", restored.is_formatted);
     report
+}
+
+/// Connect's offsets and statuses have 30 partitions by default, whose offsets tell an operator nothing.
+fn is_connect_bookkeeping(topic: &str) -> bool {
+    let has = |wanted: &[&str]| topic.split(['-', '_', '.']).any(|word| wanted.contains(&word));
+    has(&["connect"]) && has(&["offset", "offsets", "status", "statuses"])
+}
+
+fn describe_sources(restored: &Restored, report: &mut Report) {
+    let mut sources = Vec::new();
+    for (name, repairs) in &restored.source_connectors {
+        let next = match repairs {
+            true => "it reads its tables again by itself",
+            false => "it raises a condition, whose remedy `vltava cluster health` shows",
+        };
+        report.line(format!("source connector {name}: its topics may lack its last records; {next}"));
+        sources.push(json!({ "name": name, "auto_repair": repairs }));
+    }
+    report.set("source_connectors", sources);
 }
 
 /// A restore adds no replicas. So a topic can have fewer than the brokers allow, as after a restore on one node.

@@ -98,8 +98,8 @@ pub(super) fn not_carried(image: &ClusterImage, share_offsets: usize) -> Vec<Str
             ));
         } else if kind == StateTopic::ConnectOffsets {
             lines.push(format!(
-                "what source connectors wrote to topics that are not diskless: they continue at their offsets in {name}, \
-                 so reset those to write it again"
+                "what source connectors wrote last, or to topics that are not diskless: they continue at their offsets in \
+                 {name}"
             ));
         }
     }

@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use bucket_client::{ErrorKind, Store, StoreError};
 use groups::GroupRecord;
 use metadata::ClusterImage;
+use metadata::state::StateTopic;
 use metadata_files::checkpoint::MetadataSnapshot;
 use replica_manager::fetchers::Downloads;
 use tiering::PartitionId;
 use tiering::wal::Key;
 use types::{CONSUMER_OFFSETS, LeaderEpoch, NO_NODE, Offset, SharedSort, TimestampMs};
 
-use super::{RestoreError, Restored, RestoredPartition};
+use super::{RestoreError, Restored, RestoredPartition, connectors};
 use crate::remote::CATALOG_TOPIC;
 use crate::wal::objects::{self, MAX_BACKUP_BYTES};
 use crate::wal::receipts::Receipts;
@@ -213,6 +214,8 @@ impl Backup {
                 }
             }
         }
+        let config_topics = StateTopic::all(&self.image).filter(|(_, kind, _)| *kind == StateTopic::ConnectConfigs);
+        let config_topics = BTreeSet::from_iter(config_topics.map(|(name, ..)| name.to_string()));
         let (downloads, latest) =
             (Downloads::new(store.clone(), runtime::Account::new(DOWNLOAD_BYTES)), self.latest_incarnation);
         loop {
@@ -225,6 +228,9 @@ impl Backup {
             self.unknown.extend(found.last_seen.keys());
             report.unreadable.extend(found.unreadable);
             for inventory in found.partitions {
+                if config_topics.contains(&*inventory.id.topic) {
+                    report.source_connectors.extend(Box::pin(connectors::read(store, &downloads, &inventory)).await?);
+                }
                 let (plan, id) = (inventory.plan(), inventory.id);
                 self.ends.insert(id.key(), (plan.offsets.end, plan.highest_epoch));
                 let mut unmarked = Vec::new();

@@ -5,6 +5,7 @@
 //!
 //! A rehearsal only reads the bucket. Its metadata tells the brokers to do the same.
 
+mod connectors;
 mod contents;
 mod initial;
 mod ownership;
