@@ -67,7 +67,7 @@ pub struct Serve {
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
     /// Check the configuration, ports and log directories, try the logins and the object store, report what a start would
-    /// do, and exit. Nothing is changed.
+    /// do, and exit. No data is changed.
     #[arg(long)]
     check: bool,
     /// With --check: contact no server.
