@@ -169,6 +169,37 @@ async fn worker_on_a_standby_starts_its_connectors_after_the_switch_and_stops_th
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn running_worker_reports_its_source_after_a_failover_until_a_dismissal() {
+    const NAME: &str = "copy-unverified";
+    let mut other = BrokerProcess::prepare(Path::new(VLTAVA), &[]);
+    let node = start_node(&QUICK_GROUPS).await;
+    let operator = Operator::of(node.address());
+    operator.run(&format!("vltava format -t dGhlLW90aGVyLWNsdXN0ZQ -c {}", other.configuration().display()));
+    other.start().await;
+    Operator::of(other.address()).run("vltava topics create mirrored --partitions 1");
+
+    let directory = tempfile::tempdir().unwrap();
+    let input = directory.path().join("in");
+    std::fs::write(&input, "a\n").unwrap();
+    let worker = Worker::start(&node, &directory, "--set offset.flush.interval.ms=100");
+    worker.create("lines", "FileStreamSource", &["topic=t", &format!("file={}", input.display())]).await;
+    wait_until("the offset is stored", async || worker.run("offsets lines").await, |it| it.contains("position")).await;
+
+    let source = directory.path().join("source.properties");
+    std::fs::write(&source, format!("bootstrap.servers={}\n", other.address())).unwrap();
+    operator.run(&format!("vltava mirrors create other --source {} --topics mirrored", source.display()));
+    operator.wait_for_output("vltava mirrors describe other", "mirroring").await;
+    operator.run("vltava mirrors failover other");
+
+    let condition = operator.wait_for(NAME).await;
+    assert_eq!(condition["subject"]["key"], "cluster (loss)");
+    operator.wait_until_check_passes(&condition).await;
+    operator.wait_until_cleared(NAME).await;
+    std::fs::write(&input, "a\nb\n").unwrap();
+    operator.wait_for_output("vltava consume t", "a\nb\n").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn registry_that_cannot_read_or_write_its_topic_says_so() {
     const NAME: &str = "registry-failing";
     let listener = format!("127.0.0.1:{}", free_port());
