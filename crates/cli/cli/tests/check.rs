@@ -190,6 +190,20 @@ async fn store_that_can_be_read_but_not_written_is_rejected() {
     assert!(text.contains("/probe"), "the write is what fails: {text}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directory_that_cannot_be_created_is_rejected() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let below_file = file.path().join("below").display().to_string();
+    let node = ["listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0", "vltava.metrics.listener="];
+    let store = format!("vltava.store.url=file://{below_file}");
+    let state = format!("vltava.tables.state.dir={below_file}");
+    let tables = ["vltava.tables.listener=127.0.0.1:0", "vltava.tables.store.url=file://./tables", &state];
+    for keys in [&[store.as_str()][..], &tables] {
+        let (has_passed, text) = check("serve", &[&node[..], keys].concat(), "");
+        assert!(!has_passed && text.contains("is not a directory"), "{text}");
+    }
+}
+
 #[test]
 fn error_of_a_service_does_not_stop_a_start_by_systemd_and_is_not_called_valid() {
     let keys = [

@@ -138,6 +138,11 @@ impl TablesConfig {
         &self.http
     }
 
+    /// `state.dir`, the local directory of its temporary files.
+    pub fn state_dir(&self) -> &std::path::Path {
+        &self.state_dir
+    }
+
     /// The object store that has the tables, unless an external catalog chooses it.
     pub fn store(&self) -> Option<StoreConfig> {
         self.store.config(&self.store.home.as_ref()?.0).ok()

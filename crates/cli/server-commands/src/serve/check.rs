@@ -11,7 +11,7 @@ use terminal::output::Report;
 
 use super::{logins, ownership, roles, services};
 use crate::service::attempts::{Attempts, Findings};
-use crate::service::{exposure, java_warnings};
+use crate::service::{exposure, java_warnings, store_access};
 
 const ONLY_IN_USE: &str = "the node cannot start until these ports and directories are free; all other checks passed";
 
@@ -70,6 +70,10 @@ async fn check(
     // A running node has its services' ports too.
     if in_use.is_empty() {
         failures.extend(services::port_failures(&checked.services, file.is_some()));
+    }
+    for service in &checked.services {
+        let problem = service.directory.as_deref().and_then(store_access::unwritable);
+        failures.extend(problem.map(|problem| (service.http.service().name(), problem)));
     }
     for (name, cause) in failures {
         findings.add_error(format!("the {name} service"), format!("it would not start: {cause}"));

@@ -83,6 +83,8 @@ pub(crate) struct Configured {
     pub(crate) http: HttpSettings,
     /// The object store that it uses.
     pub(crate) store: Option<StoreConfig>,
+    /// See [`HttpService::directory`].
+    pub(crate) directory: Option<PathBuf>,
     /// What it has inherited from the node's identity.
     pub(crate) expansion: Expansion,
     pub(crate) run: Box<dyn FnOnce(Link) -> Running>,
@@ -98,6 +100,10 @@ pub(crate) trait HttpService: Sized + 'static {
 
     fn http(config: &Self::Config) -> &HttpSettings;
     fn store(_: &Self::Config) -> Option<StoreConfig> {
+        None
+    }
+    /// A local directory that it must be able to write, or to create.
+    fn directory(_: &Self::Config) -> Option<PathBuf> {
         None
     }
     /// The resource in whose name it reports conditions, if that is not its group.
@@ -125,6 +131,7 @@ impl Configured {
     pub(crate) fn of<S: HttpService>(config: S::Config, warnings: &[impl Display]) -> Configured {
         let http = S::http(&config).clone();
         let store = S::store(&config);
+        let directory = S::directory(&config);
         let requires_authentication = http.requires_authentication();
         let run = async move |link: Link| {
             let mut service = S::start(config).await?;
@@ -139,7 +146,7 @@ impl Configured {
             Ok(())
         };
         let run = Box::new(move |link| -> Running { Box::pin(run(link)) });
-        Configured { warnings: labeled::<S>(warnings), http, store, expansion: Expansion::default(), run }
+        Configured { warnings: labeled::<S>(warnings), http, store, directory, expansion: Expansion::default(), run }
     }
 }
 
@@ -215,6 +222,9 @@ impl OwnProcess<'_> {
         let warnings = [labeled::<S>(warnings), java_warnings(store.as_ref())].concat();
         warnings.iter().for_each(|warning| terminal::warn(warning));
         if self.only_checks {
+            if let Some(problem) = S::directory(&config).as_deref().and_then(store_access::unwritable) {
+                return Err(Failure::new(problem));
+            }
             return Ok(check(S::http(&config), &self.expansion, store, warnings)?.print(false)?);
         }
 

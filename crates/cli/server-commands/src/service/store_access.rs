@@ -73,11 +73,15 @@ async fn write_and_delete(store: &Store) -> Result<(), StoreError> {
     read.map(drop)
 }
 
-/// Why this user cannot write to the store's directory, or cannot create it.
-fn unwritable(store: &Path) -> Option<String> {
-    let existing = store.ancestors().find(|path| path.exists())?;
+/// Why this user cannot write to the directory of a store or of a service, or cannot create it.
+pub(crate) fn unwritable(directory: &Path) -> Option<String> {
+    let directory = std::path::absolute(directory).ok()?;
+    let existing = directory.ancestors().find(|path| path.exists())?;
+    if !existing.is_dir() {
+        return Some(format!("{} is not a directory", existing.display()));
+    }
     // The brokers' own directories can have another owner than the store's, as after a restore by root.
-    let own = store.join("vltava");
+    let own = directory.join("vltava");
     let below = std::fs::read_dir(&own).into_iter().flatten().flatten().map(|entry| entry.path());
     let below = [own].into_iter().chain(below).filter(|path| path.is_dir());
 
@@ -86,7 +90,7 @@ fn unwritable(store: &Path) -> Option<String> {
         Some((path, error))
     })?;
     let (user, group) = (geteuid().as_raw(), getegid().as_raw());
-    let word = shell_word(&store.display().to_string());
+    let word = shell_word(&directory.display().to_string());
     let remedy = match error == rustix::io::Errno::ACCESS {
         true => format!("; run `mkdir -p {word} && chown -R {user}:{group} {word}` as root"),
         false => String::new(),

@@ -30,7 +30,7 @@ pub(super) struct Serve {
     /// Log level: error, warn, info, debug, trace, or a filter such as `info,tables=debug`.
     #[arg(long, default_value = "info", value_name = "FILTER")]
     log: String,
-    /// Check the configuration, try its login to the cluster and its store, and exit. Nothing is changed.
+    /// Check the configuration, try its login to the cluster and its store, and exit. No data is changed.
     #[arg(long)]
     check: bool,
 }
@@ -57,6 +57,10 @@ impl HttpService for Tables {
 
     fn store(config: &TablesConfig) -> Option<StoreConfig> {
         config.store()
+    }
+
+    fn directory(config: &TablesConfig) -> Option<PathBuf> {
+        Some(config.state_dir().to_owned())
     }
 
     fn http(config: &TablesConfig) -> &HttpSettings {

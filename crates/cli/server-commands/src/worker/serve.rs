@@ -163,7 +163,7 @@ pub(crate) fn in_node(setup: Setup) -> Result<Configured, Failure> {
     let http = config.http().clone();
     let run = Box::new(move |link| -> Running { Box::pin(run_in_node(config, link)) });
     let warnings = warnings.iter().map(|warning| format!("Connect: {warning}")).collect();
-    Ok(Configured { warnings, http, store: None, expansion: Expansion::default(), run })
+    Ok(Configured { warnings, http, store: None, directory: None, expansion: Expansion::default(), run })
 }
 
 async fn run_in_node(config: WorkerConfig, link: Link) -> Result<(), Failure> {
