@@ -16,9 +16,11 @@ COMPLETIONS = {
     "zsh": "share/zsh/site-functions/_vltava",
     "fish": "share/fish/vendor_completions.d/vltava.fish",
 }
+DEBIAN_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+UNITS = ("vltava.service", "vltava-connect.service")
 # Paths in the archive, and their sources in the checkout.
 FILES = {
-    "lib/systemd/system/vltava.service": "deploy/vltava.service",
+    **{f"lib/systemd/system/{unit}": f"deploy/{unit}" for unit in UNITS},
     "share/vltava/alerts.yaml": "deploy/helm/files/alerts.yaml",
     "share/vltava/grafana-dashboard.json": "deploy/grafana-dashboard.json",
     "share/vltava/single-node/server.properties": "deploy/single-node/server.properties",
@@ -51,7 +53,7 @@ def third_party_licenses() -> str:
     return "".join(f"{'=' * 80}\n{', '.join(names)}\n\n{text}\n\n" for text, names in users.items())
 
 
-def lay_out(binary: Path, work: Path) -> Path:
+def lay_out(binary: Path, licenses: str, work: Path) -> Path:
     """The archive's folder. It is laid out like /usr/local."""
     os.umask(0o022)
     tree = work / f"vltava-{VERSION}-linux-{MACHINE}"
@@ -67,7 +69,7 @@ def lay_out(binary: Path, work: Path) -> Path:
     for path in run("git", "ls-files", "--", *DOCUMENTS).splitlines():
         if (ROOT / path).exists():
             write(tree / "share/doc/vltava" / path, (ROOT / path).read_bytes())
-    write(tree / "share/doc/vltava/THIRD-PARTY-LICENSES", third_party_licenses())
+    write(tree / "share/doc/vltava/THIRD-PARTY-LICENSES", licenses)
     return tree
 
 
@@ -85,7 +87,8 @@ def archive(tree: Path, out: Path) -> None:
         tar.add(tree, tree.name, filter=owned_by_root)
 
 
-def debian_package(tree: Path, glibc: str, work: Path, out: Path) -> None:
+def debian_tree(tree: Path, glibc: str, work: Path) -> Path:
+    """The contents of the Debian package, with its control files."""
     root = work / "debian"
     usr = root / "usr"
     shutil.copytree(tree / "share", usr / "share")
@@ -96,11 +99,12 @@ def debian_package(tree: Path, glibc: str, work: Path, out: Path) -> None:
         (usr / "lib/vltava/bin" / tool.name).symlink_to("../../../bin/vltava")
     (usr / "share/zsh/site-functions").rename(usr / "share/zsh/vendor-completions")
     (usr / "share/doc/vltava/LICENSE").rename(usr / "share/doc/vltava/copyright")
-    unit = (ROOT / "deploy/vltava.service").read_text()
-    write(usr / "lib/systemd/system/vltava.service", unit[unit.index("[Unit]"):].replace("/usr/local/", "/usr/"))
+    for name in UNITS:
+        unit = (ROOT / "deploy" / name).read_text()
+        write(usr / "lib/systemd/system" / name, unit[unit.index("[Unit]"):].replace("/usr/local/", "/usr/"))
     write(root / "etc/vltava/server.properties", (ROOT / "deploy/single-node/server.properties").read_text())
 
-    architecture = {"x86_64": "amd64", "aarch64": "arm64"}[MACHINE]
+    architecture = DEBIAN_ARCHITECTURES[MACHINE]
     size = sum(it.lstat().st_size for it in root.rglob("*")) // 1024
     templates = ROOT / "deploy/release/debian"
     control = (templates / "control").read_text()
@@ -108,6 +112,12 @@ def debian_package(tree: Path, glibc: str, work: Path, out: Path) -> None:
     write(root / "DEBIAN/conffiles", "/etc/vltava/server.properties\n")
     for script in ("postinst", "prerm", "postrm"):
         write(root / "DEBIAN" / script, (templates / script).read_text(), 0o755)
+    return root
+
+
+def debian_package(tree: Path, glibc: str, work: Path, out: Path) -> None:
+    root = debian_tree(tree, glibc, work)
+    architecture = DEBIAN_ARCHITECTURES[MACHINE]
     # Debian's dpkg reads zstd only from Debian 12 on.
     run("dpkg-deb", "--root-owner-group", "-Zgzip", "-z6", "--build", root,
         out / f"vltava_{VERSION}_{architecture}.deb", env={"SOURCE_DATE_EPOCH": str(commit_time())})

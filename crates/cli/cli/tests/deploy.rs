@@ -174,7 +174,7 @@ fn image_is_built_with_the_dist_profile_and_has_what_its_scripts_need() {
 }
 
 #[test]
-fn the_unit_has_only_what_systemd_knows() {
+fn the_units_have_only_what_systemd_knows() {
     /// The keys that the unit uses, from `systemd.unit(5)`, `systemd.service(5)`, `systemd.exec(5)` and
     /// `systemd.kill(5)`.
     const KNOWN: [(&str, &[&str]); 3] = [
@@ -185,6 +185,7 @@ fn the_unit_has_only_what_systemd_knows() {
                 "ExecStart",
                 "ExecStartPre",
                 "Group",
+                "InaccessiblePaths",
                 "KillSignal",
                 "LimitNOFILE",
                 "NoNewPrivileges",
@@ -207,19 +208,21 @@ fn the_unit_has_only_what_systemd_knows() {
         ),
         ("Install", &["WantedBy"]),
     ];
-    let file = deploy("vltava.service");
-    let (mut section, mut sections) = ("", Vec::new());
-    for line in file.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        if let Some(name) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
-            section = name;
-            sections.push(name);
-            continue;
+    for unit in ["vltava.service", "vltava-connect.service"] {
+        let file = deploy(unit);
+        let (mut section, mut sections) = ("", Vec::new());
+        for line in file.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            if let Some(name) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
+                section = name;
+                sections.push(name);
+                continue;
+            }
+            let (key, value) = line.split_once('=').expect(line);
+            let known = KNOWN.iter().find(|(name, _)| *name == section).expect(section).1;
+            assert!(known.contains(&key) && !value.is_empty(), "[{section}] {line}");
         }
-        let (key, value) = line.split_once('=').expect(line);
-        let known = KNOWN.iter().find(|(name, _)| *name == section).expect(section).1;
-        assert!(known.contains(&key) && !value.is_empty(), "[{section}] {line}");
+        assert_eq!(sections, KNOWN.map(|(name, _)| name));
     }
-    assert_eq!(sections, KNOWN.map(|(name, _)| name));
 }
 
 #[test]
