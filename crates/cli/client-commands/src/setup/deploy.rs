@@ -20,6 +20,8 @@ use super::{profile, ssh};
 const DEFAULT_WAIT_SECONDS: u32 = 600;
 /// How long services may take to notice their ACLs and to start. After that, their problems are only reported.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// A process reloads its certificates and its revocation list within this time.
+pub(super) const RELOAD_TIME: Duration = Duration::from_secs(10);
 
 /// Install the files on the hosts through ssh, and start or restart what needs it.
 #[derive(Debug, Args)]
@@ -55,16 +57,23 @@ pub(super) struct Options {
     /// The limit for each wait, such as for a restarted node's replicas.
     #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_WAIT_SECONDS, value_parser = terminal::parse::seconds::<u32>)]
     wait: u32,
+    /// The deployment brings a longer revocation list, and waits until that is in force.
+    #[arg(skip)]
+    revokes: bool,
 }
 
 impl Default for Options {
     fn default() -> Options {
         let wait = DEFAULT_WAIT_SECONDS;
-        Options { replace: Vec::new(), no_ssh: false, no_start: false, accept_unavoidable: false, wait }
+        Options { replace: Vec::new(), no_ssh: false, no_start: false, accept_unavoidable: false, wait, revokes: false }
     }
 }
 
 impl Options {
+    pub(super) fn for_revocation() -> Options {
+        Options { revokes: true, ..Options::default() }
+    }
+
     pub(super) fn wait(&self) -> Duration {
         Duration::from_secs(self.wait.into())
     }
@@ -418,17 +427,39 @@ impl<'a> Rollout<'a> {
 
     /// Reports the cluster's health. A problem does not fail the deployment, because it may be any team's connector.
     async fn check_health(&mut self, hosts: &[Host], is_complete: bool) {
-        let check = async || {
-            for host in hosts {
-                host.parts.keys().try_for_each(|part| self.require_listening(host, *part))?;
-            }
-            self.cluster.require_healthy().await
-        };
-        let may_settle = is_complete && (self.options.no_ssh || !self.outcome.started.is_empty());
-        let health = match may_settle {
-            true => wait_for("a healthy cluster", SETTLE_TIMEOUT.min(self.options.wait()), check).await,
-            false => check().await,
-        };
+        // The list closes the connections that were opened with a revoked certificate, so replicas must catch up.
+        if self.options.revokes {
+            terminal::progress("waiting until the revocation list is in force");
+            tokio::time::sleep(RELOAD_TIME).await;
+        }
+
+        let is_recovering = self.options.no_ssh || self.options.revokes || !self.outcome.started.is_empty();
+        let has_restarted = !self.outcome.restarted.is_empty();
+        let health = async {
+            self.settle("the services", is_recovering || has_restarted, async || {
+                for host in hosts {
+                    host.parts.keys().try_for_each(|part| self.require_listening(host, *part))?;
+                }
+                Ok(())
+            })
+            .await?;
+            // While a revoked host is missing, the cluster does not become healthy by waiting.
+            self.settle("a healthy cluster", is_recovering && is_complete, async || {
+                self.cluster.require_healthy().await
+            })
+            .await
+        }
+        .await;
         self.outcome.health = Some(health.map_err(|problem| problem.to_string()));
+    }
+
+    /// Runs a check once, or, with `may_wait`, until it passes.
+    async fn settle(
+        &self,
+        what: &str,
+        may_wait: bool,
+        mut check: impl AsyncFnMut() -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        if may_wait { wait_for(what, SETTLE_TIMEOUT.min(self.options.wait()), check).await } else { check().await }
     }
 }

@@ -1,7 +1,6 @@
 //! `vltava certs renew` and `vltava certs revoke`, for the directory of `vltava setup`.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::Args;
 use issuer::Serial;
@@ -11,17 +10,15 @@ use terminal::output::{Report, counted};
 
 use super::certificates::{self, ADMIN, Signer};
 use super::cluster::{Cluster, wait_for};
-use super::deploy::{self, Options};
+use super::deploy::{self, Options, RELOAD_TIME};
 use super::host::{self, Host, Part};
 use super::listeners::{self, Probe};
 use super::site::{ADMIN_CERTIFICATE, PRIVATE, Site};
 
-/// A process reloads its files within this time. No probe can see the certificates of its clients.
-const RELOAD_TIME: Duration = Duration::from_secs(10);
-
 /// Issue new keys and certificates for all hosts of `vltava setup`, for one year.
 #[derive(Debug, Args)]
 #[command(after_help = "Nodes and services reload their certificates, so nothing restarts.
+--revoke-old closes the connections that were opened earlier, which can cause a short failover.
 
 Examples:
   vltava certs renew prod --deploy
@@ -70,9 +67,9 @@ fn require_enforcement(site: &Site, hosts: &[Host]) -> Result<(), Failure> {
     })
 }
 
-fn deploy_or_advise(site: &Site, deploys: bool, report: &mut Report) -> Result<(), Failure> {
-    if deploys {
-        deploy::run(site, &Options::default())?.add_to(report);
+fn deploy_or_advise(site: &Site, options: Option<Options>, report: &mut Report) -> Result<(), Failure> {
+    if let Some(options) = options {
+        deploy::run(site, &options)?.add_to(report);
     } else {
         report.line(format!("this takes effect after `vltava setup deploy {}`", site.argument()));
     }
@@ -105,7 +102,8 @@ impl Renew {
             report.line(format!("revoked {}", counted(count, "earlier certificate")));
             report.set("revoked", count);
         }
-        deploy_or_advise(&site, self.deploy, &mut report)?;
+        let options = if self.revoke_old { Options::for_revocation() } else { Options::default() };
+        deploy_or_advise(&site, self.deploy.then_some(options), &mut report)?;
         Ok(report)
     }
 }
@@ -122,6 +120,7 @@ fn wait_until_replaced(site: &Site, hosts: &[Host], old: &[Serial]) -> Result<()
 
     block_on_workers(async {
         terminal::progress("waiting for the new certificates");
+        // No probe can see the certificates with which a process connects to others.
         tokio::time::sleep(RELOAD_TIME).await;
         wait_for("the new certificates", Options::default().wait(), async || {
             for address in &addresses {
@@ -169,7 +168,7 @@ impl Revoke {
             _ => format!("revoked {} of {}", counted(count, "certificate"), self.host),
         });
         report.set("revoked", count);
-        deploy_or_advise(&site, self.deploy, &mut report)?;
+        deploy_or_advise(&site, self.deploy.then(Options::for_revocation), &mut report)?;
         Ok(report)
     }
 }

@@ -79,7 +79,7 @@ impl Installation {
                 if !recorded.contains(&hash(present)) && !samples.contains(present) {
                     edited.push(path.display().to_string());
                 } else if let Some(wanted) = wanted.filter(|_| path.ends_with(CRL)) {
-                    require_all_revocations(path, present, wanted)?;
+                    require_same_ca_and_revocations(path, present, wanted)?;
                 }
             }
             // A file that was edited here and then copied to the workstation differs only from the record.
@@ -201,14 +201,23 @@ impl Installation {
     }
 }
 
-/// A directory from an old backup must not make a stolen key valid again.
-fn require_all_revocations(path: &Path, present: &[u8], wanted: &[u8]) -> Result<(), Failure> {
+/// A directory from an old backup must not make a stolen key valid again, and that of another cluster must not take
+/// the host. While a CA is replaced, the file has the lists of both.
+fn require_same_ca_and_revocations(path: &Path, present: &[u8], wanted: &[u8]) -> Result<(), Failure> {
     let lists = |content: &[u8]| {
         let parsed = RevocationList::parse_all(&String::from_utf8_lossy(content));
         parsed.map_err(|error| Failure::new(error).about(path.display()))
     };
     let earlier = lists(present)?;
-    if lists(wanted)?.iter().any(|list| earlier.iter().any(|earlier| list.undoes(earlier))) {
+    let lists = lists(wanted)?;
+    if !earlier.iter().any(|earlier| lists.iter().any(|list| list.has_issuer_of(earlier))) {
+        let directory = path.parent().unwrap_or(path).display();
+        return Err(Failure::new(format!(
+            "{directory} has the files of a cluster with another CA; check the host's name, or, if that cluster is \
+             gone, delete that directory"
+        )));
+    }
+    if lists.iter().any(|list| earlier.iter().any(|earlier| list.undoes(earlier))) {
         return Err(Failure::new(format!(
             "{} revokes certificates that the new list lacks; copy it to private/{CRL} on the workstation",
             path.display()
