@@ -80,7 +80,7 @@ def test_each_denial_of_a_connector_names_its_permission(sql, folder, monkeypatc
         assert "credentials for the registry are not passed on" in created.stderr
         wait_for("the denied read", status, until=lambda it: "grant Read on it to User:worker" in it)
         allow("read", "--topic", source)
-        wait_for("the denied write", status, until=lambda it: "grant Write on the topic to User:worker" in it)
+        wait_for("the denied write", status, until=lambda it: f"User:worker --operation write --topic {target}`" in it)
 
 
 def test_a_throttled_query_names_the_quota(sql, folder):

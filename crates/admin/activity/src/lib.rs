@@ -7,6 +7,7 @@
 mod brokers;
 pub mod clients;
 pub mod deletion;
+pub mod denial;
 pub mod disconnect;
 pub mod features;
 pub mod history;

@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 
-use types::{Offset, TopicPartition};
-use vltava_client::{AdminError, ConfigError, ConsumerError, SendError};
+use types::{ErrorCode, Offset, TopicPartition};
+use vltava_client::{AclOperation, AclResourceType, AdminError, ConfigError, ConsumerError, SendError};
 
 /// Why a redrive cannot continue. The texts name the command's flags, and contain no key or value of a record.
 #[derive(Debug, thiserror::Error)]
@@ -13,6 +13,8 @@ pub enum Error {
     NoTopic,
     #[error("{action}: {error}")]
     Admin { action: String, error: AdminError },
+    #[error("{action}: the principal needs {operation:?} on the {} {name} ({code})", kind.name().to_lowercase())]
+    Denied { action: String, code: ErrorCode, operation: AclOperation, kind: AclResourceType, name: String },
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error(transparent)]
@@ -64,7 +66,41 @@ impl Error {
         }
     }
 
-    pub(crate) fn admin(action: impl Display, error: AdminError) -> Error {
-        Error::Admin { action: action.to_string(), error }
+    /// Whether an ACL is missing, so that every other letter would fail too.
+    pub fn is_denial(&self) -> bool {
+        match self {
+            Error::Denied { .. } => true,
+            Error::Send(error) => {
+                matches!(
+                    error.code(),
+                    Some(ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed)
+                )
+            }
+            _ => false,
+        }
+    }
+
+    /// The failure of a call that needs `operation` on a topic.
+    pub(crate) fn of_topic(action: impl Display, error: AdminError, operation: AclOperation, topic: &str) -> Error {
+        Error::of_call(action, error, operation, &[(AclResourceType::Topic, topic)])
+    }
+
+    /// The failure of a call that needs `operation` on each of these resources.
+    pub(crate) fn of_call(
+        action: impl Display,
+        error: AdminError,
+        operation: AclOperation,
+        resources: &[(AclResourceType, &str)],
+    ) -> Error {
+        let denied = resources.iter().find(|(kind, _)| match error.code() {
+            Some(ErrorCode::TopicAuthorizationFailed) => *kind == AclResourceType::Topic,
+            Some(ErrorCode::GroupAuthorizationFailed) => *kind == AclResourceType::Group,
+            _ => false,
+        });
+        let action = action.to_string();
+        match denied.zip(error.code()) {
+            Some((&(kind, name), code)) => Error::Denied { action, code, operation, kind, name: name.to_owned() },
+            None => Error::Admin { action, error },
+        }
     }
 }

@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use types::{Offset, TopicPartition};
+use vltava_client::AclOperation::{Describe, Read};
+use vltava_client::AclResourceType::{Group, Topic};
 use vltava_client::{Admin, CommittedOffset};
 
 use crate::Error;
@@ -34,17 +36,20 @@ pub fn progress_group(group: &str) -> String {
 /// Reads a share group's progress in each partition of a dead letter topic.
 pub async fn pending(admin: &Admin, group: &str, topic: &str) -> Result<Vec<Pending>, Error> {
     let described = admin.describe_topics([topic]).await.remove(topic).transpose();
-    let described = described.map_err(|error| Error::admin(format!("topic {topic}"), error))?;
+    let described = described.map_err(|error| Error::of_topic(format!("topic {topic}"), error, Read, topic))?;
     let numbers = described.iter().flat_map(|it| &it.partitions).map(|it| it.partition);
     let mut partitions: Vec<_> = numbers.map(|number| TopicPartition::new(topic, number)).collect();
     partitions.sort();
     let group = progress_group(group);
-    let failed = |error| Error::admin(format!("cannot read the progress in the group {group}"), error);
+    let resources = [(Group, group.as_str()), (Topic, topic)];
+    let failed =
+        |error| Error::of_call(format!("cannot read the progress in the group {group}"), error, Describe, &resources);
     let mut committed = admin.list_group_offsets(&group, Some(&partitions)).await.map_err(failed)?;
     let reader = Reader::new(admin);
     let mut pending = Vec::new();
     for partition in partitions {
-        let stored = reader.offsets(&partition).await.map_err(|error| Error::admin(&partition, error))?;
+        let stored =
+            reader.offsets(&partition).await.map_err(|error| Error::of_topic(&partition, error, Read, topic))?;
         let next = committed.remove(&partition).transpose().map_err(failed)?.flatten();
         let next = next.filter(|next| next.offset <= stored.end);
         let start = next.as_ref().map_or(stored.start, |next| next.offset.max(stored.start));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use types::{ErrorCode, TopicPartition, Uuid};
-use vltava_client::{Admin, AdminError, ConsumerRecord, FetchedRecords, IsolationLevel, OffsetSpec};
+use vltava_client::{AclOperation, Admin, AdminError, ConsumerRecord, FetchedRecords, IsolationLevel, OffsetSpec};
 
 use crate::Error;
 
@@ -70,7 +70,8 @@ impl Reader {
             } else {
                 match self.fetch(partition, &mut range).await {
                     Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => break,
-                    result => result.map_err(|error| Error::admin(partition, error))?,
+                    result => result
+                        .map_err(|error| Error::of_topic(partition, error, AclOperation::Read, &partition.topic))?,
                 }
             }
         }

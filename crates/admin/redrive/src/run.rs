@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::{ErrorCode, Offset, TopicPartition};
+use vltava_client::AclOperation::{Describe, DescribeConfigs as ReadConfigs, Read};
+use vltava_client::AclResourceType::{self, Group, Topic};
 use vltava_client::{Admin, ConfigResource, ConsumerRecord, Delivery, DescribeConfigs, ProducerConfig, SendError};
 
 use crate::progress::MAX_SPAN;
@@ -92,7 +94,7 @@ struct Run<'a> {
 
 /// The value of the group's `errors.deadletterqueue.topic.name`.
 pub async fn dead_letter_topic(admin: &Admin, group: &str) -> Result<Option<String>, Error> {
-    let topic = config_value(admin, ConfigResource::group(group), "errors.deadletterqueue.topic.name").await?;
+    let topic = config_value(admin, Group, group, "errors.deadletterqueue.topic.name").await?;
     Ok(Some(topic).filter(|it| !it.is_empty()))
 }
 
@@ -238,7 +240,11 @@ impl Run<'_> {
         let Some(found) = self.originals.first(source, offset..offset + 1).await? else {
             return Ok(Err(Mismatch::Deleted));
         };
-        let topic_id = self.originals.topic_id(&source.topic).await.map_err(|error| Error::admin(source, error))?;
+        let topic_id = self
+            .originals
+            .topic_id(&source.topic)
+            .await
+            .map_err(|error| Error::of_topic(source, error, Read, &source.topic))?;
         let allow_unverified = self.options.allow_unverified;
         let mut verified = letter.verify(&found, topic_id, allow_unverified);
         if matches!(verified, Err(Mismatch::Recreated)) {
@@ -256,7 +262,7 @@ impl Run<'_> {
 
     async fn former_ids(&mut self, topic: &str) -> Result<&str, Error> {
         if !self.former_ids.contains_key(topic) {
-            let ids = config_value(self.admin, ConfigResource::topic(topic), "vltava.former.topic.ids").await?;
+            let ids = config_value(self.admin, Topic, topic, "vltava.former.topic.ids").await?;
             self.former_ids.insert(topic.to_owned(), ids);
         }
         Ok(&self.former_ids[topic])
@@ -280,13 +286,15 @@ impl Run<'_> {
         }
         if !self.options.allow_topics.iter().any(|it| it == topic) {
             let offsets = self.admin.list_share_group_offsets(&self.options.group).await;
-            let offsets = offsets.map_err(|error| Error::admin("cannot read the group's offsets", error))?;
+            let offsets = offsets.map_err(|error| {
+                Error::of_call("cannot read the group's offsets", error, Describe, &[(Group, &self.options.group)])
+            })?;
             if !offsets.keys().any(|it| &*it.topic == topic) {
                 return Err(Error::ForeignTopic(topic.to_owned()));
             }
         }
         if !self.options.allow_compacted
-            && config_value(self.admin, ConfigResource::topic(topic), "cleanup.policy").await?.contains("compact")
+            && config_value(self.admin, Topic, topic, "cleanup.policy").await?.contains("compact")
         {
             return Err(Error::Compacted(topic.to_owned()));
         }
@@ -311,7 +319,13 @@ impl Run<'_> {
                     committed.metadata.clear();
                 }
                 Err(error) => {
-                    return Err(Error::admin(format!("cannot store the progress in the group {group}"), error));
+                    let action = format!("cannot store the progress in the group {group}");
+                    return Err(Error::of_call(
+                        action,
+                        error,
+                        Read,
+                        &[(Group, &group), (Topic, &pending.partition.topic)],
+                    ));
                 }
             }
         }
@@ -319,8 +333,10 @@ impl Run<'_> {
 }
 
 /// The value of a key, or the empty string.
-async fn config_value(admin: &Admin, resource: ConfigResource, key: &str) -> Result<String, Error> {
+async fn config_value(admin: &Admin, kind: AclResourceType, name: &str, key: &str) -> Result<String, Error> {
+    let resource = if kind == Group { ConfigResource::group(name) } else { ConfigResource::topic(name) };
     let described = admin.describe_configs([resource], DescribeConfigs::default()).await.into_values().next();
-    let entries = described.transpose().map_err(|error| Error::admin(format!("cannot read `{key}`"), error))?;
+    let failed = |error| Error::of_call(format!("cannot read `{key}`"), error, ReadConfigs, &[(kind, name)]);
+    let entries = described.transpose().map_err(failed)?;
     Ok(entries.into_iter().flatten().find(|it| it.name == key).and_then(|it| it.value).unwrap_or_default())
 }

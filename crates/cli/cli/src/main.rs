@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 use allocator as _;
 use clap::error::ContextKind;
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use serde_json::json;
 use terminal::exit::Failure;
 
@@ -92,8 +92,8 @@ fn main() -> ExitCode {
     // Search the raw arguments, so that the flag also applies to a usage error.
     let as_json = words.iter().any(|word| word == "--json");
     let report = if as_json { Failure::report_as_json } else { Failure::report };
-    let command = match arguments(words.clone()) {
-        Ok(arguments) => arguments.command,
+    let (command, matches) = match arguments(words.clone()) {
+        Ok((arguments, matches)) => (arguments.command, matches),
         Err(error) if let Some(failure) = missing_feature(&words, &error) => return report(failure),
         Err(error) if as_json && error.use_stderr() => {
             terminal::tell(&format!("{}\n", json!({ "error": summary(&error) })));
@@ -154,21 +154,23 @@ fn main() -> ExitCode {
         Command::Completion(command) => command.run(command_line().subcommands(kafka_tools::commands())),
         Command::KafkaTools(command) => command.run(),
     };
-    result.unwrap_or_else(report)
+    let code = result.unwrap_or_else(report);
+    terminal::denials::advise(&matches);
+    code
 }
 
 fn command_line() -> clap::Command {
     help::grouped(help::with_aliases(Arguments::command()))
 }
 
-fn arguments(words: Vec<OsString>) -> Result<Arguments, clap::Error> {
+fn arguments(words: Vec<OsString>) -> Result<(Arguments, ArgMatches), clap::Error> {
     let is_brief = words.len() < 2 || words.iter().any(|word| word == "-h");
     let command = if is_brief { help::brief(command_line()) } else { command_line() };
     let has_help = words.iter().any(|word| word == "--help" || word == "help");
     let command = if has_help { help::with_whole_examples(command) } else { command };
     let matches =
         command.try_get_matches_from(&words).map_err(|error| tips::improve(error, &command_line(), &words))?;
-    Arguments::from_arg_matches(&matches)
+    Ok((Arguments::from_arg_matches(&matches)?, matches))
 }
 
 /// The error for a subcommand that is unknown because this build lacks its Cargo feature.

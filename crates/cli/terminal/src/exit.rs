@@ -59,6 +59,7 @@ impl Failure {
     /// Prints the messages to standard error, and returns the exit code.
     pub fn report(self) -> ExitCode {
         for message in self.messages {
+            crate::denials::notice(&message);
             screen::error(&if self.is_one_line { screen::visible(&message) } else { message });
         }
         ExitCode::from(self.code)

@@ -3,6 +3,7 @@
 pub mod conditions;
 pub mod config_file;
 pub mod connect;
+pub mod denials;
 pub mod exit;
 pub mod http;
 pub mod input;

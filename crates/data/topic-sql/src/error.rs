@@ -74,6 +74,14 @@ impl Error {
         Error::new(ErrorKind::Cancelled, "the query was cancelled")
     }
 
+    /// Like [`Error::of_cluster`]. A denial names the topic, because an ACL is about that.
+    pub(crate) fn of_partition(topic: &str, partition: i32, error: &AdminError) -> Error {
+        match error.code() {
+            Some(ErrorCode::TopicAuthorizationFailed) => Error::of_cluster(topic, error),
+            _ => Error::of_cluster(&format!("{topic}-{partition}"), error),
+        }
+    }
+
     /// `source` is a topic or one of its partitions.
     pub(crate) fn of_cluster(source: &str, error: &AdminError) -> Error {
         match (error.code(), error) {

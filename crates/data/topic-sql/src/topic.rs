@@ -126,8 +126,10 @@ fn look_up(
 
     let mut offsets = BTreeMap::new();
     for (partition, outcome) in listed {
-        offsets
-            .insert(partition.partition, outcome.map_err(|error| Error::of_cluster(&partition.to_string(), &error))?);
+        offsets.insert(
+            partition.partition,
+            outcome.map_err(|error| Error::of_partition(&partition.topic, partition.partition, &error))?,
+        );
     }
     Ok(offsets)
 }
@@ -167,7 +169,7 @@ impl Records {
                     Some(Event::Progress | Event::Finished(_)) => return Ok(true),
                     None => return Ok(false),
                     Some(Event::Failed(partition, error)) => {
-                        return Err(Error::of_cluster(&format!("{topic}-{partition}"), &error));
+                        return Err(Error::of_partition(topic, partition, &error));
                     }
                     Some(Event::Skipped(what)) => return Err(Error::invalid(format!("cannot read {topic} at {what}"))),
                 }

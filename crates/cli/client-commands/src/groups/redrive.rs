@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use activity::denial::Denial;
 use clap::Args;
 use redrive::{Error, MAX_RECORD_BYTES, Options, Outcome, Stop};
 use serde_json::{Value, json};
@@ -92,7 +93,15 @@ async fn send(connect: &Connect, options: &Options) -> Result<Outcome, Failure> 
     settings.warn(&warnings);
     let admin = settings.admin(config.client.clone())?;
     let mut warn = |error: &Error| terminal::warn(&format!("skipped: {}", text(error)));
-    redrive::run(&admin, config, options, &mut warn).await.map_err(|error| Failure::new(text(&error)))
+    redrive::run(&admin, config, options, &mut warn).await.map_err(|error| failure(&error))
+}
+
+/// A denial also gets the command that grants the permission.
+fn failure(error: &Error) -> Failure {
+    if let Error::Denied { operation, kind, name, .. } = error {
+        terminal::denials::add(Denial::new(*operation, *kind, name));
+    }
+    Failure::new(text(error))
 }
 
 /// A dead letter's headers can contain control characters.
@@ -106,8 +115,11 @@ fn text(error: &Error) -> String {
 fn summarize(outcome: Outcome, is_executed: bool) -> Report {
     let mut report = Report::new();
     for Stop { partition, offset, error } in outcome.stops {
-        let mut message = text(&error);
-        if let Some(offset) = offset {
+        let mut message = failure(&error).to_string();
+        if let Some(offset) = offset.filter(|_| error.is_denial()) {
+            // Skipping would drop a job that can be sent after the grant.
+            message = format!("stopped at offset {offset}: {message}");
+        } else if let Some(offset) = offset {
             let all = if error.is_missing() { ", and --skip-missing without all that cannot be restored" } else { "" };
             let number = partition.partition;
             message =

@@ -91,6 +91,7 @@ impl Connect {
     pub fn settings(&self, more: &[(String, String)]) -> Result<Settings, Failure> {
         let mut settings = Settings::of(self, more)?;
         login_file::add_to_client(&mut settings.pairs)?;
+        crate::denials::set_connection(&settings.pairs);
         LongWait::report_to(waiting::report);
         Ok(settings)
     }

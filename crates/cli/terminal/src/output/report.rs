@@ -114,6 +114,7 @@ impl Report {
 
     /// Prints the report, and returns the exit code.
     pub fn print(mut self, as_json: bool) -> io::Result<ExitCode> {
+        self.failures.iter().for_each(|failure| crate::denials::notice(&failure.text()));
         if as_json {
             self.add_unknowns(as_json);
             let errors = self

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use activity::owners::OWNERS_TOPIC;
 use clap::ValueEnum;
 use security::Operation::{Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
 use security::ResourceType::{Cluster, Group, Topic, TransactionalId};
@@ -21,7 +22,7 @@ pub enum Role {
     Queue,
     /// Runs the Streams application whose id is --group, and reads each --topic.
     Streams,
-    /// Describes everything, and reads no record.
+    /// Describes everything, and reads no record of an application.
     Monitor,
     /// A Schema Registry that keeps its state in --topic.
     Registry,
@@ -139,6 +140,7 @@ impl Role {
                     (Topic, WILDCARD, &[Describe, DescribeConfigs]),
                     (Group, WILDCARD, &[Describe, DescribeConfigs]),
                     (TransactionalId, WILDCARD, &[Describe]),
+                    (Topic, OWNERS_TOPIC, &[Read]),
                 ],
                 &[],
                 &[],
@@ -191,7 +193,7 @@ impl Role {
                 &[
                     (Cluster, CLUSTER_NAME, &[Alter, AlterConfigs, Describe, DescribeConfigs]),
                     (Topic, WILDCARD, &[Create, Delete, Alter, AlterConfigs, Describe, DescribeConfigs]),
-                    (Topic, "_vltava_owners", &[Read, Write]),
+                    (Topic, OWNERS_TOPIC, &[Read, Write]),
                 ],
                 &[],
                 &[],

@@ -14,6 +14,7 @@
 
 mod at_least_once;
 mod control;
+mod denial;
 mod errors;
 mod exactly_once;
 mod host;

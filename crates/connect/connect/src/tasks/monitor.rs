@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use super::denial::MissingGrant;
 use super::{TaskEnvironment, TaskSpec};
 use crate::offsets::differences::{Differences, Updates};
 use crate::stall::{self, Stall};
@@ -36,6 +37,8 @@ pub(super) struct Monitor {
     pub conditions: Conditions,
     pub connector: String,
     pub task: u32,
+    /// Set if a denial has failed the task.
+    pub missing_grant: Mutex<Option<MissingGrant>>,
     /// Where the record is that has failed the task. It has none of the record's content.
     pub bad_record: Mutex<Option<String>>,
     /// A source has begun to wait for its interruption since the last check.
@@ -55,6 +58,7 @@ impl Monitor {
             conditions: environment.conditions.clone(),
             connector: spec.connector.clone(),
             task: spec.task,
+            missing_grant: Mutex::default(),
             bad_record: Mutex::default(),
             has_waited: AtomicBool::new(false),
             stall_raised: Notify::new(),

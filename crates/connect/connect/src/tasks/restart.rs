@@ -177,7 +177,10 @@ fn raise_failure(control: &Control, failure: &Raiser, error: &Error, restarts: b
     };
     let next = if restarts { "the worker keeps restarting it" } else { "it waits for a restart" };
     let cause = format!("{}; {next}", cause::summary(&what, &error.message));
-    let condition = control.monitor.condition(&TASK_FAILED, &cause);
+    let mut condition = control.monitor.condition(&TASK_FAILED, &cause);
+    if let Some(grant) = control.monitor.missing_grant.lock().take() {
+        condition = grant.add_to(condition);
+    }
     if restarts { failure.raise(condition) } else { failure.raise_now(condition) }
 }
 

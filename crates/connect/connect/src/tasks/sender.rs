@@ -241,20 +241,8 @@ pub(super) fn located(mut failure: Failure, offsets: &[Change]) -> Failure {
 }
 
 /// In a transaction, the code arrives as the text of the reason to abort.
-pub(super) fn is_denied_write(error: &Error) -> bool {
+fn is_denied_write(error: &Error) -> bool {
     error.message.contains(ErrorCode::TopicAuthorizationFailed.name())
-}
-
-/// Names the principal of the task's producer, which is seldom that of the connector's owner.
-pub(super) async fn explain_denied_write(mut error: Error, producer: &Producer) -> Error {
-    let principal = activity::principal(&producer.admin()).await;
-    let principal = principal.as_deref().unwrap_or("the worker's principal");
-    error.message = format!(
-        "{}; grant Write on the topic to {principal}, or give the connector other credentials with \
-         `producer.override.*`",
-        error.message
-    );
-    error
 }
 
 fn produce_failure(error: Error) -> Failure {

@@ -320,7 +320,14 @@ impl Sink {
         }
         let is_corrupt = matches!(error, ConsumerError::Corrupt { .. });
         if error.is_fatal() || is_corrupt || !error.code().is_some_and(|code| code.is_retriable()) {
-            return Err(Error::failed(error));
+            let admin = self.member.consumer.admin();
+            return Err(Box::pin(super::denial::explain(
+                Error::failed(error),
+                "consumer",
+                admin,
+                &self.control.monitor,
+            ))
+            .await);
         }
         self.errors.warn(&error.to_string(), "cannot read from Kafka; retrying");
         self.control.monitor.failed(&mut self.failed_polls, "it cannot read from Kafka", &error.to_string());

@@ -14,7 +14,7 @@ use super::control::{Control, until};
 use super::errors::{Attempts, ErrorHandler};
 use super::exactly_once::{self, ExactlyOnce};
 use super::host::{Services, Start, StoredOffsets};
-use super::sender::{Sender, explain_denied_write, is_denied_write, max_bytes_in_flight};
+use super::sender::{Sender, max_bytes_in_flight};
 use super::{Target, TaskState};
 use crate::metrics::ClientKind;
 use crate::offsets::{Change, canonical};
@@ -169,8 +169,9 @@ impl Source {
             let _ = tokio::time::timeout(CLEANUP_TIMEOUT, task.stop()).await;
         }
         match outcome {
-            Err(error) if !self.has_plugin_failed && is_denied_write(&error) => {
-                Err(Box::pin(explain_denied_write(error, self.sender.producer())).await)
+            Err(error) if !self.has_plugin_failed => {
+                let admin = self.sender.producer().admin();
+                Err(Box::pin(super::denial::explain(error, "producer", &admin, &self.control.monitor)).await)
             }
             outcome => outcome,
         }

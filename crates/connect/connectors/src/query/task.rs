@@ -282,9 +282,12 @@ impl SourceTask for QueryTask {
 /// The user who has created the connector may well read the topic, so the error says who may not.
 async fn explain_denial(error: topic_sql::Error, admin: &Admin) -> Error {
     let principal = activity::principal(admin).await;
+    let denial = activity::denial::Denial::in_error(&error.message);
+    let grant = denial.map(|denial| format!(" with `{}`", denial.grant(principal.as_deref()))).unwrap_or_default();
     let principal = principal.as_deref().unwrap_or("the worker's principal");
     Error::failed(format!(
-        "{error}; grant Read on it to {principal}, or give the connector other credentials with `consumer.override.*`"
+        "{error}; grant Read on it to {principal}{grant}, or give the connector other credentials with \
+         `consumer.override.*`"
     ))
 }
 

@@ -68,6 +68,7 @@ impl From<redrive::Error> for Error {
     fn from(error: redrive::Error) -> Error {
         match &error {
             redrive::Error::Admin { error: cause, .. } => Error::of_kafka(cause.code(), error.to_string()),
+            redrive::Error::Denied { code, .. } => Error::of_kafka(Some(*code), error.to_string()),
             _ => Error::invalid(error.to_string()),
         }
     }

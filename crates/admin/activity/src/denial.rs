@@ -1,0 +1,141 @@
+//! A permission that a client lacks, and the command that grants it.
+
+use std::fmt;
+
+use config::shell_word;
+use vltava_client::{AclOperation, AclResourceType};
+
+/// Operations that a principal needs on one resource.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Denial {
+    /// The resource's type.
+    pub kind: AclResourceType,
+    /// Its name. That of the cluster is not used.
+    pub name: String,
+    /// At least one.
+    pub operations: Vec<AclOperation>,
+}
+
+/// What follows a topic's name in the errors of a producer, a consumer and a query. `true` if a partition's number is
+/// between the two.
+const TOPIC_ERRORS: [(&str, bool, AclOperation); 5] = [
+    (" cannot be written to: TOPIC_AUTHORIZATION_FAILED", false, AclOperation::Write),
+    (" rejected the batch: TOPIC_AUTHORIZATION_FAILED", true, AclOperation::Write),
+    // An idempotent producer that may write no topic gets no producer id.
+    (" rejected the batch: CLUSTER_AUTHORIZATION_FAILED", true, AclOperation::Write),
+    (" cannot be read: TOPIC_AUTHORIZATION_FAILED", true, AclOperation::Read),
+    (": no ACL allows READ on the topic", false, AclOperation::Read),
+];
+
+impl Denial {
+    /// One operation on one resource.
+    pub fn new(operation: AclOperation, kind: AclResourceType, name: &str) -> Denial {
+        Denial { kind, name: name.to_owned(), operations: vec![operation] }
+    }
+
+    /// The denial that a producer's or a consumer's error reports. It reads the text, because an aborted transaction
+    /// and a connector pass on nothing else.
+    pub fn in_error(error: &str) -> Option<Denial> {
+        if let Some((before, _)) = error.split_once(" returned an error: GROUP_AUTHORIZATION_FAILED") {
+            let (_, group) = before.split_once("the coordinator of group ")?;
+            return Some(Denial::new(AclOperation::Read, AclResourceType::Group, group));
+        }
+        TOPIC_ERRORS.into_iter().find_map(|(ending, may_be_partition, operation)| {
+            let (before, _) = error.split_once(ending)?;
+            let (context, name) = before.rsplit_once(' ').unwrap_or(("", before));
+            let topic = match name.rsplit_once('-') {
+                Some((topic, number))
+                    if may_be_partition && !context.ends_with("the topic") && number.parse::<u32>().is_ok() =>
+                {
+                    topic
+                }
+                _ => name,
+            };
+            types::validate_topic_name(topic).ok()?;
+            Some(Denial::new(operation, AclResourceType::Topic, topic))
+        })
+    }
+
+    /// The value of `--operation`, such as `read,describe-configs`.
+    pub fn operation_flag(&self) -> String {
+        let names = self.operations.iter().map(|operation| operation.name().to_lowercase().replace('_', "-"));
+        names.collect::<Vec<_>>().join(",")
+    }
+
+    /// The name of the flag for its resource, such as `topic`.
+    pub fn resource_flag(&self) -> &'static str {
+        match self.kind {
+            AclResourceType::Topic => "topic",
+            AclResourceType::Group => "group",
+            AclResourceType::Cluster => "cluster",
+            AclResourceType::TransactionalId => "transactional-id",
+            AclResourceType::DelegationToken => "delegation-token",
+            AclResourceType::User => "user",
+        }
+    }
+
+    /// The command that grants it, quoted for a POSIX shell. An unknown principal is left for the reader to fill in.
+    pub fn grant(&self, principal: Option<&str>) -> String {
+        let name = match self.kind {
+            AclResourceType::Cluster => String::new(),
+            _ if self.name.starts_with('-') => format!("={}", shell_word(&self.name)),
+            _ => format!(" {}", shell_word(&self.name)),
+        };
+        let principal = shell_word(principal.unwrap_or("PRINCIPAL"));
+        let (operations, resource) = (self.operation_flag(), self.resource_flag());
+        format!("vltava acls add --principal {principal} --operation {operations} --{resource}{name}")
+    }
+}
+
+/// For example `Read and DescribeConfigs on the topic orders`.
+impl fmt::Display for Denial {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let operations: Vec<String> = self.operations.iter().map(|operation| format!("{operation:?}")).collect();
+        write!(f, "{} on the {}", operations.join(" and "), self.resource_flag().replace('-', " "))?;
+        if self.kind == AclResourceType::Cluster { Ok(()) } else { write!(f, " {}", self.name) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use types::{ErrorCode, TopicPartition};
+    use vltava_client::{ConsumerError, SendError};
+
+    use super::*;
+
+    #[test]
+    fn errors_of_the_clients_name_their_topic_or_group() {
+        let found = |error: &dyn fmt::Display| {
+            [error.to_string(), format!("the transaction must be aborted: {error}")]
+                .map(|text| Denial::in_error(&text).map(|denial| denial.to_string()))
+        };
+        let code = ErrorCode::TopicAuthorizationFailed;
+        for name in ["orders", "orders-7", "a.b-c", "topic"] {
+            let (topic, partition) = (name.to_owned(), TopicPartition::new(name, 12));
+            let needs = |operation: &str| [0; 2].map(|_| Some(format!("{operation} on the topic {name}")));
+            assert_eq!(found(&SendError::Topic { topic: topic.clone(), code, after: Duration::ZERO }), needs("Write"));
+            assert_eq!(
+                found(&SendError::Refused { partition: partition.clone(), code, message: None }),
+                needs("Write")
+            );
+            assert_eq!(found(&ConsumerError::Topic { topic, code }), needs("Read"));
+            assert_eq!(found(&ConsumerError::Partition { partition, code }), needs("Read"));
+        }
+
+        let group = |code| ConsumerError::Group { group: "a b".to_owned(), code, message: None };
+        assert_eq!(found(&group(ErrorCode::GroupAuthorizationFailed))[0].as_deref(), Some("Read on the group a b"));
+        assert_eq!(found(&group(ErrorCode::NotCoordinator)), [None, None]);
+        assert_eq!(Denial::in_error("the topic * cannot be read: TOPIC_AUTHORIZATION_FAILED"), None);
+    }
+
+    #[test]
+    fn names_stay_text_in_the_command() {
+        let denial = Denial::new(AclOperation::DescribeConfigs, AclResourceType::Group, "-a; b");
+        assert_eq!(
+            denial.grant(Some("User:CN=o'brien")),
+            r"vltava acls add --principal 'User:CN=o'\''brien' --operation describe-configs --group='-a; b'"
+        );
+    }
+}
