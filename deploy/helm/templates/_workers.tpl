@@ -1,6 +1,6 @@
 {{/*
 The enabled ones of Connect, Apache's Connect and the other services, as JSON by name. Each has its values, its port, its keys and
-the arguments of `vltava acls add` for its own state. The defaults here apply after `--reuse-values` from an older chart.
+the arguments of `vltava acls add` that grant its roles. The defaults here apply after `--reuse-values` from an older chart.
 */}}
 {{- define "vltava.workers" -}}
 {{- $found := dict -}}
@@ -65,26 +65,24 @@ the arguments of `vltava acls add` for its own state. The defaults here apply af
     {{- $_ := set $keys $key (include "vltava.text" $value) -}}
   {{- end -}}
 
-  {{- $acls := list "--operation=describe,describe-configs --cluster" -}}
-  {{- range $key, $topic := pick $keys "kafkastore.topic" "config.storage.topic" "offset.storage.topic" "status.storage.topic" -}}
-    {{- $acls = append $acls (print "--operation=create,read,write,describe-configs --topic=" (include "vltava.word" $topic)) -}}
-  {{- end -}}
-  {{- if has $name (list "connect" "registry") -}}
-    {{- $acls = append $acls "--operation=write --topic=__vltava_history" -}}
-  {{- end -}}
-  {{- if eq $name "tables" -}}
-    {{- $acls = append $acls (print "--operation=read --group=" (include "vltava.word" (get $keys "group.id"))) -}}
-  {{- else if eq $name "proxy" -}}
-    {{- with get $keys "peer.group.id" -}}
-      {{- $acls = append $acls (print "--operation=read --group=" (include "vltava.word" .)) -}}
+  {{- $names := dict -}}
+  {{- range $key, $value := $keys }}{{ $_ := set $names $key (include "vltava.word" (toString $value)) }}{{ end -}}
+  {{- $acls := list -}}
+  {{- if eq $name "registry" -}}
+    {{- $role := print "--role=registry --topic=" (get $names "kafkastore.topic") -}}
+    {{- if get $keys "kafkastore.transactional.id" -}}
+      {{- $role = print $role " --transactional-id=" (get $names "kafkastore.transactional.id") -}}
     {{- end -}}
-  {{- else if ne $name "registry" -}}
-    {{- $group := include "vltava.word" (get $keys "group.id") -}}
-    {{- $acls = concat $acls (list (print "--operation=read --group=" $group) "--operation=read,delete --prefixed --group=connect-") -}}
-    {{- $acls = concat $acls (list (print "--operation=write --transactional-id=connect-cluster-" $group) (print "--operation=write --prefixed --transactional-id=" $group "-")) -}}
+    {{- $acls = list $role -}}
+  {{- else if eq $name "tables" -}}
+    {{- $acls = list (print "--role=tables --group=" (get $names "group.id")) -}}
+  {{- else if eq $name "proxy" -}}
+    {{- $acls = list (ternary "--role=proxy" (print "--role=proxy --group=" (get $names "peer.group.id")) (empty (get $keys "peer.group.id"))) -}}
   {{- else -}}
-    {{- $id := get $keys "kafkastore.transactional.id" | default (print "schema-registry-" (get $keys "kafkastore.topic")) -}}
-    {{- $acls = append $acls (print "--operation=write --transactional-id=" (include "vltava.word" $id)) -}}
+    {{- /* The connectors have the worker's user, so that user gets both roles. */ -}}
+    {{- $common := print " --group=" (get $names "group.id") " --topic=" (get $names "offset.storage.topic") -}}
+    {{- $others := print " --topic=" (get $names "config.storage.topic") " --topic=" (get $names "status.storage.topic") -}}
+    {{- $acls = list (print "--role=connect" $common $others) (print "--role=connectors" $common) -}}
   {{- end -}}
   {{- $_ := set $found $name (set (set $own "keys" $keys) "acls" $acls) -}}
 {{- end -}}

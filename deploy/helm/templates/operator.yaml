@@ -98,10 +98,7 @@ spec:
             - |
               source /etc/vltava/client.sh
               retry set_user operator "$OWN_PASSWORD"
-              allow() { retry client acls add --principal=User:operator "$@"; }
-              allow --operation=alter,alter-configs,describe,describe-configs --cluster
-              allow --operation=create,delete,alter,alter-configs,describe,describe-configs '--topic=*'
-              allow --operation=read,write --topic=_vltava_owners
+              retry client acls add --principal=User:operator --role=operator
               rm /run/vltava/client.properties
           env:
             {{- include "vltava.connection" (list . 9094) | nindent 12 }}
