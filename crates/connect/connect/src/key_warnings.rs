@@ -30,11 +30,24 @@ impl Catalog {
     /// A message for each key of a connector that is unknown, has no effect, or will probably make a task fail.
     pub(crate) async fn key_warnings(&self, given: &Properties) -> Properties {
         let mut secrets = self.masker(given).secrets(given);
+        let written = given;
         let given = &self.resolve(given, &mut secrets).await.unwrap_or_else(|_| given.clone());
         let mut warnings = self.key_warnings_of(given, &|message| secrets.scrub(message));
-        let advice = self.advice(given).await.into_iter().take(MAX_WARNINGS.saturating_sub(warnings.len()));
+        let advice = self.line_break_advice(written, given).into_iter().chain(self.advice(given).await);
+        let advice = advice.take(MAX_WARNINGS.saturating_sub(warnings.len()));
         warnings.extend(advice.map(|it| (shortened(&it.key), shortened(&secrets.scrub(&it.message)))));
         warnings
+    }
+
+    /// A config provider returns a file's final line break, as in Apache Kafka, and a password is never trimmed.
+    fn line_break_advice(&self, written: &Properties, resolved: &Properties) -> Vec<ConfigError> {
+        const MESSAGE: &str = "its file ends with a line break, which becomes part of the secret; write the file with \
+            `printf %s`";
+        let masker = self.masker(written);
+        let provided = written.iter().filter(|(key, value)| config::has_variable(value) && masker.is_secret(key));
+        let is_one_line = |value: &String| value.ends_with('\n') && value.lines().count() == 1;
+        let affected = provided.filter(|(key, _)| resolved.get(*key).is_some_and(is_one_line));
+        affected.map(|(key, _)| ConfigError::new(key, MESSAGE)).collect()
     }
 
     /// Problems that would make a task fail now. They are not errors, because the operator may fix them before a record

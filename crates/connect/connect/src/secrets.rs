@@ -18,6 +18,10 @@ impl Masker {
         Masker(secrets::Masker::new(passwords.flat_map(|key| key.aliases.iter().chain([&key.name])).cloned()))
     }
 
+    pub(crate) fn is_secret(&self, key: &str) -> bool {
+        self.0.is_secret(key)
+    }
+
     pub(crate) fn mask(&self, config: &Properties) -> Properties {
         self.0.mask_all(config)
     }

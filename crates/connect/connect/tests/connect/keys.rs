@@ -48,6 +48,21 @@ async fn validation_creation_and_status_report_each_key_without_effect() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn secret_whose_file_ends_with_a_line_break_gets_a_warning() {
+    let (broker, directory) = (broker().await, tempfile::tempdir().unwrap());
+    let class = "org.apache.kafka.common.config.provider.DirectoryConfigProvider";
+    let api =
+        Api::joined(broker.address(), &[("config.providers", "dir"), ("config.providers.dir.class", class)]).await;
+    let config = counter(json!({"name": "c", "pin": format!("${{dir:{}:pin}}", directory.path().display())}));
+    for (content, is_warning) in [("4711\n", true), ("4711", false), ("two\nlines\n", false)] {
+        tokio::fs::write(directory.path().join("pin"), content).await.unwrap();
+        let response = api.expect(200, "PUT /connector-plugins/Counter/config/validate", config.clone()).await;
+        let warning = response["warnings"]["pin"].as_str();
+        assert_eq!(warning.is_some_and(|it| it.contains("line break")), is_warning, "{content:?}: {warning:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn workers_password_for_another_server_is_a_warning_or_with_a_list_an_error() {
     let broker = broker().await;
     let (key, other) = ("producer.override.bootstrap.servers", format!("localhost:{}", broker.address().port()));
