@@ -23,6 +23,7 @@ mod log_files;
 mod measuring;
 mod memory;
 mod open_files;
+mod permissions;
 mod proxied;
 mod remedies;
 mod restart;

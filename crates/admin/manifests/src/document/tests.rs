@@ -71,6 +71,7 @@ fn files_from_editors_and_helm_give_the_same_documents() {
         format!("kind: ConfigMap\ndata: {{a: 1, a: 2}}\ndata: {{}}\n---\n{SAMPLE}"),
         SAMPLE.replace("604800000", "6.048e+08").replace(": 3", ": 3.0"),
         SAMPLE.replace("604800000", "\"6.048e+08\"").replace(": 3", ": '3'"),
+        SAMPLE.replace("604800000", "7d"),
         SAMPLE.replace("604800000", "604_800_000").replace("compact,delete", "[compact, delete]"),
         SAMPLE.replace("  partitions: 3", "  <<: {partitions: 3, config: overridden}\n  replicas:"),
         SAMPLE

@@ -5,6 +5,7 @@ mod bad_input;
 mod failures;
 mod groups;
 mod processing;
+mod role;
 mod schemas;
 mod state;
 mod topics;
