@@ -13,7 +13,8 @@
 //! | reloading files that have changed | `reload/` |
 //! | revocation lists | `revocation/` |
 //!
-//! Only `reload/` reads files. The rest turns bytes into rustls configurations. The cryptography comes from aws-lc-rs.
+//! The crate does no I/O: it turns bytes into rustls configurations, and gets files from the caller's [`FileSystem`].
+//! The cryptography comes from aws-lc-rs.
 
 mod client;
 mod client_keys;
@@ -34,7 +35,7 @@ pub use client_keys::ClientKeys;
 pub use distinguished_name::subject;
 pub use mapping::{MappingRules, MappingRulesError};
 pub use names::{Choice, NamesError};
-pub use reload::{Files, RELOAD_INTERVAL, ReloadingKeys, ReloadingServer};
+pub use reload::{FileSystem, Files, RELOAD_INTERVAL, ReloadingKeys, ReloadingServer};
 pub use reload::{may_reuse_connections, presented_certificates, reload_now};
 pub use revocation::{CRL_LOCATION, PeerWatch, RevocationFile, StaleList, close_when_revoked, stale_lists};
 pub use rustls;

@@ -1,6 +1,7 @@
 //! Listeners and clients that follow their files.
 #![allow(clippy::disallowed_methods, reason = "the tests replace real files")]
 
+use std::io;
 use std::sync::Arc;
 
 use rustls::{ClientConfig, HandshakeKind, ServerConfig};
@@ -9,6 +10,23 @@ use testkit::Authority;
 use tls::{Choice, ClientAuth, Expiry, ReloadingKeys, ReloadingServer, ServerTls, server_config, store};
 
 use crate::handshake::connected;
+
+/// Real files that only `reload_now` reloads.
+pub(crate) struct Manual;
+
+impl tls::FileSystem for Manual {
+    fn read_regular(&self, location: &str, _: usize) -> io::Result<Vec<u8>> {
+        std::fs::read(location)
+    }
+
+    fn read_any(&self, location: &str, _: usize) -> io::Result<Vec<u8>> {
+        std::fs::read(location)
+    }
+
+    fn start_reloading(&self) -> Result<(), String> {
+        Ok(())
+    }
+}
 
 /// The files `own.pem` and `trust.pem` of one party.
 struct Party(TempDir);
@@ -43,7 +61,7 @@ impl Party {
             "ssl.keystore.type" | "ssl.truststore.type" => Some("PEM"),
             _ => None,
         });
-        keys.client_config(Choice::all(), || None)
+        keys.client_config(&Manual, Choice::all(), || None)
     }
 
     fn client(&self) -> Arc<ClientConfig> {
@@ -53,7 +71,7 @@ impl Party {
     fn server(&self, client_auth: ClientAuth) -> ReloadingServer {
         let own = self.path("own.pem");
         let trust = self.path("trust.pem");
-        let server = ReloadingServer::open(move |files| {
+        let server = ReloadingServer::open(&Manual, move |files| {
             let pem = files.read(&own)?;
             let identity = store::identity_of_pem(&pem, &pem, None).map_err(|error| error.to_string())?;
             let roots = store::roots_of_pem(&files.read(&trust)?).map_err(|error| error.to_string())?;

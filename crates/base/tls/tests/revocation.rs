@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use tls::{Choice, ClientAuth, ClientTls, Identity, RevocationFile, Roots, ServerTls, client_config, server_config};
 
 use crate::handshake::connected;
+use crate::reload::Manual;
 
 const REVOKED: Result<(), Error> = Err(Error::InvalidCertificate(CertificateError::Revoked));
 /// In seconds since 1970.
@@ -120,7 +121,7 @@ impl Folder {
     }
 
     fn open(&self, lists: &str, trusted: &Roots) -> Result<RevocationFile, String> {
-        RevocationFile::open(&self.write("crl.pem", lists), trusted.clone())
+        RevocationFile::open(&Manual, &self.write("crl.pem", lists), trusted.clone())
     }
 
     fn replace(&self, lists: &str) {
@@ -321,7 +322,7 @@ fn unusable_list_stops_a_start_and_changes_nothing_at_a_reload() {
         assert_eq!([verdict(&[&stolen], &trusted), verdict(&[&other], &trusted)], [REVOKED, Ok(())], "{cause}");
         assert!(running.stale_cause().is_some_and(|stale| stale.contains(cause)), "{cause}");
     }
-    assert!(RevocationFile::open(&(running.write("crl.pem", "") + ".missing"), Roots::new()).is_err());
+    assert!(RevocationFile::open(&Manual, &(running.write("crl.pem", "") + ".missing"), Roots::new()).is_err());
 
     running.replace(&next);
     assert_eq!([verdict(&[&stolen], &trusted), verdict(&[&other], &trusted)], [Ok(()), REVOKED]);

@@ -91,8 +91,8 @@ impl Operator {
             let clusters = [cluster()?, cluster()?, cluster()?];
             let settings = self.settings(&server.namespace, clusters[0].connect.is_some());
             let operator = operator::Operator::new(server, settings, clusters).map_err(Failure::new)?;
-            let revocations = self.crl_file.as_deref().map(|file| tls::RevocationFile::open(file, Vec::new()));
-            let _revocations = revocations.transpose().map_err(Failure::new)?;
+            let enforce = |file: &str| tls::RevocationFile::open(&http_client::OsFiles, file, Vec::new());
+            let _revocations = self.crl_file.as_deref().map(enforce).transpose().map_err(Failure::new)?;
             tokio::spawn(health::certificates::watch_own_process("the operator".to_owned(), None));
             let _server = match &self.metrics_listener {
                 Some(listener) => Some(operator.serve_metrics(listener.clone()).await.map_err(Failure::new)?),

@@ -2,6 +2,10 @@
 //!
 //! A client follows no redirect and ignores the proxy variables of the environment, so credentials go only where the
 //! configuration sends them. An [`Error`] never shows the URL, which may contain a secret.
+//!
+//! All TLS clients and listeners also get the system's trust store and the files of their own stores from here.
+
+mod files;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -9,6 +13,8 @@ use std::time::Duration;
 use reqwest::{Client, Proxy, Response, redirect};
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, RootCertStore};
+
+pub use crate::files::OsFiles;
 
 /// Some web application firewalls reject requests without this header.
 const USER_AGENT: &str = concat!("vltava/", env!("CARGO_PKG_VERSION"));

@@ -238,7 +238,11 @@ fn tls_config(
     let value = |name: &str| options.get(name).map(String::as_str).filter(|value| !value.is_empty() && applies(name));
     // Only the operating system's files are watched.
     if !disk.is_memory() {
-        return ReloadingKeys::new(value).client_config(Choice::all(), http_client::system_roots);
+        return ReloadingKeys::new(value).client_config(
+            &http_client::OsFiles,
+            Choice::all(),
+            http_client::system_roots,
+        );
     }
     let keys = ClientKeys {
         value,

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use http_client::OsFiles;
 use tls::rustls::{self, ClientConfig};
 use tls::{Choice, ClientAuth, Expiry, Files, Identity, MappingRules, Roots, StoreKind, store};
 use tls::{ReloadingKeys, ReloadingServer, RevocationFile};
@@ -27,7 +28,7 @@ impl ServerTls {
         let keys = Keys::of(properties);
         let client_auth = keys.client_auth()?;
         let own = properties.clone();
-        let config = ReloadingServer::open(move |files| Keys::of(&own).load(files).map_err(|error| error.0));
+        let config = ReloadingServer::open(&OsFiles, move |files| Keys::of(&own).load(files).map_err(|error| error.0));
         let config = config.map_err(ConfigError)?;
         let rules = MappingRules::parse(keys.get("ssl.principal.mapping.rules").unwrap_or("DEFAULT"));
         let rules = rules.map_err(|error| keys.error("ssl.principal.mapping.rules", &error))?;
@@ -57,15 +58,15 @@ pub fn peer_tls(
     default_roots: fn() -> Option<Roots>,
 ) -> Result<Arc<ClientConfig>, ConfigError> {
     let keys = Keys::of(properties);
-    ReloadingKeys::new(|key| keys.get(key)).client_config(keys.choice()?, default_roots).map_err(ConfigError)
+    ReloadingKeys::new(|key| keys.get(key)).client_config(&OsFiles, keys.choice()?, default_roots).map_err(ConfigError)
 }
 
 /// Makes the process enforce the revocation lists that these keys name, for as long as the result exists.
 pub fn revocation_file(properties: &Properties) -> Result<Option<RevocationFile>, ConfigError> {
     let keys = Keys::of(properties);
     let Some(location) = keys.value(tls::CRL_LOCATION) else { return Ok(None) };
-    let trusted = keys.roots(&Files::default()).unwrap_or_default();
-    RevocationFile::open(location, trusted).map(Some).map_err(ConfigError)
+    let trusted = keys.roots(&Files::new(&OsFiles)).unwrap_or_default();
+    RevocationFile::open(&OsFiles, location, trusted).map(Some).map_err(ConfigError)
 }
 
 struct Keys<'a> {

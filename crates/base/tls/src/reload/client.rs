@@ -13,7 +13,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
-use super::{Files, InUse, Watched};
+use super::{FileSystem, Files, InUse, Watched};
 use crate::client_keys::{KEYS, unusable};
 use crate::store::shown_location;
 use crate::trust::server_verifier;
@@ -51,6 +51,7 @@ impl ReloadingKeys {
     /// ones have.
     pub fn client_config(
         self,
+        system: &'static dyn FileSystem,
         choice: Choice,
         default_roots: impl FnOnce() -> Option<Roots>,
     ) -> Result<Arc<ClientConfig>, String> {
@@ -58,7 +59,7 @@ impl ReloadingKeys {
             .with_protocol_versions(&choice.versions)
             .map_err(|error| unusable(TlsError::Versions(error)))?;
         let default_roots = if self.has_trust_store() { None } else { default_roots() };
-        let stores = Stores::shared(Source { keys: self, default_roots })?;
+        let stores = Stores::shared(system, Source { keys: self, default_roots })?;
 
         let mut config =
             builder.dangerous().with_custom_certificate_verifier(stores.clone()).with_client_cert_resolver(stores);
@@ -137,13 +138,13 @@ struct Stores {
 }
 
 impl Stores {
-    fn shared(source: Source) -> Result<Arc<Stores>, String> {
+    fn shared(system: &'static dyn FileSystem, source: Source) -> Result<Arc<Stores>, String> {
         if let Some(known) = CLIENTS.all().into_iter().find(|known| known.source == source) {
             known.loaded.reload();
             return Ok(known);
         }
         let own = source.clone();
-        let loaded = Watched::open("a client's TLS certificates", move |files| own.load(files))?;
+        let loaded = Watched::open("a client's TLS certificates", system, move |files| own.load(files))?;
         Ok(CLIENTS.add(Stores { source, loaded }))
     }
 }

@@ -1,29 +1,26 @@
 //! Reloads key stores, trust stores and revocation lists when their files change.
 //!
-//! One thread serves the whole process. It starts with the first file to watch. A failed reload changes nothing,
-//! because a broken file must not close a port or stop a client.
+//! A failed reload changes nothing, because a broken file must not close a port or stop a client.
 
 mod client;
 mod server;
 mod watched;
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 pub use self::client::{ReloadingKeys, may_reuse_connections};
 pub use self::server::ReloadingServer;
-pub use self::watched::Files;
 pub(crate) use self::watched::Watched;
+pub use self::watched::{FileSystem, Files};
 use crate::{Expiry, revocation};
 
 /// The interval between checks of the files.
 pub const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reloads the files that have changed, and closes the connections of revoked peers. Waits for the disk.
-///
-/// A thread calls this every [`RELOAD_INTERVAL`].
 pub fn reload_now() {
     server::reload();
     client::reload();
@@ -36,22 +33,6 @@ pub fn presented_certificates() -> Vec<Expiry> {
     all.sort();
     all.dedup();
     all
-}
-
-/// Starts the thread, unless it runs.
-fn start_thread() -> Result<(), String> {
-    static STARTED: OnceLock<Result<(), String>> = OnceLock::new();
-    let started = STARTED.get_or_init(|| {
-        let thread = runtime::spawn_thread("tls-reload", || {
-            loop {
-                // An early wake-up only causes an early check.
-                std::thread::park_timeout(RELOAD_INTERVAL);
-                reload_now();
-            }
-        });
-        thread.map(drop).map_err(|error| format!("cannot start the thread that reloads certificates: {error}"))
-    });
-    started.clone()
 }
 
 /// The values of one type that are in use in this process. It keeps none of them alive.

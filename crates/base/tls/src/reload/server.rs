@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustls::ServerConfig;
 
-use super::{Files, InUse, Watched};
+use super::{FileSystem, Files, InUse, Watched};
 use crate::Expiry;
 
 type Loaded = (Arc<ServerConfig>, Option<Expiry>);
@@ -20,9 +20,10 @@ impl ReloadingServer {
     /// Calls `build` now, and again whenever a file that it has read changes. It returns the configuration, and the
     /// expiry of the certificate in it.
     pub fn open(
+        system: &'static dyn FileSystem,
         build: impl Fn(&Files) -> Result<(Arc<ServerConfig>, Option<Expiry>), String> + Send + Sync + 'static,
     ) -> Result<ReloadingServer, String> {
-        Ok(ReloadingServer(SERVERS.add(Watched::open("a listener's TLS certificates", build)?)))
+        Ok(ReloadingServer(SERVERS.add(Watched::open("a listener's TLS certificates", system, build)?)))
     }
 
     /// The configuration for a new connection.

@@ -2,18 +2,31 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::io;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use runtime::Disk;
 
 use crate::store::MAX_STORE_BYTES;
 
+/// Where the files come from. `http_client::OsFiles` is the operating system's.
+pub trait FileSystem: Sync {
+    /// Reads a regular file. Fails for a pipe or a device, without blocking.
+    fn read_regular(&self, location: &str, max_bytes: usize) -> io::Result<Vec<u8>>;
+
+    /// Reads a file or a pipe.
+    fn read_any(&self, location: &str, max_bytes: usize) -> io::Result<Vec<u8>>;
+
+    /// Makes sure that [`reload_now`](crate::reload_now) runs every [`RELOAD_INTERVAL`](crate::RELOAD_INTERVAL).
+    fn start_reloading(&self) -> Result<(), String>;
+}
+
 /// Reads the files from which a TLS configuration is built, and records them so that they are watched.
-#[derive(Default)]
-pub struct Files(RefCell<BTreeMap<String, Snapshot>>);
+pub struct Files {
+    system: &'static dyn FileSystem,
+    snapshots: RefCell<BTreeMap<String, Snapshot>>,
+}
 
 struct Snapshot {
     content: Result<Vec<u8>, String>,
@@ -22,14 +35,19 @@ struct Snapshot {
 }
 
 impl Files {
+    /// Has read no file yet.
+    pub fn new(system: &'static dyn FileSystem) -> Files {
+        Files { system, snapshots: RefCell::default() }
+    }
+
     /// The content of a file, or why it cannot be read.
     pub fn read(&self, location: &str) -> Result<Vec<u8>, String> {
-        let mut snapshots = self.0.borrow_mut();
+        let mut snapshots = self.snapshots.borrow_mut();
         let snapshot = snapshots.entry(location.to_owned()).or_insert_with(|| {
-            let content = read_regular(location);
+            let content = self.system.read_regular(location, MAX_STORE_BYTES);
             let is_regular = content.is_ok();
-            let read_any = || Disk::os().read_bounded(Path::new(location), MAX_STORE_BYTES);
-            Snapshot { content: content.or_else(|_| read_any().map_err(|error| error.to_string())), is_regular }
+            let content = content.or_else(|_| self.system.read_any(location, MAX_STORE_BYTES));
+            Snapshot { content: content.map_err(|error| error.to_string()), is_regular }
         });
         snapshot.content.clone()
     }
@@ -37,8 +55,8 @@ impl Files {
     /// Reads the regular files again, and returns true if one has changed.
     fn read_again(&mut self) -> bool {
         let mut has_changed = false;
-        for (location, snapshot) in self.0.get_mut().iter_mut().filter(|(_, snapshot)| snapshot.is_regular) {
-            let content = read_regular(location);
+        for (location, snapshot) in self.snapshots.get_mut().iter_mut().filter(|(_, snapshot)| snapshot.is_regular) {
+            let content = self.system.read_regular(location, MAX_STORE_BYTES).map_err(|error| error.to_string());
             has_changed |= content != snapshot.content;
             snapshot.content = content;
         }
@@ -46,12 +64,8 @@ impl Files {
     }
 
     fn locations(&self) -> String {
-        self.0.borrow().keys().map(String::as_str).collect::<Vec<_>>().join(", ")
+        self.snapshots.borrow().keys().map(String::as_str).collect::<Vec<_>>().join(", ")
     }
-}
-
-fn read_regular(location: &str) -> Result<Vec<u8>, String> {
-    Disk::os().read_at_most(Path::new(location), MAX_STORE_BYTES).map_err(|error| error.to_string())
 }
 
 type Build<T> = Box<dyn Fn(&Files) -> Result<T, String> + Send + Sync>;
@@ -72,12 +86,13 @@ impl<T> Watched<T> {
     /// Builds the value for the first time.
     pub(crate) fn open(
         name: &'static str,
+        system: &'static dyn FileSystem,
         build: impl Fn(&Files) -> Result<T, String> + Send + Sync + 'static,
     ) -> Result<Watched<T>, String> {
-        let files = Files::default();
+        let files = Files::new(system);
         let current = ArcSwap::from_pointee(build(&files)?);
-        if !files.0.borrow().is_empty() {
-            super::start_thread()?;
+        if !files.snapshots.borrow().is_empty() {
+            system.start_reloading()?;
         }
         Ok(Watched { name, build: Box::new(build), current, files: Mutex::new(files), failure: Mutex::default() })
     }

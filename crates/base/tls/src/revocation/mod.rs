@@ -24,7 +24,7 @@ use rustls::{CertificateError, Error};
 pub use self::connections::{PeerWatch, close_when_revoked};
 use self::list::List;
 use self::verdict::Judge;
-use crate::reload::{InUse, Watched};
+use crate::reload::{FileSystem, InUse, Watched};
 use crate::store::shown_location;
 use crate::{Roots, day};
 
@@ -51,7 +51,7 @@ impl RevocationFile {
     /// Reads the file. The signatures of its lists are verified with `trusted`, and with the trust stores in use.
     ///
     /// If the process already enforces this file and it has become unusable, the previous lists stay in force.
-    pub fn open(location: &str, trusted: Roots) -> Result<RevocationFile, String> {
+    pub fn open(system: &'static dyn FileSystem, location: &str, trusted: Roots) -> Result<RevocationFile, String> {
         let trusted = remember_trust_store(trusted);
         let failed = |location: &str, error: String| format!("{CRL_LOCATION}: {}: {error}", shown_location(location));
 
@@ -62,7 +62,7 @@ impl RevocationFile {
         }
 
         let path = location.to_owned();
-        let lists = Watched::open("the certificate revocation lists", move |files| {
+        let lists = Watched::open("the certificate revocation lists", system, move |files| {
             let lists = files.read(&path).and_then(|text| list::parse_all(&text));
             let lists = lists.map_err(|error| failed(&path, error))?;
             list::verify_signatures(&lists, &all_trusted()).map_err(|error| failed(&path, error))?;

@@ -37,7 +37,7 @@ fn tls(config: &ClientConfig) -> Result<Arc<rustls::ClientConfig>, String> {
         _ => return Err("`ssl.certificate.location` and `ssl.key.location` must be set together".to_owned()),
     };
     // Without a trust store, Java's client and librdkafka trust the system's CAs too.
-    keys.client_config(choice, http_client::system_roots)
+    keys.client_config(&http_client::OsFiles, choice, http_client::system_roots)
 }
 
 fn value<'a>(config: &'a ClientConfig, name: &str) -> Option<&'a str> {

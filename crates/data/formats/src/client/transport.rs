@@ -180,5 +180,5 @@ fn tls_config(options: &ClientOptions) -> Result<Arc<ClientConfig>, String> {
     let is_set = |key: &str, value: &str| !value.is_empty() || key == "ssl.endpoint.identification.algorithm";
     let keys =
         tls::ReloadingKeys::new(|key| options.ssl.get(key).map(String::as_str).filter(|value| is_set(key, value)));
-    keys.client_config(tls::Choice::all(), http_client::system_roots)
+    keys.client_config(&http_client::OsFiles, tls::Choice::all(), http_client::system_roots)
 }

@@ -189,7 +189,7 @@ pub(super) fn revocation_file(
     let source = Source { settings, listener, with_sasl: false };
     let Some(location) = source.text(tls::CRL_LOCATION) else { return Ok(None) };
     let trusted = source.files(disk).and_then(|files| source.roots(&files)).unwrap_or_default();
-    RevocationFile::open(&location, trusted).map(Some)
+    RevocationFile::open(&http_client::OsFiles, &location, trusted).map(Some)
 }
 
 /// The keys that affect a listener's TLS, besides `ssl.client.auth`. The stores are compared by their content.

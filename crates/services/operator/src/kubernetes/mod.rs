@@ -12,6 +12,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use http_client::OsFiles;
 use reqwest::{Client, Method, RequestBuilder, Response};
 use runtime::Disk;
 use serde_json::{Value, json};
@@ -95,12 +96,12 @@ impl Api {
                     "ssl.truststore.type" => Some("PEM"),
                     _ => None,
                 });
-                Some(keys.client_config(tls::Choice::all(), || None)?)
+                Some(keys.client_config(&OsFiles, tls::Choice::all(), || None)?)
             }
             None if server.url.starts_with("https:") => {
                 let roots = http_client::system_roots();
                 let keys = tls::ReloadingKeys::new(|_| None);
-                roots.map(|roots| keys.client_config(tls::Choice::all(), || Some(roots))).transpose()?
+                roots.map(|roots| keys.client_config(&OsFiles, tls::Choice::all(), || Some(roots))).transpose()?
             }
             None => None,
         };
