@@ -41,7 +41,16 @@ if [[ $1 == apache-connect ]]; then
   # shellcheck source=/dev/null
   source /etc/vltava/apache-connect.sh
 elif [[ -d /etc/vltava-https ]]; then
-  (cat /etc/vltava-https/tls.key && echo && cat /etc/vltava-https/tls.crt) >/run/vltava/https.pem
+  # A key store is one PEM file, and the Secret has two. The service reloads the file when it changes.
+  update_key_store() {
+    local pem
+    pem=$(cat /etc/vltava-https/tls.key && echo && cat /etc/vltava-https/tls.crt) || return
+    (umask 077 && echo "$pem" >/run/vltava/https.pem.new) && mv /run/vltava/https.pem.new /run/vltava/https.pem
+  }
+  update_key_store
+  # A subshell would keep the password in its environment.
+  env -i PATH="$PATH" bash -c \
+    "$(declare -f update_key_store); while sleep 5 && kill -0 $$; do update_key_store; done" >/dev/null 2>&1 &
 fi
 
 # A connector's config provider could read these copies of the password.
