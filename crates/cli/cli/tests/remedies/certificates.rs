@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use http_client::OsFiles;
 use tempfile::TempDir;
 use testkit::{Authority, BrokerProcess, Client, eventually, free_port, in_time, wait_until};
 use tls::rustls::ClientConfig;
@@ -209,9 +210,9 @@ async fn node_and_its_service_cut_off_a_revoked_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn service_leaves_a_revoked_broker() {
+async fn clients_leave_a_revoked_server() {
     let files = Files::new();
-    let [of_node, ..] = ["node.pem", "https.pem", "client.pem"].map(|name| files.issue(name, 365));
+    let [of_node, of_registry, _] = ["node.pem", "https.pem", "client.pem"].map(|name| files.issue(name, 365));
     // The node has no list, so only the registry can close the connections.
     let mut node = files.node(&[]);
     node.start().await;
@@ -219,6 +220,20 @@ async fn service_leaves_a_revoked_broker() {
     let _registry = Operator::of(node.address()).spawn(&files.registry(&node, port));
     let client = files.authority.client(None);
     eventually("the registry serves", async || https(port, &client).await.is_some()).await;
+
+    // This process is the registry's client. The registry keeps the connection alive, and is not restarted.
+    files.write("own-crl.pem", &files.authority.revocation_list(&[]));
+    let _list = tls::RevocationFile::open(&OsFiles, &files.path("own-crl.pem"), Vec::new()).unwrap();
+    let ca = files.authority.certificate();
+    let keys = tls::ReloadingKeys::new(|key| (key == "ssl.truststore.certificates").then_some(ca.as_str()));
+    let config = keys.client_config(&OsFiles, tls::Choice::all(), || None).unwrap();
+    let http = http_client::Builder::new(Some(config)).build().unwrap();
+    let url = format!("https://127.0.0.1:{port}/");
+    assert_eq!(http.get(&url).send().await.unwrap().bytes().await.unwrap(), "{}");
+    files.write("own-crl.pem", &files.authority.revocation_list(&[&of_registry]));
+    tls::reload_now();
+    let error = http_client::Error::from(http.get(&url).send().await.unwrap_err());
+    assert!(error.to_string().contains("Revoked"), "{error}");
 
     files.revoke(&[&of_node]);
     let log = async || std::fs::read_to_string(files.path("registry.log")).unwrap();
