@@ -22,9 +22,10 @@ pub const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reloads the files that have changed, and closes the connections of revoked peers. Waits for the disk.
 pub fn reload_now() {
+    // The lists come first, because decrypting a key store can take seconds.
+    revocation::reload();
     server::reload();
     client::reload();
-    revocation::reload();
 }
 
 /// The certificates that the [`ReloadingServer`]s and the reloading clients of this process present, without duplicates.

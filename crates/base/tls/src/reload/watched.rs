@@ -108,19 +108,27 @@ impl<T> Watched<T> {
     /// Builds the value again if a file has changed. Waits for the disk.
     pub(crate) fn reload(&self) {
         let mut files = self.files.lock();
-        // A failure is tried again, because a revocation list also depends on the trust stores.
-        let previous_failure = self.failure();
-        if !files.read_again() && previous_failure.is_none() {
-            return;
+        if files.read_again() {
+            self.rebuild(&files);
         }
+    }
 
-        let failure = match (self.build)(&files) {
+    /// Also builds the value again after a failure. This is for a value that depends on more than its files.
+    pub(crate) fn reload_or_retry(&self) {
+        let mut files = self.files.lock();
+        if files.read_again() || self.failure().is_some() {
+            self.rebuild(&files);
+        }
+    }
+
+    fn rebuild(&self, files: &Files) {
+        let failure = match (self.build)(files) {
             Ok(value) => {
                 self.current.store(Arc::new(value));
                 tracing::info!(files = %files.locations(), "reloaded {}", self.name);
                 None
             }
-            Err(error) if previous_failure.as_ref() == Some(&error) => return,
+            Err(error) if self.failure().as_ref() == Some(&error) => return,
             Err(error) => {
                 tracing::warn!(%error, "cannot reload {}; keeping the current ones", self.name);
                 Some(error)

@@ -146,6 +146,7 @@ pub(crate) fn check(
 }
 
 pub(crate) fn reload() {
-    FILES.all().iter().for_each(|file| file.lists.reload());
+    // A list may have arrived before the CA that has signed it.
+    FILES.all().iter().for_each(|file| file.lists.reload_or_retry());
     connections::close_revoked();
 }
