@@ -400,22 +400,28 @@ impl<'a> Rollout<'a> {
             self.outcome.started.push(worker.name());
         }
         for worker in stopped {
-            self.wait_for_worker(worker.host).await?;
+            self.wait_for_worker(worker.host, false).await?;
         }
         for worker in self.select(Part::Connect, &[Action::Keep]) {
             if worker.state.needs_restart {
+                // On a standby cluster, no worker joins.
+                let had_joined = self.probe.require_joined_worker(worker.host).await.is_ok();
                 worker.install("restarting", &["--restart"])?;
-                self.wait_for_worker(worker.host).await?;
+                self.wait_for_worker(worker.host, had_joined).await?;
                 self.outcome.restarted.push(worker.name());
             }
         }
         Ok(())
     }
 
-    async fn wait_for_worker(&self, host: &Host) -> Result<(), Failure> {
+    async fn wait_for_worker(&self, host: &Host, must_join: bool) -> Result<(), Failure> {
         let name = &host.name;
         let what = format!("the worker (`ssh root@{name} journalctl -u vltava-connect` shows its log)");
-        wait_for(&what, self.options.wait(), async || self.require_listening(host, Part::Connect)).await
+        wait_for(&what, self.options.wait(), async || {
+            self.require_listening(host, Part::Connect)?;
+            if must_join { self.probe.require_joined_worker(host).await } else { Ok(()) }
+        })
+        .await
     }
 
     fn require_listening(&self, host: &Host, part: Part) -> Result<(), Failure> {
@@ -439,6 +445,7 @@ impl<'a> Rollout<'a> {
             self.settle("the services", is_recovering || has_restarted, async || {
                 for host in hosts {
                     host.parts.keys().try_for_each(|part| self.require_listening(host, *part))?;
+                    self.probe.require_joined_worker(host).await?;
                 }
                 Ok(())
             })

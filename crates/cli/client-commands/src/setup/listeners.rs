@@ -50,6 +50,17 @@ impl Probe {
         self.handshake(address).map_err(|error| format!("{address} does not respond: {error}"))
     }
 
+    /// Succeeds if the host's worker has joined its group. It listens some seconds before that.
+    pub(super) async fn require_joined_worker(&self, host: &Host) -> Result<(), Failure> {
+        let Some(url) = host.worker_url() else { return Ok(()) };
+        let client = http_client::Builder::new(Some(self.0.clone())).timeout(TIMEOUT).build()?;
+        match client.get(format!("{url}/health")).send().await {
+            Ok(response) if response.status().is_success() => Ok(()),
+            Ok(_) => Err(Failure::new(format!("the worker {url} has not joined its group"))),
+            Err(error) => Err(Failure::new(http_client::Error::from(error)).about(url)),
+        }
+    }
+
     fn handshake(&self, address: &str) -> io::Result<Serial> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;

@@ -27,7 +27,7 @@ pub(super) enum Stage {
     Started,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Record {
     /// The hashes of the versions that each file may have. It is one, except during a change.
@@ -134,6 +134,7 @@ impl Installation {
         running_pid: &dyn Fn() -> Result<Option<u32>, Failure>,
     ) -> Result<(), Failure> {
         let needs_restart = self.changes_need_restart();
+        let earlier = self.record.clone();
         for (path, present) in &self.changes {
             let versions = self.record.files.entry(path.clone()).or_default();
             versions.extend(present.clone());
@@ -162,7 +163,14 @@ impl Installation {
         }
         if let Some(content) = self.wanted.get(properties).filter(|_| needs_restart) {
             let staged = files::stage(properties, content, Readers::Group(group))?;
-            check(&staged)?;
+            if let Err(rejection) = check(&staged) {
+                // Nothing has changed, so taking back a typo must not cost a restart.
+                if self.changes.keys().all(|path| path == properties) {
+                    self.record = earlier;
+                    self.save()?;
+                }
+                return Err(rejection);
+            }
             files::rename(&staged, properties)?;
         }
         // The earlier properties may have referred to these.

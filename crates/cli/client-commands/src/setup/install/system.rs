@@ -90,14 +90,20 @@ pub(super) fn check_properties(part: Part, file: &Path) -> Result<(), Failure> {
         Part::Connect => &["connect", "serve", "--check"],
     };
     let arguments: Vec<&OsStr> = command.iter().map(OsStr::new).chain([file.as_os_str()]).collect();
-    match run_as(part, &arguments)? {
-        Err(printed) if !printed.contains(ONLY_IN_USE) => Err(Failure::new(format!(
-            "the {} would not start with the new {}, so it keeps the old one:\n{printed}",
-            part.noun(),
-            part.properties_file()
-        ))),
-        _ => Ok(()),
+    let Err(printed) = run_as(part, &arguments)? else { return Ok(()) };
+    if printed.contains(ONLY_IN_USE) {
+        return Ok(());
     }
+
+    // The output also lists the inherited keys, and the ports and directories that the running process has.
+    let errors: Vec<&str> =
+        printed.lines().filter(|line| line.starts_with("error:") && !line.contains(" in use")).collect();
+    Err(Failure::new(format!(
+        "the {} would not start with the new {}, so it keeps the old one:\n{}",
+        part.noun(),
+        part.properties_file(),
+        if errors.is_empty() { printed.clone() } else { errors.join("\n") }
+    )))
 }
 
 /// The file that lets the node's unit write these directories, if it needs one.
