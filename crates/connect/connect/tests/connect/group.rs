@@ -60,6 +60,27 @@ async fn joining_worker_gets_tasks_and_returns_them_when_it_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn task_that_waits_for_a_lost_worker_is_reported_until_it_runs_again() {
+    let broker = broker().await;
+    let address = format!("http://127.0.0.1:{}", testkit::free_port());
+    let set = [("session.timeout.ms", "600000"), ("scheduled.rebalance.max.delay.ms", "600000")];
+    let at_one_address = [set[0], set[1], ("listeners", address.as_str())];
+    let leader = Api::joined(broker.address(), &set).await;
+    let second = Api::joined(broker.address(), &at_one_address).await;
+    leader.expect(201, "PUT /connectors/c/config", counter(json!({"tasks.max": 2, "count": 1}))).await;
+    leader.until("/connectors/c/status", |status| running_on(status, &second.id()) == 1).await;
+    let has_stalled = |page: &Value, count: &str| {
+        page.as_str().unwrap().lines().any(|line| line.contains("{name=\"task-stalled\"") && line.ends_with(count))
+    };
+
+    second.worker.stop().await;
+    leader.until("/metrics", |page| has_stalled(page, " 1")).await;
+    let _returned = Api::joined(broker.address(), &at_one_address).await;
+    leader.until_tasks(2, "RUNNING").await;
+    leader.until("/metrics", |page| !has_stalled(page, " 1")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn fewer_tasks_start_only_after_the_previous_ones_are_fenced() {
     let broker = broker().await;
     let api = Api::joined(broker.address(), &[("exactly.once.source.support", "enabled")]).await;

@@ -7,6 +7,8 @@
 //! |---|---|---|
 //! | An Iceberg table | One with `vltava.table.enable=true` | It lists the topic's offsets, at least every 30 s. |
 //! | A connector or a standing query | Connect's config topic | Each worker, also Apache Kafka's, keeps fetching it. |
+//!
+//! The brokers write the backup themselves, and report their own failures. This only adds a broker that does not try.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,9 +19,12 @@ use broker_state::activity::ConnectorTopics;
 use broker_state::node::Node;
 use conditions::Condition;
 use conditions::table::services::CONNECTOR_UNSERVED;
+use conditions::table::store::BACKUP_BEHIND;
 use conditions::table::tables::TABLE_UNSERVED;
-use metadata::ClusterImage;
+use config::Settings;
 use metadata::image::ConfigResourceType;
+use metadata::state::all_topics;
+use metadata::{ClusterImage, ConfigResource};
 use replica_manager::partition::Partition;
 use types::{TimestampMs, Uuid};
 
@@ -90,6 +95,7 @@ impl Unserved {
         let tables = tables.iter().map(|partition| TABLE_UNSERVED.because(cause).topic(partition.topic_name()));
         let mut found = Vec::from_iter(tables.take(MAX_CONDITIONS));
         found.extend(self.connector_conditions(node, &image, &unfetched));
+        found.extend(omitted_backup(&image, &node.settings));
         found
     }
 
@@ -105,6 +111,22 @@ impl Unserved {
         }
         found
     }
+}
+
+/// The broker that stored `vltava.backup.all.topics` could check only its own file, and only at that time.
+fn omitted_backup(image: &ClusterImage, settings: &Settings) -> Option<Condition> {
+    let requested = image.config(&ConfigResource::cluster(), all_topics::KEY)?;
+    let is_rehearsal = image.store_claim().is_some_and(|claim| claim.is_read_only);
+    if !requested.trim().eq_ignore_ascii_case("true") || is_rehearsal {
+        return None;
+    }
+    let obstacle = match settings.get_bool("vltava.backup.enable") {
+        false => "vltava.backup.enable=false",
+        true if !settings.has_store() => "no vltava.store.url",
+        true => return None,
+    };
+    let cause = format!("the cluster has {}=true, but this broker was started with {obstacle}", all_topics::KEY);
+    Some(BACKUP_BEHIND.because(cause).key("configuration"))
 }
 
 /// The first partitions that this broker leads of the topics that hold a request, or may hold one.
@@ -151,4 +173,36 @@ fn last_fetch_ms(uses: &TopicUse) -> Option<TimestampMs> {
     };
     // At its limits, the tracker has a fetch without its client.
     if uses.last.read_ms > latest(true) { uses.last.read_ms } else { latest(false) }
+}
+
+#[cfg(test)]
+mod tests {
+    use internal_records::{ConfigRecord, MetadataRecord};
+
+    use super::*;
+
+    #[test]
+    fn backup_of_all_topics_is_reported_on_a_broker_that_writes_none() {
+        let is_reported = |image: &ClusterImage, keys: &[(&str, &str)]| {
+            let mut pairs = Settings::zero_configuration_properties();
+            pairs.extend(keys.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+            omitted_backup(image, &Settings::from_properties(&pairs).unwrap().0).is_some()
+        };
+        let mut image = ClusterImage::default();
+        assert!(!is_reported(&image, &[]));
+
+        let cluster = ConfigResource::cluster();
+        let record = ConfigRecord {
+            resource_type: cluster.kind.0,
+            resource_name: cluster.name,
+            name: all_topics::KEY.into(),
+            value: Some("true".into()),
+            ..Default::default()
+        };
+        image.apply(&MetadataRecord::Config(record)).unwrap();
+        let store = ("vltava.store.url", "file:///bucket");
+        assert!(is_reported(&image, &[]));
+        assert!(is_reported(&image, &[store, ("vltava.backup.enable", "false")]));
+        assert!(!is_reported(&image, &[store]));
+    }
 }
