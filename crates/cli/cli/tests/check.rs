@@ -168,7 +168,7 @@ async fn store_that_can_be_read_but_not_written_is_rejected() {
                 Some(("GET", rest)) if rest.contains("list-type") => {
                     ("200 OK", "<ListBucketResult></ListBucketResult>")
                 }
-                Some(("GET" | "HEAD", _)) => ("404 Not Found", ""),
+                Some(("GET" | "HEAD", _)) => ("404 Not Found", "<Error><Code>NoSuchKey</Code></Error>"),
                 _ => ("403 Forbidden", ""),
             };
             let head = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", body.len());
