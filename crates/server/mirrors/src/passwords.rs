@@ -292,6 +292,25 @@ mod tests {
     use crate::source::failure;
 
     #[test]
+    fn rotation_changes_the_fingerprint_although_it_keeps_the_salt() {
+        let user = Str::from("shop");
+        let of = |old_password_end_ms: Option<i64>| {
+            let mut record = internal_records::UserScramCredentialRecord {
+                name: user.clone(),
+                salt: b"salt".to_vec().into(),
+                ..Default::default()
+            };
+            record.set_old_password_end_ms(old_password_end_ms);
+            let mut image = ClusterImage::default();
+            image.apply(&record.into()).unwrap();
+            fingerprint(&image, &user)
+        };
+        // Earlier versions have stored this value.
+        assert_eq!(of(None), hash("shop\0salt".bytes()));
+        assert!(of(Some(1)) != of(None) && of(Some(1)) != of(Some(2)));
+    }
+
+    #[test]
     fn only_a_source_that_responds_counts_as_not_listing_its_users() {
         let address = Address { host: "source".into(), port: 9092 };
         let after = |error| users_in(Err(failure(&address, &error)));

@@ -6,26 +6,29 @@ use activity::features::{self, OLD_PASSWORDS, REVOCATION_LISTS};
 use activity::passwords::{self, PasswordError};
 use conditions::{Active, Listing};
 use security::sasl::ScramHash;
-use testkit::{Authority, Client, ClusterBuilder, FIRST_CONTROLLER, Proxy, TestCluster, wait_until};
-use tokio::time::sleep;
+use testkit::{Client, ClusterBuilder, FIRST_CONTROLLER, Proxy, TestCluster, wait_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use types::{ErrorCode, NodeId, Uuid};
 use vltava_client::{Admin, AdminConfig, ScramChange, ScramMechanism};
 use wire::{AlterUserScramCredentialsRequest, BrokerRegistrationRequest, DescribeActivityRequest};
 
 use crate::authentication::{scram, upsertion};
-use crate::cluster::secured::{node_login, secured};
+use crate::cluster::secured::node_login;
 use crate::cluster::support::brokers;
 
 const KEEP_OLD: Duration = Duration::from_secs(30);
 const SHA_512: &str = "SCRAM-SHA-512";
 
 fn two_brokers() -> ClusterBuilder {
-    secured(brokers(2), "SASL_PLAINTEXT", &Authority::default())
+    brokers(2)
+        .set("listener.security.protocol.map", "CLIENT:SASL_PLAINTEXT,REPLICATION:PLAINTEXT,CONTROLLER:PLAINTEXT")
+        .set("listener.name.client.plain.sasl.jaas.config", &node_login("node-secret"))
+        .set("connection.failed.authentication.delay.ms", "0")
         .set("listener.name.client.sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512")
         .set("vltava.failure.detection.timeout.ms", "0")
 }
 
-/// Gives `shop` the password `first` for both mechanisms, and returns a super user's client.
+/// Gives `shop` the password `first` for both mechanisms, and returns an admin client.
 async fn create_user(cluster: &TestCluster) -> Admin {
     let (config, _) = AdminConfig::from_properties([
         ("bootstrap.servers", cluster.bootstrap_servers()),
@@ -93,12 +96,14 @@ async fn rotation_ends_only_when_a_lagging_broker_has_the_new_password() {
     // The broker that forwards the request cannot lag, so each one takes a turn.
     for (proxy, [old, new]) in proxies.iter().zip([["first", "second"], ["second", "third"]]) {
         proxy.pause();
+        let resumes_at = Instant::now() + Duration::from_secs(1);
         let rotate_and_log_in = async {
             assert!(rotate(&admin, new).await.unwrap().is_some());
+            assert!(Instant::now() >= resumes_at, "the rotation has waited in virtual time");
             assert_valid(&cluster, &[old, new]).await;
         };
         let catch_up = async {
-            sleep(Duration::from_secs(1)).await;
+            sleep_until(resumes_at).await;
             proxy.resume();
         };
         tokio::join!(rotate_and_log_in, catch_up);
@@ -171,7 +176,7 @@ async fn no_password_changes_while_a_registered_broker_would_ignore_the_old_one(
         log_dirs: vec![Uuid::from_bytes([4; 16])],
         ..Default::default()
     };
-    let mut controller = Client::login(cluster.controller_address(FIRST_CONTROLLER), "admin").await;
+    let mut controller = Client::connect(cluster.controller_address(FIRST_CONTROLLER)).await;
     assert_eq!(controller.ask(4, &registration).await.error_code, 0);
     cluster.await_metadata().await;
 

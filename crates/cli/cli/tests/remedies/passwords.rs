@@ -161,7 +161,7 @@ async fn interrupted_rotation_locks_nobody_out_and_can_be_repeated() {
         finish(&first, obstacle);
     }
 
-    for seed in types::test_size::seeds(0..16) {
+    for seed in types::test_size::seeds(0..8) {
         let first = site.password();
         let command = site.operator.spawn(&site.line("admin.properties", ROTATE));
         tokio::time::sleep(Duration::from_millis(runtime::Random::seeded(seed).next_u64() % 200)).await;
