@@ -77,6 +77,9 @@ const STEPS: [Step; 17] = [
     Step::Reassign,
 ];
 
+/// The seed that has only [`Step::StopWhatIsSafe`].
+const SAFE_STOPS_SEED: u64 = 1;
+
 struct Run {
     world: World,
     clients: Clients,
@@ -266,6 +269,7 @@ fn play(seed: u64, reported: &mut BTreeSet<&'static str>) -> Option<String> {
 
     // This ends the clients.
     drop(runtime);
+    assert!(seed != SAFE_STOPS_SEED || !run.safe_stops.is_empty(), "no node of a healthy cluster is safe to stop");
 
     let violation = run.compare_verdicts(reported).or_else(|| run.compare_safe_stops()).or(unrecovered)?;
     let history = run.world.history.lock();
