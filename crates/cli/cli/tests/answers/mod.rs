@@ -19,6 +19,7 @@ mod relay;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::join_all;
 use runtime::Random;
 use testkit::wait_until;
 use vltava_client::{AclOperation, AclResourceType};
@@ -31,6 +32,8 @@ use self::probe::Probe;
 const SAMPLE_RATIO: u64 = 12;
 /// A value such as a count of connections can change and change back. A fault that drops facts does so every time.
 const ATTEMPTS: usize = 3;
+/// The probes that run at once under a fault that makes them wait for their timeout.
+const WAITING_AT_ONCE: usize = 8;
 
 /// A probe with its answer while nothing fails.
 struct Baseline {
@@ -65,7 +68,8 @@ async fn every_answer_is_whole_or_says_what_is_missing() {
 
     let mut violations = Vec::new();
     for (fault, affected) in &cases {
-        violations.extend(run_under(&platform, fault, affected).await);
+        println!("{fault:?}: {} probes", affected.len());
+        violations.extend(run_under(&platform, fault, affected).await.into_iter().inspect(|it| println!("{it}")));
     }
     let sampled: Vec<&Baseline> = baselines.iter().filter(|_| is_sampled()).collect();
     violations.extend(run_with_stopped_broker(&mut platform, &sampled).await);
@@ -89,9 +93,12 @@ async fn baseline(platform: &Platform, probe: Probe) -> Baseline {
 async fn run_under(platform: &Platform, fault: &Fault, baselines: &[&Baseline]) -> Vec<String> {
     let mut suspects = Vec::new();
     platform.begin(fault).await;
-    for Baseline { probe, whole, .. } in baselines.iter().copied() {
-        if answer::violation(probe, whole, &probe.ask(platform).await, fault).is_some() {
-            suspects.push(probe);
+    for batch in baselines.chunks(if fault.causes_waiting() { WAITING_AT_ONCE } else { 1 }) {
+        let answers = join_all(batch.iter().map(|baseline| baseline.probe.ask(platform))).await;
+        for (baseline, faulted) in batch.iter().copied().zip(&answers) {
+            if answer::violation(&baseline.probe, &baseline.whole, faulted, fault).is_some() {
+                suspects.push(&baseline.probe);
+            }
         }
     }
     platform.end(fault).await;

@@ -59,6 +59,15 @@ impl Fault {
         ]
     }
 
+    /// Whether the client retries until its timeout.
+    pub(super) fn causes_waiting(&self) -> bool {
+        match self {
+            Fault::Request(request) => ["Metadata", "FindCoordinator"].contains(&request.as_str()),
+            Fault::Unreachable | Fault::Bucket => true,
+            Fault::Denied(..) | Fault::StoppedBroker => false,
+        }
+    }
+
     /// The object whose existence this fault hides.
     pub(super) fn hidden_name(&self) -> Option<&'static str> {
         match self {
@@ -216,7 +225,19 @@ impl Platform {
                 None => self.change(&line).await,
             }
         }
-        TransactionalProducer::start(self.cluster.replication_address(1), "payments", Versions::TWO).await;
+
+        let init = async || {
+            // Only one of the brokers is the coordinator.
+            for id in 1..=3 {
+                let address = self.cluster.replication_address(id);
+                let mut producer = TransactionalProducer::connect(address, "payments", Versions::TWO).await;
+                if producer.find().await.is_ok() && producer.init().await.is_ok() {
+                    return true;
+                }
+            }
+            false
+        };
+        testkit::eventually("the transactional id exists", init).await;
     }
 
     async fn log_in(&mut self) {
@@ -248,7 +269,8 @@ impl Platform {
     }
 
     async fn run_with(&self, line: &str, variables: &Variables) -> Printed {
-        let [out, err] = ["out", "err"].map(|name| self.directory.path().join(name));
+        let streams = tempfile::tempdir_in(self.directory.path()).unwrap();
+        let [out, err] = ["out", "err"].map(|name| streams.path().join(name));
         let mut command = self.shell(line, variables);
         command.stdout(File::create(&out).unwrap()).stderr(File::create(&err).unwrap());
 

@@ -51,6 +51,10 @@ pub(super) fn all() -> Vec<Probe> {
 
 /// The commands without subcommands at or below `path`, such as `vltava topics list`.
 fn commands_below(path: &str) -> Vec<String> {
+    // A command has at most a noun and a verb, and each look at the help starts a process.
+    if path.split(' ').count() == 3 {
+        return vec![path.to_owned()];
+    }
     let help = Command::new(VLTAVA).args(path.split(' ').skip(1)).arg("--help").output().unwrap().stdout;
     let help = String::from_utf8(help).unwrap();
 
