@@ -40,6 +40,8 @@ class Tool:
     is_server: bool = False
     # Under root, it runs as another user.
     changes_user: bool = False
+    # Installing Debian's package would open the machine to logins, so even --install only unpacks it.
+    only_unpacks: bool = False
     # --fast runs without it.
     is_slow: bool = False
 
@@ -60,7 +62,7 @@ class Tool:
 
     def method(self, install: bool) -> Method | None:
         """How this run can install the tool. `install` allows changes outside `target`."""
-        if install and is_root() and self.debian and shutil.which("apt-get"):
+        if install and is_root() and self.debian and not self.only_unpacks and shutil.which("apt-get"):
             return Method.APT
         if self.unpacks and shutil.which("apt-get"):
             return Method.UNPACK
@@ -128,6 +130,8 @@ TOOLS = (
     # Debian's Go is too old for the clients.
     Tool("Go", ("go",), (*BROKERS, "services", "client"), conda=("go-nocgo",), folder="go", is_slow=True),
     Tool("kcat", ("kcat",), (*BROKERS, "client"), debian=("kcat",), unpacks=True, is_slow=True),
+    Tool("OpenSSH", ("sshd", "ssh", "scp", "ssh-keygen"), ("server",), debian=("openssh-server", "openssh-client"),
+         unpacks=True, only_unpacks=True, is_slow=True),
     # The SASL module is for kcat.
     Tool("Kerberos", ("krb5kdc", "kdb5_util", "kadmin.local", "kinit"), (*BROKERS, "client"),
          debian=("krb5-kdc", "krb5-admin-server", "krb5-user", "libsasl2-modules-gssapi-mit"), unpacks=True,

@@ -1,0 +1,1 @@
+"""Runs `vltava setup` on hosts in namespaces."""

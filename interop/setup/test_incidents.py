@@ -1,0 +1,114 @@
+"""With --long: killed commands, lost hosts and disks, a company's CA, and configuration management."""
+
+import random
+
+HEALTHY = "the cluster is healthy"
+HOSTS = "node-{1,2,3}.example"
+INIT = f"vltava setup init prod {HOSTS} --store file:///var/lake"
+FIRST_RECORD = "vltava topics create orders && echo hello | vltava produce orders"
+STOP_ALL = f"for h in {HOSTS}; do ssh root@$h 'systemctl stop vltava-connect; systemctl stop vltava' & done; wait"
+
+
+def killed_and_repeated(machines, generator, command, first_seconds):
+    """Kills a command later and later, until it ends by itself. It must never fail."""
+    seconds = first_seconds
+    while "killed" in machines.run(f"timeout -s KILL {seconds:.3f} {command} || {{ test $? = 137 && echo killed; }}"):
+        seconds *= generator.uniform(1.2, 1.8)
+
+
+def test_each_command_can_be_killed_and_repeated(machines):
+    generator = random.Random(1)
+    machines.install(1, 2, 3, 4)
+    killed_and_repeated(machines, generator, INIT, 0.01)
+    killed_and_repeated(machines, generator, "vltava setup deploy prod", 0.3)
+    machines.run(FIRST_RECORD)
+    killed_and_repeated(machines, generator, "vltava setup add prod node-4.example --deploy", 0.02)
+    killed_and_repeated(machines, generator, "vltava certs renew prod --deploy --revoke-old", 0.05)
+
+    before = machines.process_ids(1, 2, 3, 4)
+    machines.run("echo num.partitions=2 | tee -a prod/*/node/server.properties")
+    machines.run("echo offset.flush.interval.ms=5000 | tee -a prod/*/connect/worker.properties")
+    killed_and_repeated(machines, generator, "vltava setup deploy prod", 0.5)
+    after = machines.process_ids(1, 2, 3, 4)
+    assert all(old != new for old, new in zip(before, after, strict=True))
+    machines.run("vltava cluster health --wait 100 --expect-brokers 4 && vltava consume orders", "hello")
+    machines.run("vltava setup deploy prod", f"no host has changed; {HEALTHY}")
+
+
+def test_lost_host_lost_disks_and_a_restore(machines, checks):
+    machines.install(1, 2, 3)
+    machines.run(f"{INIT} --set vltava.backup.all.topics=true && cp -a prod backup && vltava setup deploy prod")
+    machines.run(FIRST_RECORD)
+
+    with checks.step("wrong properties replace none"):
+        machines.run("echo num.partitions=many >> prod/node-1.example/node/server.properties")
+        machines.fail("vltava setup deploy prod", "…the node would not start with the new server.properties…")
+        machines.fail("ssh root@node-1.example grep many /etc/vltava/server.properties", "")
+        machines.run("sed -i '$d' prod/node-1.example/node/server.properties")
+        machines.run("vltava setup deploy prod", f"no host has changed; {HEALTHY}")
+
+    with checks.step("a revoked host is cut off and skipped"):
+        machines.run("vltava certs revoke prod node-3.example --deploy",
+                     "revoked 7 certificates of node-3.example\nskipped node-3.example, …")
+        machines.run("while vltava cluster describe | grep 'node-3.*alive'; do sleep 1; done")
+        machines.fail("vltava profile show prod | grep node-3", "")
+    with checks.step("an old copy of the directory undoes no revocation"):
+        machines.fail("vltava setup deploy backup", "…revokes certificates that the new list lacks…")
+    with checks.step("another cluster's directory does not take the hosts"):
+        machines.run("vltava setup init other node-1.example")
+        machines.fail("vltava setup deploy other --no-start", "…has the files of a cluster with another CA…")
+    with checks.step("a new machine replaces it"):
+        machines.lose("node-3.example")
+        machines.add_host("node-3.example")
+        machines.install(3)
+        machines.run("vltava setup deploy prod --replace node-3.example", f"started 1 node and 1 worker; {HEALTHY}")
+
+    machines.run("until ssh root@node-1.example runuser -u vltava -- vltava restore file:///var/lake --dry-run \\\n"
+                 "  -c /etc/vltava/server.properties | grep -E '^orders .*diskless +0 +1'; do sleep 2; done")
+    machines.run(STOP_ALL)
+    with checks.step("no disk is formatted without a quorum"):
+        machines.run("for h in node-{2,3}.example; do ssh root@$h mount -t tmpfs empty /var/lib/vltava; done")
+        machines.fail("vltava setup deploy prod --replace node-2.example --replace node-3.example --wait 5",
+                      "…the quorum, without which no disk is formatted…")
+        machines.run("test -z \"$(ssh root@node-2.example ls /var/lib/vltava)\"")
+    with checks.step("a restore"):
+        machines.run(f"{STOP_ALL}\nssh root@node-1.example mount -t tmpfs empty /var/lib/vltava")
+        machines.run("vltava kafka-storage random-uuid > prod/private/cluster-id")
+        machines.run("vltava setup deploy prod --no-start", "updated the files of 3 hosts; nothing was started")
+        machines.run(f"for h in {HOSTS}; do ssh root@$h 'runuser -u vltava -- vltava restore file:///var/lake "
+                     "-c /etc/vltava/server.properties --cluster-id=\"$(cat /etc/vltava/cluster-id)\"'; done")
+        machines.run("vltava setup deploy prod && vltava consume orders", "started 3 nodes and 3 workers; …\nhello")
+
+
+def test_company_ca_with_configuration_management(machines, checks):
+    new = "openssl req -x509 -newkey rsa:2048 -noenc -days 30"
+    machines.install(1, 2, 3, 4)
+    machines.run(f"""
+        {new} -subj /CN=root -keyout root.key -out root.pem 2>/dev/null
+        {new} -subj /O=Company/CN=kafka -CA root.pem -CAkey root.key -keyout kafka.key -out chain.pem 2>/dev/null
+        {new} -subj /O=vltava-system/CN=admin -CA root.pem -CAkey root.key -addext basicConstraints=CA:FALSE \\
+          -keyout other.pem -out other.crt 2>/dev/null
+        cat other.crt >> other.pem""")
+    # The directory's path has characters that a shell or a unit file would interpret.
+    init = (f"vltava setup init prod {HOSTS} --connect node-4.example --ca chain.pem --ca-key kafka.key "
+            "--set 'log.dirs=/var/my $(data)' --set delegation.token.secret.key=hunter2")
+    machines.fail(init, "…has no root certificate…")
+    machines.run(f"cat root.pem >> chain.pem && {init}")
+
+    with checks.step("install and deploy --no-ssh"):
+        machines.run("for h in node-{1,2,3,4}.example; do\n"
+                     "  scp -r prod/$h root@$h:files && ssh root@$h vltava setup install files --format\ndone")
+        machines.run("vltava setup deploy prod --no-ssh", f"no host has changed; {HEALTHY}")
+        machines.run(f"{FIRST_RECORD} && vltava connect list && vltava schemas list")
+        machines.run("vltava setup deploy prod", f"no host has changed; {HEALTHY}")
+    with checks.step("a secret of --set arrives, and is in no properties file"):
+        machines.run("vltava tokens create >/dev/null")
+        machines.fail("grep hunter2 prod/*/*/*.properties", "")
+    with checks.step("the company's other certificates are no clients"):
+        as_certificate = ("vltava topics list -b node-1.example:9095 --timeout-ms 3000 -X security.protocol=SSL "
+                          "-X ssl.ca.location=root.pem -X ssl.keystore.type=PEM -X ssl.keystore.location=")
+        machines.run(f"{as_certificate}prod/private/admin.pem", "orders…")
+        machines.fail(f"{as_certificate}other.pem", "")
+    with checks.step("--format leaves an unmounted disk alone"):
+        machines.run("ssh root@node-1.example 'systemctl stop vltava && mount -t tmpfs empty /var/my*'")
+        machines.fail("ssh root@node-1.example vltava setup install files --format", "…a node has run on this host…")
