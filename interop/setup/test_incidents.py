@@ -1,11 +1,17 @@
-"""With --long: killed commands, lost hosts and disks, a company's CA, and configuration management."""
+"""With --long: killed commands, lost hosts and disks, a new CA, a company's CA, and configuration management."""
 
 import random
 
+from harness.pages import steps
+from setup.clients import Clients
+
 HEALTHY = "the cluster is healthy"
+RUNBOOK = "how-to/rotate-certificates.md"
 HOSTS = "node-{1,2,3}.example"
 INIT = f"vltava setup init prod {HOSTS} --store file:///var/lake"
 FIRST_RECORD = "vltava topics create orders && echo hello | vltava produce orders"
+WITH_CERTIFICATE = ("vltava topics list -b node-1.example:9095 -X security.protocol=SSL "
+                    "-X ssl.ca.location=prod/private/trust.pem -X ssl.keystore.type=PEM -X ssl.keystore.location=")
 STOP_ALL = f"for h in {HOSTS}; do ssh root@$h 'systemctl stop vltava-connect; systemctl stop vltava' & done; wait"
 
 
@@ -48,8 +54,7 @@ def test_lost_host_lost_disks_and_a_restore(machines, checks):
         machines.run("vltava setup deploy prod", f"no host has changed; {HEALTHY}")
 
     with checks.step("a revoked host is cut off and skipped"):
-        machines.run("vltava certs revoke prod node-3.example --deploy",
-                     "revoked 7 certificates of node-3.example\nskipped node-3.example, …")
+        machines.follow(*steps(f"{RUNBOOK}#revoke-a-lost-host"))
         machines.run("while vltava cluster describe | grep 'node-3.*alive'; do sleep 1; done")
         machines.fail("vltava profile show prod | grep node-3", "")
     with checks.step("an old copy of the directory undoes no revocation"):
@@ -80,6 +85,30 @@ def test_lost_host_lost_disks_and_a_restore(machines, checks):
         machines.run("vltava setup deploy prod && vltava consume orders", "started 3 nodes and 3 workers; …\nhello")
 
 
+def test_certificates_and_the_ca_change_while_clients_run(machines, checks):
+    machines.install(1, 2, 3)
+    machines.run(f"{INIT} && vltava setup deploy prod && {FIRST_RECORD}")
+    machines.run("vltava users add shop --role producer,consumer --topic orders --group shop")
+    clients = Clients(machines, "first")
+    for section in ("steps", "check-the-result", "revoke-the-earlier-keys"):
+        with checks.step(section):
+            clients.await_progress()
+            machines.follow(*steps(f"{RUNBOOK}#{section}"))
+
+    with checks.step("replace-the-ca"):
+        machines.run("cp prod/private/admin.pem old-admin.pem && rm prod/private/ca.key")
+        trust_both, update_applications, *remaining = steps(f"{RUNBOOK}#replace-the-ca")
+        machines.follow(trust_both, update_applications)
+        clients.stop()
+        clients = Clients(machines, "second")
+        for step in remaining:
+            clients.await_progress()
+            machines.follow(step)
+        clients.stop()
+        machines.run("vltava connect list && vltava schemas list && vltava cluster health --wait 100")
+        machines.fail(f"{WITH_CERTIFICATE}old-admin.pem", "…UnknownCA")
+
+
 def test_company_ca_with_configuration_management(machines, checks):
     new = "openssl req -x509 -newkey rsa:2048 -noenc -days 30"
     machines.install(1, 2, 3, 4)
@@ -105,10 +134,8 @@ def test_company_ca_with_configuration_management(machines, checks):
         machines.run("vltava tokens create >/dev/null")
         machines.fail("grep hunter2 prod/*/*/*.properties", "")
     with checks.step("the company's other certificates are no clients"):
-        as_certificate = ("vltava topics list -b node-1.example:9095 --timeout-ms 3000 -X security.protocol=SSL "
-                          "-X ssl.ca.location=root.pem -X ssl.keystore.type=PEM -X ssl.keystore.location=")
-        machines.run(f"{as_certificate}prod/private/admin.pem", "orders…")
-        machines.fail(f"{as_certificate}other.pem", "")
+        machines.run(f"{WITH_CERTIFICATE}prod/private/admin.pem", "orders…")
+        machines.fail(f"{WITH_CERTIFICATE}other.pem", "…UnknownCA")
     with checks.step("--format leaves an unmounted disk alone"):
         machines.run("ssh root@node-1.example 'systemctl stop vltava && mount -t tmpfs empty /var/my*'")
         machines.fail("ssh root@node-1.example vltava setup install files --format", "…a node has run on this host…")
