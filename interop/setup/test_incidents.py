@@ -139,3 +139,27 @@ def test_company_ca_with_configuration_management(machines, checks):
     with checks.step("--format leaves an unmounted disk alone"):
         machines.run("ssh root@node-1.example 'systemctl stop vltava && mount -t tmpfs empty /var/my*'")
         machines.fail("ssh root@node-1.example vltava setup install files --format", "…a node has run on this host…")
+
+
+def test_two_nodes_with_a_public_certificate(machines, checks):
+    machines.install(1, 2)
+    machines.run("vltava setup init prod node-{1,2}.example")
+    machines.run("echo vltava.ssl.crl.location= >> prod/node-1.example/node/server.properties")
+    machines.run(f"vltava setup deploy prod && {FIRST_RECORD}", f"started 2 nodes and 2 workers; {HEALTHY}")
+
+    with checks.step("nothing is revoked while a node would ignore it"):
+        machines.run("cp prod/private/crl.pem before.pem")
+        machines.fail("vltava certs revoke prod node-2.example", "error: nothing was revoked: …")
+        machines.run("cmp prod/private/crl.pem before.pem")
+
+    machines.run("""vltava certs dev --host node-1.example >/dev/null
+        for part in node connect; do cp certs/server.pem prod/node-1.example/$part/public.pem; done
+        tee -a prod/private/trust.pem prod/*/*/trust.pem < certs/ca.pem >/dev/null""")
+    with checks.step("the only voter restarts only with consent"):
+        machines.fail("vltava setup deploy prod", "error: node 1 was not restarted: …--accept-unavoidable")
+        machines.run("vltava setup deploy prod --accept-unavoidable", "restarted 1 node and 1 worker; …")
+    with checks.step("clients and HTTPS get the public certificate"):
+        for port in (9092, 8081, 8083):
+            machines.run(f"openssl s_client -connect node-1.example:{port} -CAfile certs/ca.pem -verify_return_error "
+                         ">/dev/null 2>&1")
+        machines.run("vltava consume orders && vltava connect list && vltava schemas list", "hello")
