@@ -85,11 +85,14 @@ const NEEDS: &[Need] = &[
 #[derive(Default)]
 struct Noticed {
     known: BTreeSet<Denial>,
+    /// Those of the HTTP services, each with the principal, which an explicit login can make another one.
+    of_services: BTreeSet<(String, Denial)>,
     /// The errors that name no operation.
     others: Vec<(ResourceType, String)>,
 }
 
-static NOTICED: Mutex<Noticed> = Mutex::new(Noticed { known: BTreeSet::new(), others: Vec::new() });
+static NOTICED: Mutex<Noticed> =
+    Mutex::new(Noticed { known: BTreeSet::new(), of_services: BTreeSet::new(), others: Vec::new() });
 /// The settings of the command's first connection.
 static CONNECTION: OnceLock<Pairs> = OnceLock::new();
 
@@ -115,16 +118,35 @@ pub(crate) fn notice(error: &str) {
         return add(denial);
     }
     let mut noticed = noticed();
-    if let Some((_, kind)) = CODES.iter().find(|(code, _)| error.contains(code.name()))
-        && noticed.others.len() < MAX_ERRORS
-    {
+    if noticed.of_services.len() + noticed.others.len() >= MAX_ERRORS {
+        return;
+    }
+    if let Some(denial) = of_service(error) {
+        noticed.of_services.insert(denial);
+    } else if let Some((_, kind)) = CODES.iter().find(|(code, _)| error.contains(code.name())) {
         noticed.others.push((*kind, error.to_owned()));
     }
 }
 
+/// Reads a service's message such as `User:shop lacks the permission READ on Topic 'orders'`.
+fn of_service(error: &str) -> Option<(String, Denial)> {
+    let (before, permission) = error.split_once(" lacks the permission ")?;
+    let principal = &before[before.rfind("User:")?..];
+    let (operation, resource) = permission.split_once(" on ")?;
+    let (kind, name) = resource.strip_suffix('\'')?.split_once(" '")?;
+
+    let operation = Operation::ALL.into_iter().find(|known| known.name() == operation)?;
+    let kind = ResourceType::ALL.into_iter().find(|known| known.name() == kind)?;
+    Some((principal.to_owned(), Denial::new(operation, kind, name)))
+}
+
 /// Prints the grants for the recorded denials to standard error. Must not be called within a runtime.
 pub fn advise(matches: &ArgMatches) {
-    let Noticed { known: mut denials, others } = std::mem::take(&mut *noticed());
+    let Noticed { known: mut denials, of_services, others } = std::mem::take(&mut *noticed());
+    for (principal, denial) in of_services.iter().take(MAX_GRANTS) {
+        print(Some(principal), denial);
+    }
+
     let (command, arguments) = subcommand(matches);
     for (kind, error) in others {
         denials.extend(needed(&command, arguments, kind, &error));
@@ -134,11 +156,12 @@ pub fn advise(matches: &ArgMatches) {
     }
 
     let principal = CONNECTION.get().and_then(principal);
-    let subject = principal.as_deref().unwrap_or("the principal");
-    for denial in denials.iter().take(MAX_GRANTS) {
-        let grant = denial.grant(principal.as_deref());
-        screen::note(&screen::visible(&format!("{subject} needs {denial}; an administrator can run `{grant}`")));
-    }
+    denials.iter().take(MAX_GRANTS).for_each(|denial| print(principal.as_deref(), denial));
+}
+
+fn print(principal: Option<&str>, denial: &Denial) {
+    let (subject, grant) = (principal.unwrap_or("the principal"), denial.grant(principal));
+    screen::note(&screen::visible(&format!("{subject} needs {denial}; an administrator can run `{grant}`")));
 }
 
 /// The words of the subcommand, and its arguments.

@@ -1,7 +1,11 @@
 //! The roles of the services, and the commands that reach them with the profile's login.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
-use testkit::{ClosedPort, free_port};
+use testkit::{ClosedPort, free_port, wait_until};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use super::{Background, Site};
 
@@ -37,6 +41,16 @@ impl Site {
         self.wait_for("vltava connect list --json", "connectors").await;
         self.run(&format!("vltava profile set site --connect-url {url}"));
         (url, worker)
+    }
+
+    /// Pastes the grant that a denied line prints, and waits until the service has reloaded the ACLs. Returns the grant.
+    async fn paste_grant(&self, line: &str) -> String {
+        let errors = self.fail(line);
+        let prefix = "vltava acls add --principal User:shop --operation ";
+        let grant = errors.split('`').find_map(|it| it.strip_prefix(prefix)).unwrap_or_else(|| panic!("{errors}"));
+        self.run(&format!("{prefix}{grant}"));
+        self.wait_for(&format!("{line} && echo allowed"), "allowed").await;
+        grant.to_owned()
     }
 
     /// Waits for the failure of a connector's task, and pastes each command of its remedy. Returns the first.
@@ -133,14 +147,15 @@ async fn registry_and_tables_work_with_their_roles_and_the_profile() {
     site.run("vltava profile set site -X basic.auth.credentials.source=SASL_INHERIT");
     assert!(site.run("vltava profile show").contains(&tables));
     site.wait_for("vltava schemas register orders-value order.avsc", "orders-value").await;
-    assert!(site.fail("as shop vltava schemas register orders-value order.avsc").contains("403"));
+    let granted = site.paste_grant("as shop vltava schemas register orders-value order.avsc").await;
+    assert_eq!(granted, "write --topic orders");
     site.run(&format!("vltava schemas list --registry {registry}"));
     let other = registry.replace("127.0.0.1", "localhost");
     site.wait_for(&format!("{with_ca} --registry {other} 2>&1"), "401").await;
 
     site.run(r#"vltava topics create orders && echo '{"id": 7}' | vltava produce orders --subject orders-value"#);
     site.wait_for("vltava tables describe orders --json", "\"rows\": 1").await;
-    assert!(site.fail("as shop vltava tables resume orders").contains("orders"));
+    assert_eq!(site.paste_grant("as shop vltava tables resume orders").await, "alter --topic orders");
     site.fail("as tables vltava consume _schemas");
     let listed = site.run("vltava tables list");
     assert_eq!(listed.lines().count(), 2, "{listed}");
@@ -150,7 +165,22 @@ async fn registry_and_tables_work_with_their_roles_and_the_profile() {
 async fn proxy_joins_its_group_with_its_role() {
     let site = Site::start().await;
     site.run("vltava acls add --principal User:proxy --role proxy");
-    let servers = site.node.address_of("SASL_SSL");
-    let (_, _proxy) = site.serve("proxy", &format!("bootstrap.servers={servers}\n{}", site.login("proxy", "client.")));
+    let (servers, address) = (site.node.address_of("SASL_SSL"), format!("127.0.0.1:{}", free_port()));
+    let keys = format!("listeners=http://{address}\nbootstrap.servers={servers}\npeer.secret={}\n", "s".repeat(32));
+    site.write("proxy.properties", &format!("{keys}{}", site.login("proxy", "client.")));
+    let _proxy = site.spawn("vltava proxy serve proxy.properties --log warn");
+
+    // A proxy joins when it gets its first consumer instance.
+    let login = STANDARD.encode("admin:admin-secret");
+    let request = format!("POST /consumers/g HTTP/1.1\r\nAuthorization: Basic {login}\r\nConnection: close\r\n\r\n");
+    let create = async || {
+        let mut response = String::new();
+        if let Ok(mut socket) = TcpStream::connect(&address).await {
+            socket.write_all(request.as_bytes()).await.unwrap();
+            socket.read_to_string(&mut response).await.unwrap();
+        }
+        response
+    };
+    wait_until("an instance is created", create, |response| response.starts_with("HTTP/1.1 200")).await;
     site.wait_for("vltava groups describe vltava-proxy", "Stable").await;
 }
