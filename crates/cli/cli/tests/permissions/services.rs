@@ -53,14 +53,15 @@ impl Site {
         grant.to_owned()
     }
 
-    /// Waits for the failure of a connector's task, and pastes each command of its remedy. Returns the first.
+    /// Waits for the failure of a connector's task, and pastes each command of its cause and its remedy. Returns the grant.
     async fn paste_remedy(&self, connector: &str) -> String {
         let listed = self.wait_for("vltava cluster conditions --name task-failed --json", connector).await;
         let listed: Value = serde_json::from_str(&listed).unwrap();
         let mut conditions = listed["conditions"].as_array().unwrap().iter();
         let condition = conditions.find(|condition| condition["subject"]["connector"] == connector).unwrap();
-        let grant = condition["command"].as_str().unwrap();
+        let grant = condition["cause"].as_str().unwrap().split('`').nth(1).unwrap();
         self.wait_for(&format!("vltava connect status {connector} --json"), grant).await;
+        self.run(grant);
         for command in condition["remedy"].as_str().unwrap().split('`').skip(1).step_by(2) {
             self.run(command);
         }

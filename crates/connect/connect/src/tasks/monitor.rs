@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use super::denial::MissingGrant;
 use super::{TaskEnvironment, TaskSpec};
 use crate::offsets::differences::{Differences, Updates};
 use crate::stall::{self, Stall};
@@ -37,8 +36,8 @@ pub(super) struct Monitor {
     pub conditions: Conditions,
     pub connector: String,
     pub task: u32,
-    /// Set if a denial has failed the task.
-    pub missing_grant: Mutex<Option<MissingGrant>>,
+    /// The advice with the command that grants the permission, if a denial has failed the task.
+    pub missing_grant: Mutex<Option<String>>,
     /// Where the record is that has failed the task. It has none of the record's content.
     pub bad_record: Mutex<Option<String>>,
     /// A source has begun to wait for its interruption since the last check.

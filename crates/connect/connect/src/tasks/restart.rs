@@ -176,11 +176,12 @@ fn raise_failure(control: &Control, failure: &Raiser, error: &Error, restarts: b
         None => "it cannot start".to_owned(),
     };
     let next = if restarts { "the worker keeps restarting it" } else { "it waits for a restart" };
-    let cause = format!("{}; {next}", cause::summary(&what, &error.message));
-    let mut condition = control.monitor.condition(&TASK_FAILED, &cause);
+    let mut cause = format!("{}; {next}", cause::summary(&what, &error.message));
+    // A broker renders a service's remedies from its own table, so the grant travels in the cause.
     if let Some(grant) = control.monitor.missing_grant.lock().take() {
-        condition = grant.add_to(condition);
+        cause = format!("{cause}; {grant}");
     }
+    let condition = control.monitor.condition(&TASK_FAILED, &cause);
     if restarts { failure.raise(condition) } else { failure.raise_now(condition) }
 }
 
