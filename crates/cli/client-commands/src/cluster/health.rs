@@ -57,10 +57,15 @@ impl Health {
     }
 }
 
-/// The conditions that services raise, and the one with which a node reports a service that does not run.
+/// The conditions that services raise, and those with which a node reports a service that does not run.
 fn service_checks() -> impl Iterator<Item = &'static str> {
     let raised = conditions::table::all().filter(|kind| kind.source == conditions::Source::Service);
-    raised.map(|kind| kind.name).chain([conditions::table::services::SERVICE_STOPPED.name])
+    let of_nodes = [
+        &conditions::table::services::SERVICE_STOPPED,
+        &conditions::table::services::CONNECTOR_UNSERVED,
+        &conditions::table::tables::TABLE_UNSERVED,
+    ];
+    raised.chain(of_nodes).map(|kind| kind.name)
 }
 
 async fn examine(admin: &Admin, expected_brokers: usize) -> Result<Vec<Finding>, Failure> {
