@@ -3,7 +3,7 @@
 //!
 //! The file is fsynced only at a shutdown, and an error only delays it: no request waits for it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -45,9 +45,31 @@ struct Followed {
     image: Weak<ClusterImage>,
     /// The topics that a mirror writes in that image.
     mirrored: Vec<Uuid>,
+    /// The topics that are or were mirrored. `None` before the first image.
+    copies: Option<BTreeSet<Uuid>>,
 }
 
 impl Followed {
+    /// Moves on to a newer image. The tracker must have its topics.
+    fn advance(&mut self, image: &Arc<ClusterImage>, tracker: &mut UsageTracker, now_ms: TimestampMs) {
+        // A mirror that the new image stops has written until now.
+        self.note_mirrored_writes(tracker, now_ms);
+        self.mirrored.clear();
+
+        let mut copies = BTreeSet::new();
+        for (topic, _) in image.mirrored_topics() {
+            copies.insert(topic.id);
+            if image.read_only_topic(&topic.name).is_some() {
+                self.mirrored.push(topic.id);
+            } else if self.copies.as_ref().is_some_and(|known| !known.contains(&topic.id)) {
+                // Its mirror has both started and stopped since the previous image.
+                tracker.note_use(topic.id, LastUse { written_ms: Some(now_ms), read_ms: None });
+            }
+        }
+        self.copies = Some(copies);
+        self.image = Arc::downgrade(image);
+    }
+
     /// A mirror writes through its fetchers, which are no clients. Its topic counts as written while it is mirrored.
     fn note_mirrored_writes(&self, tracker: &mut UsageTracker, now_ms: TimestampMs) {
         for topic in &self.mirrored {
@@ -132,13 +154,8 @@ impl TopicUsers {
 
         let mut followed = self.followed.lock();
         if followed.image.as_ptr() != Arc::as_ptr(&image) {
-            // A mirror that the new image stops has written until now.
-            followed.note_mirrored_writes(&mut tracker, now_ms);
             tracker.set_topics(&mut image.topics().map(|topic| topic.id), now_ms);
-
-            let copies = image.mirrored_topics().map(|(topic, _)| topic);
-            let mirrored = copies.filter(|topic| image.read_only_topic(&topic.name).is_some());
-            *followed = Followed { image: Arc::downgrade(&image), mirrored: mirrored.map(|topic| topic.id).collect() };
+            followed.advance(&image, &mut tracker, now_ms);
         }
         followed.note_mirrored_writes(&mut tracker, now_ms);
         for broker in image.brokers().values().filter(|broker| !broker.fenced && broker.id != self.node) {
