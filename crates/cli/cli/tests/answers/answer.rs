@@ -15,6 +15,8 @@ const STATEMENT_WORDS: [&str; 5] = ["error", "warning", "unknown", "could not", 
 const ABSENCE_WORDS: [&str; 3] = ["does not exist", "not found", "has no"];
 /// The lists that really get shorter when a broker stops.
 const SHRINKING_LISTS: [&str; 1] = ["isr"];
+/// Where a page can count ACLs.
+const ACL_COUNTS: [&str; 1] = ["/listing/total"];
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Answer {
@@ -98,6 +100,14 @@ impl Answer {
         // Without a broker, the true values are different ones.
         if *fault != Fault::StoppedBroker {
             let changed = self.values.iter().filter(|(fact, count)| other.values.get(*fact).unwrap_or(&0) < *count);
+            // The ACL that denies a permission is one more in each count of ACLs.
+            let counts_acls = |path: &str| matches!(fault, Fault::Denied(..)) && ACL_COUNTS.contains(&path);
+            let has_one_more = |path: &String, value: &str| {
+                value
+                    .parse::<u64>()
+                    .is_ok_and(|count| other.values.contains_key(&(path.clone(), (count + 1).to_string())))
+            };
+            let changed = changed.filter(|((path, value), _)| !(counts_acls(path) && has_one_more(path, value)));
             dropped.extend(changed.map(|((path, value), _)| format!("{path}={value:.120}")));
         }
         dropped

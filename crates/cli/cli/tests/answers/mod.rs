@@ -28,8 +28,9 @@ use self::answer::Answer;
 use self::platform::{Fault, Platform};
 use self::probe::Probe;
 
-/// The short form runs one in this many pairs.
-const SAMPLE_RATIO: u64 = 12;
+/// The short form takes one in this many probes, and for each one in this many faults.
+const PROBE_RATIO: u64 = 4;
+const FAULT_RATIO: u64 = 5;
 /// A value such as a count of connections can change and change back. A fault that drops facts does so every time.
 const ATTEMPTS: usize = 3;
 /// The probes that run at once under a fault that makes them wait for their timeout.
@@ -49,19 +50,20 @@ async fn every_answer_is_whole_or_says_what_is_missing() {
     known_omissions_are_named(&platform).await;
     guards_that_cannot_look_refuse(&platform).await;
 
+    let seed = std::env::var("VLTAVA_ANSWERS_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let random = Random::seeded(seed);
+    let is_sampled = |ratio: u64| !types::test_size::is_short() || random.next_u64().is_multiple_of(ratio);
+
     let only = std::env::var("VLTAVA_ANSWERS_ONLY").unwrap_or_default();
     let mut baselines = Vec::new();
-    for probe in probe::all().into_iter().filter(|probe| probe.line.contains(&only)) {
+    for probe in probe::all().into_iter().filter(|probe| probe.line.contains(&only) && is_sampled(PROBE_RATIO)) {
         baselines.push(baseline(&platform, probe).await);
     }
 
-    let seed = std::env::var("VLTAVA_ANSWERS_SEED").map_or(1, |seed| seed.parse().unwrap());
-    let random = Random::seeded(seed);
-    let is_sampled = || !types::test_size::is_short() || random.next_u64().is_multiple_of(SAMPLE_RATIO);
     let mut cases: BTreeMap<Fault, Vec<&Baseline>> = BTreeMap::new();
     for baseline in &baselines {
         let failing_requests = baseline.requests.iter().cloned().map(Fault::Request);
-        for fault in failing_requests.chain(Fault::general()).filter(|_| is_sampled()) {
+        for fault in failing_requests.chain(Fault::general()).filter(|_| is_sampled(FAULT_RATIO)) {
             cases.entry(fault).or_default().push(baseline);
         }
     }
@@ -71,7 +73,7 @@ async fn every_answer_is_whole_or_says_what_is_missing() {
         println!("{fault:?}: {} probes", affected.len());
         violations.extend(run_under(&platform, fault, affected).await.into_iter().inspect(|it| println!("{it}")));
     }
-    let sampled: Vec<&Baseline> = baselines.iter().filter(|_| is_sampled()).collect();
+    let sampled: Vec<&Baseline> = baselines.iter().filter(|_| is_sampled(FAULT_RATIO)).collect();
     violations.extend(run_with_stopped_broker(&mut platform, &sampled).await);
 
     let count = cases.values().map(Vec::len).sum::<usize>() + sampled.len();
