@@ -63,6 +63,22 @@ pub async fn ask_all(
     Ok(ask(admin, &brokers, query, has_section).await)
 }
 
+/// Notes that `items` are hidden, if the caller lacks Describe on the cluster. The brokers omit them without an error.
+pub async fn note_if_restricted(admin: &Admin, items: &str) {
+    // A broker counts tokens only for a caller with that permission. Unlike a rejected request, this logs no denial.
+    let query = ActivityQuery { tokens_of: Some(String::new()), ..ActivityQuery::default() };
+    let Ok(nodes) = admin.nodes().await else { return };
+    for node in nodes {
+        // The main request has shown which brokers do not respond.
+        let reports = ask(&admin.unrecorded(), &[node.id], &query, |_| true).await;
+        let Some(report) = reports.of_brokers.get(&node.id) else { continue };
+        if report.tokens.is_none() {
+            admin.unknowns().note(format!("{items} are hidden without Describe on the cluster"));
+        }
+        return;
+    }
+}
+
 pub(crate) async fn ask(
     admin: &Admin,
     brokers: &[NodeId],

@@ -10,6 +10,9 @@ use wire::Api;
 
 use crate::Reports;
 
+/// What a caller without Describe on the cluster does not see.
+pub const HIDDEN_CLIENTS: &str = "other users' clients";
+
 /// A cluster's clients.
 #[derive(Debug, Default)]
 pub struct Clients {
@@ -25,6 +28,9 @@ pub struct Clients {
 pub async fn read(admin: &Admin) -> Result<Clients, AdminError> {
     let query = ActivityQuery { client_list: Some(ClientQuery { limit: usize::MAX }), ..ActivityQuery::default() };
     let mut reports = crate::ask_all(admin, &query, |report| report.client_list.is_some()).await?;
+
+    crate::note_if_restricted(admin, HIDDEN_CLIENTS).await;
+    crate::stopped::note(admin, "the clients that it has served are unknown").await;
 
     let mut clients = combine(&mut reports);
     if reports.of_brokers.values().any(|report| report.is_truncated) {

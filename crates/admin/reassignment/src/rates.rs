@@ -26,6 +26,10 @@ pub async fn read(admin: &Admin, snapshot: &mut Snapshot, now_ms: TimestampMs) {
     let statuses = reports.of_brokers.values().filter_map(|it| it.balancer.as_ref());
     snapshot.draining = statuses.filter(|it| it.is_enabled).flat_map(|it| it.draining.clone()).collect();
 
+    for id in snapshot.brokers.keys().filter(|id| !snapshot.is_alive(**id)) {
+        admin.unknowns().note(format!("broker {id} is down or unreachable, so its sizes and traffic are unknown"));
+    }
+
     let mut means: BTreeMap<TopicPartition, [Mean; 2]> = BTreeMap::new();
     for replica in reports.of_brokers.into_values().flat_map(|it| it.load).flat_map(|it| it.replicas) {
         let [written, served] = means.entry(TopicPartition::new(replica.topic, replica.partition)).or_default();

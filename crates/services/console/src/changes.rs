@@ -60,6 +60,7 @@ pub(crate) async fn list(context: Context) -> Outcome {
     if context.query("format") == "csv" {
         return download(&context, query).await;
     }
+    history::note_if_restricted(&context.admin()).await;
     let history = if context.wants_json() {
         history::read(&context.admin(), &query, &|_| {}).await?
     } else {

@@ -61,6 +61,11 @@ pub async fn read_operations(
     Ok(history)
 }
 
+/// Notes what the brokers hide from a caller without Describe on the cluster.
+pub async fn note_if_restricted(admin: &Admin) {
+    crate::note_if_restricted(admin, "other users' names and the changes of the cluster, such as its ACLs,").await;
+}
+
 /// Adds the next older entries, if an operation has steps among them. Returns whether it has.
 async fn add_missing_steps(
     admin: &Admin,

@@ -8,15 +8,17 @@ use super::platform::Fault;
 use super::probe::Probe;
 
 /// The JSON fields in which a command or a page says what has failed or is missing.
-const STATEMENT_FIELDS: [&str; 6] = ["error", "errors", "unknown", "missing", "notes", "failures"];
+const STATEMENT_FIELDS: [&str; 8] =
+    ["error", "errors", "unknown", "missing", "notes", "failure", "warnings", "hides_clients"];
 /// The words with which a line of text does that.
-const STATEMENT_WORDS: [&str; 5] = ["error", "warning", "unknown", "could not", "failed"];
+const STATEMENT_WORDS: [&str; 7] =
+    ["error", "warning", "are hidden", "unknown", "could not", "failed", "may be incomplete"];
 /// The words of an error that denies an object's existence.
 const ABSENCE_WORDS: [&str; 3] = ["does not exist", "not found", "has no"];
 /// The lists that really get shorter when a broker stops.
 const SHRINKING_LISTS: [&str; 1] = ["isr"];
-/// Where a page can count ACLs.
-const ACL_COUNTS: [&str; 1] = ["/listing/total"];
+/// The numbers that can grow with each ACL.
+const ACL_COUNTS: [&str; 2] = ["/listing/total", "/memory_budget/limits/vltava.metadata.memory.bytes"];
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Answer {
@@ -55,7 +57,10 @@ impl Answer {
     }
 
     fn add_value(&mut self, path: &str, value: &Value) {
-        let is_statement = path.split('/').any(|field| STATEMENT_FIELDS.contains(&field)) || path == "/message";
+        let is_statement = path.split('/').any(|field| STATEMENT_FIELDS.contains(&field)) || path == "/message"
+            // Why a record is not decoded, and a dependent whose name is hidden.
+            || path.ends_with("/value/reason")
+            || value.as_str().is_some_and(|text| text.contains("that you may not describe"));
         match value {
             Value::Null => {}
             Value::Array(items) => items.iter().for_each(|item| self.add_value(path, item)),
@@ -86,6 +91,12 @@ impl Answer {
         self
     }
 
+    /// Whether this answer has a larger number at the path.
+    fn exceeds(&self, path: &str, number: &str) -> bool {
+        let Ok(number) = number.parse::<u64>() else { return false };
+        self.values.keys().any(|(own_path, own)| own_path == path && own.parse().is_ok_and(|own: u64| own > number))
+    }
+
     /// The facts of this answer that `other` lacks.
     fn dropped_in(&self, other: &Answer, fault: &Fault) -> Vec<String> {
         let mut dropped = Vec::new();
@@ -100,14 +111,9 @@ impl Answer {
         // Without a broker, the true values are different ones.
         if *fault != Fault::StoppedBroker {
             let changed = self.values.iter().filter(|(fact, count)| other.values.get(*fact).unwrap_or(&0) < *count);
-            // The ACL that denies a permission is one more in each count of ACLs.
+            // The ACL that denies a permission is itself counted.
             let counts_acls = |path: &str| matches!(fault, Fault::Denied(..)) && ACL_COUNTS.contains(&path);
-            let has_one_more = |path: &String, value: &str| {
-                value
-                    .parse::<u64>()
-                    .is_ok_and(|count| other.values.contains_key(&(path.clone(), (count + 1).to_string())))
-            };
-            let changed = changed.filter(|((path, value), _)| !(counts_acls(path) && has_one_more(path, value)));
+            let changed = changed.filter(|((path, value), _)| !(counts_acls(path) && other.exceeds(path, value)));
             dropped.extend(changed.map(|((path, value), _)| format!("{path}={value:.120}")));
         }
         dropped

@@ -63,6 +63,7 @@ pub(super) struct History {
 impl History {
     pub(super) async fn run(self, admin: &Admin, as_json: bool) -> Result<Report, Failure> {
         require_brokers(admin)?;
+        history::note_if_restricted(admin).await;
         if self.since.zip(self.until).is_some_and(|(since, until)| since >= until) {
             return Err(Failure::usage("--since must be before --until"));
         }

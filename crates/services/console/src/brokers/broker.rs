@@ -61,6 +61,8 @@ async fn load(context: &Context, edited: &str, mut form: Form) -> Result<Page, E
         let options = DescribeConfigs { documentation: true, ..DescribeConfigs::default() };
         let described = only(context.admin().describe_configs([ConfigResource::broker(id)], options).await);
         entries.extend(context.partial("The configuration", described).into_iter().flatten().map(Entry::new));
+    } else {
+        context.missing(format!("The configuration and the log directories of broker {id}: it does not respond."));
     }
     let edited = entries.iter().find(|entry| entry.key == edited).cloned();
     if let Some(entry) = &edited {

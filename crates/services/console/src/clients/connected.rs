@@ -123,6 +123,7 @@ async fn read(context: &Context) -> Result<Vec<Row>, Error> {
     let query = ActivityQuery { client_list: Some(ClientQuery { limit: usize::MAX }), ..ActivityQuery::default() };
     let request = history::request(DescribeActivityRequest::default(), &query);
     let survey = Survey::require(context, &request, "clients").await?;
+    activity::note_if_restricted(&context.admin(), clients::HIDDEN_CLIENTS).await;
     let clients::Clients { mut all, now_ms, .. } = clients_of(context, &survey);
 
     all.retain(|client| !clients::is_own_node(client));

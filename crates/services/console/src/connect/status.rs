@@ -291,7 +291,8 @@ async fn show_from_worker(context: &Context) -> Outcome {
     for task in &mut connector.tasks {
         task.is_record_gone = task.position.as_ref().is_some_and(|it| absent.contains(it));
     }
-    // The worker's topic tracking may be off.
+    // A worker whose topic tracking is off rejects the request, and the page says so too.
+    let topics = context.partial("The topics that the connector has used", topics);
     let topics: Vec<String> = items(&topics.unwrap_or_default()[name]["topics"]).iter().map(text).collect();
     let config = masker(&worker, &connector.class).await.mask_all(&config);
     let subject = match connector.is_sink() {

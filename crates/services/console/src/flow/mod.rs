@@ -138,6 +138,10 @@ async fn show(context: Context) -> Outcome {
     let details = query(Selection { topics: Some(names.clone()), limit: DETAIL_ROWS, ..Selection::default() });
     let (reports, uses) = tokio::join!(Reports::read(&context, &details), Uses::with_clients(&context, names));
     reports.report_missing(&context, "clients and groups");
+    activity::stopped::note(&admin, "the clients that it has served are unknown").await;
+    if uses.hides_clients {
+        context.missing("Other users' clients and all clients' rates are hidden without Describe on the cluster.");
+    }
     let rates: Vec<&ClientRate> = reports.iter().flat_map(|it| &it.clients).collect();
     add_clients(&mut topics, &rates, &connectors);
 

@@ -91,6 +91,7 @@ async fn count(source: Source, query: Query, extent: Extent, column: Column) -> 
     let mut failures = extent.failures;
     let mut counts = Counts { is_complete: true, warnings: query.doubts, ..Counts::default() };
     let mut by_value: BTreeMap<Option<Vec<u8>>, u64> = BTreeMap::new();
+    let mut undecoded: Option<String> = None;
     while let Some(event) = reader.next().await {
         match event {
             Event::Record(record) => {
@@ -98,6 +99,11 @@ async fn count(source: Source, query: Query, extent: Extent, column: Column) -> 
                     continue;
                 }
                 let [key, value] = matcher.decoding.decode(&record, [0, 1].map(|part| column.reads(part))).await;
+                for part in [key, value] {
+                    if let Some(Err(reason)) = &part.outcome {
+                        undecoded.get_or_insert_with(|| reason.to_string());
+                    }
+                }
                 let parts = [key.or(record.key.as_deref()), value.or(record.value.as_deref())];
                 let found = Fields::new(&record, parts).text(&column, MAX_VALUE_BYTES);
                 let is_short = found.as_ref().is_none_or(|found| found.len() <= MAX_VALUE_BYTES);
@@ -118,6 +124,9 @@ async fn count(source: Source, query: Query, extent: Extent, column: Column) -> 
     failures.check_access()?;
 
     counts.warnings.extend(failures.sentences().into_iter().chain(matcher.warning()));
+    if let Some(reason) = undecoded {
+        counts.warnings.push(format!("Some records were counted without being decoded: {reason}."));
+    }
     if by_value.len() >= MAX_VALUES {
         counts.warnings.push(format!("Only the first {} different values were counted.", fmt::count(MAX_VALUES)));
     }
