@@ -113,6 +113,20 @@ mod tests {
     }
 
     #[test]
+    fn failed_task_explains_the_stall_of_its_connector_but_no_other_failure() {
+        let of_connector = |name: &str, connector: &str| {
+            let mut finding = raised(name, 1);
+            finding.conditions[0].subject.connector = Some(connector.to_owned());
+            finding
+        };
+        let mut findings = vec![of_connector("task-stalled", "a"), of_connector("task-failed", "a")];
+        findings.extend([of_connector("task-stalled", "b"), of_connector("task-failed", "c")]);
+        let mut problems = outline(&findings);
+        problems.sort();
+        assert_eq!(problems, ["task-failed", "task-failed task-stalled", "task-stalled"]);
+    }
+
+    #[test]
     fn effect_keeps_a_remedy_that_adds_a_way_on() {
         let findings = [raised("store-failing", 1), raised("backup-behind", 1), raised("diskless-backlog", 1)];
         assert_eq!(group(&findings)[0].effects_with_own_remedy(&findings), [2]);

@@ -136,7 +136,9 @@ const RULES: &[Rule] = {
         (&["worker-stalled", "table-writer-stalled"], &[Topics, Quorum], &[Reporters]),
         (&["table-stalled"], &[Reporters, Topics], &[]),
         (&["connector-failed"], &[Reporters], &[Connectors]),
-        (&["task-failed", "task-stalled", "task-degraded"], &[Reporters, Connectors], &[]),
+        // It stays raised while the restarted task stalls.
+        (&["task-failed"], &[Reporters, Connectors], &[Connectors]),
+        (&["task-stalled", "task-degraded"], &[Reporters, Connectors], &[]),
         (&["mirror-paused", "mirror-stalled"], &[], &[Mirrors]),
         (&["mirror-lag", "mirror-sync", "mirror-waiting"], &[Mirrors], &[]),
     ]
