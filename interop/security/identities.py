@@ -24,6 +24,7 @@ from security.authority import NEW_KEY, openssl
 NODE_FILES = ["node", "registry", "tables", "proxy", "console"]
 WORKER_FILES = ["connect", "connectors"]
 IN_NODE = ["registry", "tables", "proxy", "console"]
+SCRAM_MODULE = "org.apache.kafka.common.security.scram.ScramLoginModule required;"
 # Each user's password is its name.
 USERS = ["admin", "alice"]
 
@@ -103,8 +104,7 @@ class Platform:
             "ssl.truststore.location": self.node_files / "ca.pem",
             **{f"listener.name.{name}.ssl.client.auth": "required" for name in ["internal", "services", "controller"]},
             "sasl.enabled.mechanisms": "SCRAM-SHA-512",
-            "listener.name.client.scram-sha-512.sasl.jaas.config":
-                "org.apache.kafka.common.security.scram.ScramLoginModule required;" if self.kind is Kind.KAFKA else None,
+            "listener.name.client.scram-sha-512.sasl.jaas.config": SCRAM_MODULE if self.kind is Kind.KAFKA else None,
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": f"User:admin;{principal('node')}",
             "offsets.topic.num.partitions": 1,

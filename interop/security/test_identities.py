@@ -169,7 +169,7 @@ def test_only_the_registry_accepts_certificates_and_only_of_the_cluster(platform
     for url in [f"{platform.urls['proxy']}/topics", f"{platform.urls['tables']}/v1/namespaces", f"{worker}/connectors"]:
         assert platform.call(f"GET {url}", certificate=node)[0] == 401
     foreign = issue(platform.company, "node", platform.folder / "foreign.pem")
-    with pytest.raises(OSError):  # noqa: PT011 - the alert or a reset, whichever arrives first
+    with pytest.raises(OSError, match="alert|reset|Broken pipe|EOF"):
         platform.call(f"GET {platform.urls['registry']}/subjects", certificate=foreign)
 
 
@@ -179,13 +179,21 @@ def test_a_registry_forwards_a_caller_with_a_certificate(platform):
 
     def announcements():
         return platform.as_admin("consume", "_schemas", "--from", "earliest", "--json").count("NOOP")
-    succeeds(platform, f"POST {platform.urls['registry']}/subjects/first/versions", {"schema": '"int"'}, certificate=shop)
+    writer = platform.urls["registry"]
+    succeeds(platform, f"POST {writer}/subjects/first/versions", {"schema": '"int"'}, certificate=shop)
     before = announcements()
     with platform.separate("registry") as second:
         url = f"https://{second.address}"
         succeeds(platform, f"POST {url}/subjects/second/versions", {"schema": '"long"'}, certificate=shop)
         assert platform.call(f"POST {url}/subjects/third/versions", {"schema": '"long"'}, certificate=shop)[0] == 403
     assert announcements() == before > 0
+
+
+def test_proxies_forward_to_each_other_with_the_shared_secret(platform):
+    v2 = "application/vnd.kafka.v2+json"
+    succeeds(platform, f"POST {platform.urls['proxy']}/consumers/readers", {"name": "first"}, media_type=v2)
+    with platform.separate("proxy") as second:
+        succeeds(platform, f"DELETE https://{second.address}/consumers/readers/instances/first", media_type=v2)
 
 
 @pytest.mark.parametrize("keys", [{}, {"consumer.override.group.id": "vltava-connect", "topics": "open"}])
@@ -223,8 +231,8 @@ def test_a_worker_in_a_node_inherits_nothing_and_denies_the_directory(folder):
 
     source = file_source(platform, "files", file="node/proxy.secret")
     with platform.node:
-        _, body = wait_for("the verdict", lambda: platform.call(f"PUT http://{address}/connectors/files/config", source),
-                           until=lambda response: response[0] != 503)
+        request = f"PUT http://{address}/connectors/files/config"
+        _, body = wait_for("a response", lambda: platform.call(request, source), until=lambda it: it[0] != 503)
     assert "connectors may not" in body["message"]
 
 

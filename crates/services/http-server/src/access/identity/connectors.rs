@@ -1,4 +1,4 @@
-//! The identity of a worker's connectors. It is not the worker's, and it goes only to the worker's brokers and registry.
+//! The identity of a worker's connectors. It is not the worker's, and goes only to its brokers and its registry.
 
 use super::{
     Expansion, IDENTITY_KEY, Identity, REGISTRY_PREFIX, TRUST_FILE, has_security_keys, is_within, names_other_brokers,
@@ -36,8 +36,8 @@ impl Identity {
 
         if let Some(group) = get(given, "group.id").filter(|group| group.starts_with(CONNECTOR_GROUPS)) {
             return Err(ConfigError(format!(
-                "`group.id` cannot be `{group}` with `{IDENTITY_KEY}`, because connectors may use the groups that start \
-                 with `{CONNECTOR_GROUPS}`: stop all workers, and then set it to `{WORKER_GROUP}`"
+                "`group.id` cannot be `{group}` with `{IDENTITY_KEY}`, because connectors may use the groups that \
+                 start with `{CONNECTOR_GROUPS}`: stop all workers, and then set it to `{WORKER_GROUP}`"
             )));
         }
         added.set("group.id", WORKER_GROUP);
