@@ -163,6 +163,7 @@ fn remedy_that_stops_a_node_warns_of_the_outage() {
         "stop the applications",
         "stop the worker",
         "restart the group's consumers",
+        "restart these clients",
         "vltava connect restart",
         "vltava connect serve",
         "vltava tables serve",

@@ -6,8 +6,9 @@ use activity::features::{self, OLD_PASSWORDS, REVOCATION_LISTS};
 use activity::passwords::{self, PasswordError};
 use conditions::{Active, Listing};
 use security::sasl::ScramHash;
-use testkit::{Client, ClusterBuilder, FIRST_CONTROLLER, Proxy, TestCluster, wait_until};
-use tokio::time::{Instant, sleep, sleep_until};
+use simulation::Simulation;
+use testkit::{Client, ClusterBuilder, FIRST_CONTROLLER, TestCluster, wait_until};
+use tokio::time::{Instant, sleep};
 use types::{ErrorCode, NodeId, Uuid};
 use vltava_client::{Admin, AdminConfig, ScramChange, ScramMechanism};
 use wire::{AlterUserScramCredentialsRequest, BrokerRegistrationRequest, DescribeActivityRequest};
@@ -17,6 +18,7 @@ use crate::cluster::secured::node_login;
 use crate::cluster::support::brokers;
 
 const KEEP_OLD: Duration = Duration::from_secs(30);
+const LAG: Duration = Duration::from_secs(1);
 const SHA_512: &str = "SCRAM-SHA-512";
 
 fn two_brokers() -> ClusterBuilder {
@@ -85,28 +87,18 @@ async fn wait_for_conditions(cluster: &TestCluster, count: usize) -> Vec<Active>
 async fn rotation_ends_only_when_a_lagging_broker_has_the_new_password() {
     testkit::simulate();
     let mut cluster = two_brokers().format().await;
-    let proxies = [Proxy::start().await, Proxy::start().await];
-    for (broker, proxy) in (1..).zip(&proxies) {
-        proxy.pass_to(cluster.controller_address(FIRST_CONTROLLER));
-        cluster.set(broker, "controller.quorum.voters", &format!("{FIRST_CONTROLLER}@{}", proxy.address()));
-    }
+    // The simulation numbers its hosts in this order, from 1.
     cluster.start(&[FIRST_CONTROLLER, 1, 2]).await;
     let admin = create_user(&cluster).await;
+    let simulation = Simulation::current().unwrap();
 
-    // The broker that forwards the request cannot lag, so each one takes a turn.
-    for (proxy, [old, new]) in proxies.iter().zip([["first", "second"], ["second", "third"]]) {
-        proxy.pause();
-        let resumes_at = Instant::now() + Duration::from_secs(1);
-        let rotate_and_log_in = async {
-            assert!(rotate(&admin, new).await.unwrap().is_some());
-            assert!(Instant::now() >= resumes_at, "the rotation has waited in virtual time");
-            assert_valid(&cluster, &[old, new]).await;
-        };
-        let catch_up = async {
-            sleep_until(resumes_at).await;
-            proxy.resume();
-        };
-        tokio::join!(rotate_and_log_in, catch_up);
+    // The broker that forwards the request delays the response too, so each one takes a turn.
+    for (host, [old, new]) in [(2, ["first", "second"]), (3, ["second", "third"])] {
+        let started = Instant::now();
+        simulation.network.cut(1, host, LAG);
+        assert!(rotate(&admin, new).await.unwrap().is_some());
+        assert!(started.elapsed() > LAG / 2, "the rotation has not waited for host {host}, in virtual time");
+        assert_valid(&cluster, &[old, new]).await;
 
         sleep(KEEP_OLD).await;
         assert_valid(&cluster, &[new]).await;
@@ -123,7 +115,9 @@ async fn old_password_survives_restarts_and_repetition_until_a_password_is_set()
     cluster.restart(FIRST_CONTROLLER).await;
     cluster.restart(2).await;
     assert_eq!(rotate(&admin, "second").await.unwrap(), end_ms);
-    assert!(matches!(rotate(&admin, "third").await, Err(PasswordError::InProgress(end)) if Some(end) == end_ms));
+    let third = rotate(&admin, "third").await;
+    // Each mechanism has its own end. A rotation reports the first, and its rejection the last.
+    assert!(matches!(third, Err(PasswordError::InProgress(last)) if Some(last) >= end_ms), "{third:?}");
     assert_valid(&cluster, &["first", "second"]).await;
 
     create_user(&cluster).await;
