@@ -400,9 +400,20 @@ groups:
         labels: {condition: certificate-expiring, severity: warning}
         annotations:
           summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''certificate-expiring''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}certificate-expiring on {{ $labels.instance }}{{ end }}'
-          description: 'A listener''s certificate, or a CA that has signed it, has expired or expires within 30 days. Replace the certificate''s file, after the CA if that expires; the node loads both within 10 s, which `vltava cluster conditions --name certificate-expiring` shows. `vltava cluster conditions --name certificate-expiring` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'The certificate of a listener or of a client, in a node or a service, or a CA that has signed it, has expired or expires within 30 days. Replace the certificate''s file, after the CA if that expires; the process loads both within 10 s, which `vltava cluster conditions --name certificate-expiring` shows. `vltava cluster conditions --name certificate-expiring` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name certificate-expiring` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/rotate-certificates.md'
+
+      - alert: VltavaRevocationListStale
+        expr: |
+          instance:vltava_problem:unexplained{name="revocation-list-stale"}
+        for: 2m
+        labels: {condition: revocation-list-stale, severity: warning}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''revocation-list-stale''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}revocation-list-stale on {{ $labels.instance }}{{ end }}'
+          description: 'A file with revocation lists cannot be reloaded, or a list in it has expired. The loaded lists stay in force. Replace the file with the current lists of its CAs; the process loads it within 5 s, which `vltava cluster conditions --name revocation-list-stale` shows. `vltava cluster conditions --name revocation-list-stale` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name revocation-list-stale` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#revocation-list-stale'
 
       - alert: VltavaGroupDenialsIgnored
         expr: |
@@ -415,6 +426,30 @@ groups:
           description: 'An ACL denies a group something, but a broker ignores groups. Set vltava.acl.groups.claim on it to a claim that the tokens have, or deny the groups'' users by name; `vltava acls list` shows the ACLs. `vltava cluster conditions --name group-denials-ignored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name group-denials-ignored` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#group-denials-ignored'
+
+      - alert: VltavaOldPasswordInUse
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="old-password-in-use",problem!=""})
+          or instance:vltava_problem:unexplained{name="old-password-in-use",problem=""}
+        for: 12m
+        labels: {condition: old-password-in-use, severity: warning}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''old-password-in-use''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}old-password-in-use on {{ $labels.instance }}{{ end }}'
+          description: 'A client has authenticated with a password that a rotation has replaced. It is still connected, or has authenticated within the last ten minutes. Restart these clients with the new password; `vltava cluster conditions --name old-password-in-use` names those that remain. `vltava cluster conditions --name old-password-in-use` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name old-password-in-use` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#old-password-in-use'
+
+      - alert: VltavaReservedUserName
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="reserved-user-name",problem!=""})
+          or instance:vltava_problem:unexplained{name="reserved-user-name",problem=""}
+        for: 0s
+        labels: {condition: reserved-user-name, severity: warning}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''reserved-user-name''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}reserved-user-name on {{ $labels.instance }}{{ end }}'
+          description: 'A SCRAM user has a reserved name. A node that runs Apache Kafka or has no identity gives it the permissions of the node or the service with that name. `vltava cluster conditions --name reserved-user-name` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name reserved-user-name` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#reserved-user-name'
 
       - alert: VltavaTokenKeysFailing
         expr: |
@@ -1178,6 +1213,18 @@ groups:
           details: '`vltava cluster conditions --name task-failed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#task-failed'
 
+      - alert: VltavaConnectorUnserved
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="connector-unserved",problem!=""})
+          or instance:vltava_problem:unexplained{name="connector-unserved",problem=""}
+        for: 2m
+        labels: {condition: connector-unserved, severity: error}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''connector-unserved''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}connector-unserved on {{ $labels.instance }}{{ end }}'
+          description: 'A connector or a standing query is neither paused nor stopped, but no worker has read the topic with its configuration for a minute. `vltava cluster conditions --name connector-unserved` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name connector-unserved` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#connector-unserved'
+
       - alert: VltavaTaskStalled
         expr: |
           max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="task-stalled",problem!=""})
@@ -1335,6 +1382,18 @@ groups:
           description: 'A table''s writer keeps retrying the catalog, the store, the Schema Registry or the topic. Remove the cause, and the table continues. `vltava cluster conditions --name table-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-stalled'
+
+      - alert: VltavaTableUnserved
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="table-unserved",problem!=""})
+          or instance:vltava_problem:unexplained{name="table-unserved",problem=""}
+        for: 2m
+        labels: {condition: table-unserved, severity: error}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-unserved''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-unserved on {{ $labels.instance }}{{ end }}'
+          description: 'A topic has `vltava.table.enable=true`, but no table service has looked for its new records for a minute. Start a table service that has Describe, DescribeConfigs and Read on the topic, as with `vltava tables serve tables.properties`. `vltava cluster conditions --name table-unserved` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name table-unserved` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-unserved'
 
       - alert: VltavaTableDiffers
         expr: |
