@@ -12,9 +12,8 @@ from harness.environment import LOGS
 from harness.kafka_tools import KafkaTools
 
 SHARED_MEMORY = Path("/dev/shm")
-# What `cluster rebalance` and `cluster drain` leave free on each disk, and what the balancer does.
+# What `cluster rebalance` and `cluster drain` leave free on each disk.
 COMMAND_RESERVE_PERCENT = 5
-BALANCER_RESERVE_PERCENT = 25
 
 
 def pytest_addoption(parser):
@@ -49,27 +48,22 @@ def folder(request):
     yield from temporary_folder(request)
 
 
-def has_space_for_plans(path, reserve_percent):
+def has_space_for_plans(path):
     """The space above the reserve is for this test and the others."""
     usage = shutil.disk_usage(path)
-    return usage.free > usage.total * reserve_percent // 100 + (2 << 30)
+    return usage.free > usage.total * COMMAND_RESERVE_PERCENT // 100 + (2 << 30)
 
 
-def folder_for_plans(request, reserve_percent=COMMAND_RESERVE_PERCENT):
+def folder_for_plans(request):
     """For nodes that a plan must move replicas to. It is in memory if the machine's disk is too full for that."""
-    is_needed = not has_space_for_plans(tempfile.gettempdir(), reserve_percent)
-    is_usable = SHARED_MEMORY.is_dir() and has_space_for_plans(SHARED_MEMORY, reserve_percent)
+    is_needed = not has_space_for_plans(tempfile.gettempdir())
+    is_usable = SHARED_MEMORY.is_dir() and has_space_for_plans(SHARED_MEMORY)
     yield from temporary_folder(request, SHARED_MEMORY if is_needed and is_usable else None)
 
 
 @pytest.fixture
 def rebalance_folder(request):
     yield from folder_for_plans(request)
-
-
-@pytest.fixture
-def balancer_folder(request):
-    yield from folder_for_plans(request, BALANCER_RESERVE_PERCENT)
 
 
 @pytest.fixture(scope="module")

@@ -4,15 +4,18 @@ from contextlib import closing
 
 import pytest
 
-from connect.lake import Minio
 from manual.machines import TO_PRODUCTION, Machines
+from setup.conftest import package
+
+__all__ = ["package"]
 
 
 @pytest.fixture
-def machines(balancer_folder):
-    """Machines that have only the packages, and an empty bucket."""
-    with Minio(balancer_folder) as minio, closing(Machines(balancer_folder, minio)) as installed:
-        yield installed
+def machines(folder, package):
+    """A workstation with the package and Prometheus, four machines without them, and an empty bucket."""
+    with closing(Machines(folder, package)) as started:
+        started.start()
+        yield started
 
 
 @pytest.fixture

@@ -29,14 +29,14 @@ def replace_machine(machines: Machines) -> None:
 def survive_bucket_outage(machines: Machines) -> None:
     page = "how-to/bucket-outage.md"
     acknowledged = read_orders(machines)
-    machines.minio.kill()
+    machines.hosts.kill_minio()
     acknowledged += write_orders(machines, "without-bucket")
     machines.run(Step("until vltava cluster conditions | grep store-failing; do sleep 1; done\n"))
 
     printed = machines.follow(f"{page}#1-see-what-is-affected")
     assert printed.count("error: ") == 1, printed
     machines.follow(f"{page}#3-watch-the-disks")
-    machines.minio.start()
+    machines.hosts.restart_minio()
     machines.follow(f"{page}#2-find-the-cause")
     machines.follow(f"{page}#check-the-result")
 

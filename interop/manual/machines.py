@@ -1,46 +1,44 @@
-"""The machines of the operator's pages, as directories and loopback addresses.
+"""The machines of the operator's pages: those of `setup.machines`, with a shell on each and Prometheus."""
 
-Machine N is 127.0.9.N. The workstation is 0, the nodes are 1 to 3, the spare is 4, and standby node N is 10 + N.
-A machine's shell and services run in its own directory, so `/etc` and `/var` become relative paths.
-The scripts in `bin` stand in for ssh, systemd, apt and the change of users. All other commands are the real ones.
-"""
-
-import os
 import re
+import shlex
 import shutil
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from connect.lake import ACCESS_KEY, BUCKET, SECRET_KEY, Minio
-from harness.environment import INTEROP, ROOT, VLTAVA
+from connect.lake import SECRET_KEY
+from harness.environment import INTEROP
 from harness.expectations import expect
 from harness.node import SLOW_FAILOVER
-from harness.pages import Shell, Step, steps, with_ports
-from harness.ports import reserve_port
-from harness.server import log_tail
+from harness.pages import Shell, Step, steps
+from setup import machines
+from setup.machines import MINIO, STANDBY_HOSTS, WORKSTATION
 
-WORKSTATION = 0
 NODES = (1, 2, 3)
 SPARE = 4
-STANDBY_NODES = (11, 12, 13)
-NETWORK = "127.0.9."
-PLACES: dict[str, Sequence[int]] = {
-    "the workstation": [WORKSTATION],
-    "the spare machine": [SPARE],
-    "each node": NODES,
-    "each standby node": STANDBY_NODES,
-    **{f"node {node}": [node] for node in (*NODES, SPARE)},
-    **{f"standby node {node - 10}": [node] for node in STANDBY_NODES},
-}
-TO_PRODUCTION = ["cluster.md", "security.md", "monitor.md", "back-up.md#connect-the-bucket",
-                 "resize-and-restart.md#restart", "back-up.md#choose-the-topics"]
+TO_PRODUCTION = ["secure-platform.md#start-the-cluster", "secure-platform.md#add-an-application",
+                 "secure-platform.md#add-a-connector", "monitor.md", "back-up.md#choose-the-topics"]
 AWAIT_METADATA = f"PYTHONPATH='{INTEROP}' '{sys.executable}' -BSm harness.metadata"
 
 
-def waiting_vltava(*clusters: Sequence[int]) -> Step:
+def host(node: int) -> str:
+    return f"node-{node}.example"
+
+
+PLACES: dict[str, Sequence[str]] = {
+    "the workstation": [WORKSTATION],
+    "the spare machine": [host(SPARE)],
+    "each node": [host(node) for node in NODES],
+    "each standby node": list(STANDBY_HOSTS),
+    **{f"node {node}": [host(node)] for node in (*NODES, SPARE)},
+    **{f"standby node {node}": [name] for node, name in zip(NODES, STANDBY_HOSTS, strict=True)},
+}
+
+
+def waiting_vltava(*clusters: Sequence[str]) -> Step:
     """A script can reach a broker that has not applied the preceding change yet. A reader types more slowly."""
-    addresses = (" ".join(f"{NETWORK}{node}:9644" for node in cluster) for cluster in clusters)
+    addresses = (" ".join(f"{name}:9644" for name in cluster) for cluster in clusters)
     waits = "; ".join(f"{AWAIT_METADATA} {it}" for it in addresses)
     return Step(f"""\
 vltava() {{
@@ -52,59 +50,47 @@ vltava() {{
 """)
 
 
-def for_standby(commands: str) -> str:
-    """The commands of a production guide with the standby's hosts, profiles and files."""
-    commands = re.sub(r"\bnode-(?=\$?\w+\.example)", "standby-", commands)
-    commands = commands.replace("# On each node", "# On each standby node")
-    commands = re.sub(r"profile create (setup|node)", r"profile create standby-\1", commands)
-    commands = commands.replace("profile create admin", "profile create standby")
-    return commands.replace("admin.password", "standby-admin.password")
-
-
 class Machines:
-    def __init__(self, folder: Path, minio: Minio) -> None:
+    def __init__(self, folder: Path, package: Path) -> None:
         self.folder = folder
-        self.minio = minio
-        self.replacements = {"my-bucket": BUCKET, "MY_KEY_ID": ACCESS_KEY,
-                             "MY_SECRET_KEY": f"{SECRET_KEY}\nvltava.store.endpoint=http://{minio.address}"}
-        self.ports = {usual: reserve_port() for usual in (8083, 9080, 9090, 9092, 9093, 9094, 9644)}
-        environment = {
-            "PATH": f"{INTEROP / 'manual/bin'}:{VLTAVA.parent}:{os.environ['PATH']}",
-            "MACHINES": str(folder),
-            "UNIT": str(ROOT / "deploy/vltava.service"),
-            "PROMETHEUS_ADDRESS": f"127.0.0.1:{self.ports[9090]}",
-            "VLTAVA_CONNECT_URL": f"http://localhost:{self.ports[8083]}",
-        }
-        machines = (WORKSTATION, *NODES, SPARE, *STANDBY_NODES)
-        self.shells = {machine: Shell(self.install(machine), environment, self.adapt) for machine in machines}
-        self.run(waiting_vltava([*NODES, SPARE]))
+        self.hosts = machines.Machines(folder, package)
+        self.hosts.shell.adapt = self.adapt
+        self.home = self.hosts.home
+        self.shells = {WORKSTATION: self.hosts.shell}
+        self.shell_count = 0
+        self.replacements = {"scrape_interval: 15s": "scrape_interval: 1s"}
 
-    def root(self, machine: int) -> Path:
-        return self.folder / f"{NETWORK}{machine}"
+    def start(self) -> None:
+        self.hosts.start()
+        self.hosts.start_minio()
+        self.run(waiting_vltava([host(node) for node in (*NODES, SPARE)]))
 
-    def install(self, machine: int) -> Path:
-        """Creates what the Debian packages would."""
-        root = self.root(machine)
-        for path in ("etc/vltava", "etc/prometheus", "var/lib/vltava", "usr/bin", "usr/share/vltava"):
-            (root / path).mkdir(parents=True)
-        shutil.copy(ROOT / "deploy/helm/files/alerts.yaml", root / "usr/share/vltava")
-        return root
+        # The workstation gets the package for its alert rules.
+        unit = (f"User=root\nGroup=root\nWorkingDirectory={self.folder}\n"
+                f"ExecStart={shutil.which('prometheus')} --config.file=/etc/prometheus/prometheus.yml\n")
+        self.hosts.run("apt-get install -qq ./vltava.deb >/dev/null && mkdir -p /etc/prometheus\n"
+                       f"printf %s {shlex.quote(unit)} > /usr/lib/systemd/system/prometheus.service")
 
     def adapt(self, text: str) -> str:
         for shown, own in self.replacements.items():
             text = text.replace(shown, own)
-        text = re.sub(r"standby-(\$?\w+)\.example", rf"{NETWORK}1\1", text)
-        text = re.sub(r"node-(\$?\w+)\.example", rf"{NETWORK}\1", text).replace("=DNS:", "=IP:")
-        text = re.sub(r"/(?=(?:etc|var/lib)/vltava)", "", text)
-        # The workstation's shell changes its directory.
-        text = re.sub(r"(?=/etc/prometheus|/usr/share/vltava)", str(self.root(WORKSTATION)), text)
+
+        # `machines.adapt` does the same for the flags of `setup init`. These are lines of a properties file.
+        key = "\nvltava.store.secret.access.key="
+        text = text.replace(f"{key}MY_SECRET_KEY", f"{key}{SECRET_KEY}\nvltava.store.endpoint=http://{MINIO}")
         settings = "".join(f"{key}={value}\n" for key, value in SLOW_FAILOVER.items())
-        text = text.replace("\nlog.dirs=", f"\n{settings}log.dirs=")
-        text = text.replace("scrape_interval: 15s", "scrape_interval: 1s")
-        text = text.replace("connect serve", "connect serve --set listeners=http://localhost:8083")
-        # The machines share `localhost`. Each shell's directory has its machine's address as its name.
-        text = text.replace("console.listener=localhost", "console.listener=${PWD##*/}")
-        return with_ports(text, self.ports)
+        return machines.adapt(text.replace("\nlog.dirs=", f"\n{settings}log.dirs="))
+
+    def shell(self, name: str) -> Shell:
+        """Root's shell on a machine."""
+        if name not in self.shells:
+            self.shell_count += 1
+            shell = Shell(self.folder / f"shell-{self.shell_count}", {}, self.adapt)
+            enter = self.hosts.inside(name, "env", "-C", "/var/root", "HOME=/var/root",
+                                      "PATH=/usr/local/sbin:/usr/sbin:/usr/bin", "bash", "-e")
+            print(f"exec {shlex.join(enter)}", file=shell.process.stdin, flush=True)
+            self.shells[name] = shell
+        return self.shells[name]
 
     def run(self, step: Step) -> str:
         """Runs a step on the machines that its first line names, or else on the workstation. Returns its output."""
@@ -113,49 +99,43 @@ class Machines:
         expect(place in PLACES, f"there is no machine for `# On {place}`")
 
         printed = ""
-        for machine in PLACES[place]:
-            commands = step.commands.replace("\nID=1\n", f"\nID={machine % 10}\n")
-            printed += self.shells[machine].run(Step(commands, step.output))
+        for number, name in enumerate(PLACES[place], 1):
+            commands = step.commands.replace("\nID=1\n", f"\nID={number}\n")
+            printed += self.shell(name).run(Step(commands, step.output))
         return printed
+
+    def on(self, node: int, commands: str) -> str:
+        return self.run(Step(f"# On node {node}\n{commands}\n"))
 
     def follow(self, address: str) -> str:
         return "".join(self.run(step) for step in steps(address))
 
-    def kill(self, *machines: int) -> None:
-        """Ends the nodes of these machines with SIGKILL, all at once. They stay down."""
-        files = [self.root(machine) / "vltava.pid" for machine in machines]
-        pids = " ".join(file.read_text().strip() for file in files if file.exists())
-        if pids:
-            self.run(Step(f"kill -9 {pids} || true\n"))
-        for machine in machines:
-            self.run(Step(f"ssh root@{NETWORK}{machine} systemctl stop vltava\n"))
+    def kill(self, *nodes: int) -> None:
+        """Ends these nodes with SIGKILL, all at once. They stay down."""
+        kills = [f"ssh root@{host(node)} 'kill -9 $(cat /run/vltava.pid) || true; systemctl stop vltava' &\n"
+                 for node in nodes]
+        self.run(Step(f"(\n{''.join(kills)}wait\n)\n"))
 
-    def wipe(self, machine: int) -> None:
-        """Replaces a machine with a new one that has the same name, and only the packages."""
-        self.kill(machine)
-        for path in self.root(machine).iterdir():
-            if path == self.shells[machine].files:
-                continue
-            if path.is_dir():
-                shutil.rmtree(path)
-            else:
-                path.unlink()
-        self.install(machine)
+    def wipe(self, *nodes: int) -> None:
+        """Replaces machines with new ones that have the same names, and only the package."""
+        for name in map(host, nodes):
+            if shell := self.shells.pop(name, None):
+                shell.close()
+            self.hosts.lose(name)
+        for node in nodes:
+            self.hosts.add_host(host(node))
+            self.hosts.open_tunnel(host(node))
+        self.hosts.install(*nodes)
 
-    def build_standby(self) -> None:
-        """Builds a second secured cluster with the same CA. It has no topics, and no user but `admin`.
-
-        Its profile is `standby`, with the password in `standby-admin.password`. The current profile stays `admin`.
-        """
-        self.run(waiting_vltava([*NODES, SPARE], STANDBY_NODES))
-        for step in steps("how-to/cluster.md") + steps("how-to/security.md"):
-            is_only_for_primary = "-keyout ca.key" in step.commands or "orders" in step.commands
-            if not is_only_for_primary:
-                self.run(Step(for_standby(step.commands), step.output))
-        self.run(Step("vltava profile use admin\n"))
+    def add_standby_hosts(self) -> None:
+        """Starts three more machines that have only the package."""
+        for name in STANDBY_HOSTS:
+            self.hosts.add_host(name)
+            self.run(Step(f"scp vltava.deb root@{name}: && ssh root@{name} apt-get install -qq ./vltava.deb\n"))
+        self.run(waiting_vltava([host(node) for node in NODES], list(STANDBY_HOSTS)))
 
     def close(self) -> None:
-        for shell in self.shells.values():
-            shell.close()
-        for log in sorted(self.folder.glob("**/*.journal")):
-            print(log, log_tail(log, 15), sep="\n")
+        for name, shell in self.shells.items():
+            if name != WORKSTATION:
+                shell.close()
+        self.hosts.close()

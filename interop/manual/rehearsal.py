@@ -12,13 +12,13 @@ until grep -qs '^stop it with' terminal.log || ! kill -0 $rehearsal; do sleep 0.
 cat terminal.log
 """
 STOP = "kill $rehearsal\nwait $rehearsal\ncat terminal.log\nrm terminal.log\n"
+LIST_FILES = "ls -A . /etc/vltava"
 CONSUME = "vltava consume orders --command-config vltava-rehearsal/client.properties\n"
 
 
 def rehearse(production: Machines) -> list[str]:
     """Returns the records of `orders` that the rehearsal had."""
-    spare = production.root(SPARE)
-    before = set(spare.iterdir())
+    before = production.on(SPARE, LIST_FILES)
     copy, start, read, clean_up, compare = steps("how-to/rehearse-a-restore.md")
 
     production.run(copy)
@@ -30,8 +30,8 @@ def rehearse(production: Machines) -> list[str]:
 
     production.run(Step(ON_SPARE + STOP, "the rehearsal has ended…"))
     production.run(clean_up)
-    left = set(spare.iterdir()) - before
-    expect(not left, f"the rehearsal has left {left}")
+    after = production.on(SPARE, LIST_FILES)
+    expect(after == before, f"the rehearsal has left files: {after}")
 
     production.run(compare)
     production.run(Step("vltava cluster health --wait 120\n", "the cluster is healthy"))

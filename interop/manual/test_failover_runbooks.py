@@ -13,7 +13,7 @@ SAVED = [f"saved-{number}" for number in range(10)]
 
 def test_failover_and_failback(production):
     acknowledged = read_orders(production) + write_orders(production, "before")
-    production.build_standby()
+    production.add_standby_hosts()
     production.follow("how-to/disaster-recovery.md")
     wait_for("the standby without the rehearsal's record", lambda: on_standby(production) == sorted(acknowledged))
 
@@ -25,14 +25,14 @@ def test_failover_and_failback(production):
     production.follow(FAIL_BACK)
     expected = sorted([*acknowledged, "on-standby", *SAVED])
     assert read_orders(production) == expected
-    assert [it for it in consume(production, "admin") if it in ("on-standby", *SAVED)] == ["on-standby", *SAVED]
+    assert [it for it in consume(production, "prod") if it in ("on-standby", *SAVED)] == ["on-standby", *SAVED]
     assert copies(production) == []
     wait_for("the saved records on the standby", lambda: on_standby(production) == expected)
 
 
 def test_resend_while_a_broker_is_down(production):
     acknowledged = read_orders(production)
-    production.build_standby()
+    production.add_standby_hosts()
     production.follow("how-to/disaster-recovery.md#prepare")
     lose_primary(production)
     production.follow("how-to/fail-over.md")
@@ -42,7 +42,7 @@ def test_resend_while_a_broker_is_down(production):
         production.run(step)
 
     # This creates the transaction coordinators' topic, which can need all three brokers.
-    production.run(Step("vltava transactions describe none --profile admin || true\n"))
+    production.run(Step("vltava transactions describe none --profile prod || true\n"))
     production.kill(3)
     printed = production.run(Step(resend.commands.rstrip() + " || echo failed\n", "failed"))
     assert "10 records sent; copies deleted: 0 of 2" in printed
@@ -83,4 +83,5 @@ def on_standby(machines: Machines) -> list[str]:
 
 
 def copies(machines: Machines) -> list[str]:
-    return [path.name for node in NODES for path in (machines.root(node) / "var/lib/vltava").glob("*-stray")]
+    listed = "".join(machines.on(node, "ls /var/lib/vltava") for node in NODES)
+    return [name for name in listed.split() if name.endswith("-stray")]

@@ -1,10 +1,7 @@
 """Follows the runbook for a lagging or stuck group on the cluster of the production guides."""
 
-import urllib.request
-
 from harness.pages import Step
-from harness.waiting import TIMEOUT_SECONDS, becomes_true
-from manual.machines import NETWORK
+from harness.waiting import becomes_true
 
 PAGE = "how-to/lagging-group.md"
 RECORDS = 'vltava_group_lag_records{group="billing",topic="payments",type="consumer"} '
@@ -33,14 +30,9 @@ grep -qx payments,0,10 billing-offsets.csv
 
 def reported_lags(production) -> list[str]:
     """The value of the group's series on each node that has it."""
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    lags = []
-    for node in (1, 2, 3):
-        url = f"http://{NETWORK}{node}:{production.ports[9644]}/metrics"
-        with opener.open(url, timeout=TIMEOUT_SECONDS) as response:
-            lines = response.read().decode().splitlines()
-        lags += [line.removeprefix(RECORDS) for line in lines if line.startswith(RECORDS)]
-    return lags
+    scrape = "curl -sS --noproxy '*' http://node-{1,2,3}.example:9644/metrics | sed -n /_lag_/p\n"
+    page = production.run(Step(scrape))
+    return [line.removeprefix(RECORDS) for line in page.splitlines() if line.startswith(RECORDS)]
 
 
 def test_a_stuck_group_skips_only_the_bad_record(production):

@@ -5,18 +5,13 @@
 
 import os
 import shutil
-import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
-
-import pytest
 
 from harness.environment import VLTAVA
 from harness.pages import Step, steps
-from harness.waiting import outlasting, wait_for
 from manual.incidents import read_orders, write_orders
-from manual.machines import NODES, WORKSTATION, Machines
+from manual.machines import NODES, Machines
+from setup.machines import build_package
 
 SMALL_DISK_MB = 160
 
@@ -34,9 +29,7 @@ def assert_orders_work(machines: Machines, acknowledged: list[str]) -> None:
 def test_replace_a_disk(production):
     acknowledged = fill_orders(production)
     production.kill(2)
-    disk = production.root(2) / "var/lib/vltava"
-    shutil.rmtree(disk)
-    (disk / "lost+found").mkdir(parents=True)
+    production.on(2, "mount -t tmpfs new /var/lib/vltava && mkdir /var/lib/vltava/lost+found")
     acknowledged += write_orders(production, "during")
 
     production.follow("how-to/replace-a-disk.md")
@@ -44,49 +37,33 @@ def test_replace_a_disk(production):
     assert_orders_work(production, acknowledged)
 
 
-@contextmanager
-def small_disk(machines: Machines, node: int) -> Iterator[Path]:
-    """Moves the data of a stopped node to a tmpfs."""
-    disk = machines.root(node) / "var/lib/vltava"
-    old = disk.rename(disk.with_name("old"))
-    disk.mkdir()
-    if subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={SMALL_DISK_MB}m", "tmpfs", disk], check=False).returncode:
-        pytest.skip("this user may not mount a tmpfs")
-    try:
-        shutil.copytree(old, disk, dirs_exist_ok=True)
-        yield disk
-    finally:
-        machines.kill(node)
-        subprocess.run(["umount", "--lazy", disk], check=True)
-
-
 def test_full_disk(production):
     acknowledged = fill_orders(production)
-    production.run(Step("# On each node\nsystemctl stop vltava\n"))
-    with small_disk(production, 2):
-        production.run(Step("# On each node\nsystemctl start vltava\n"))
-        production.run(Step(f"""\
+    production.on(2, f"""\
+systemctl stop vltava
+cp -a /var/lib/vltava /var/old
+mount -t tmpfs -o size={SMALL_DISK_MB}m small /var/lib/vltava
+cp -a /var/old/. /var/lib/vltava
+systemctl start vltava""")
+    production.run(Step(f"""\
 vltava cluster health --wait 100
 vltava topics create clicks --partitions 1 --config segment.bytes=8388608 --config diskless.enable=false
 yes $(head -c 50000 /dev/zero | tr '\\0' x) | head -n {SMALL_DISK_MB * 20} | vltava produce clicks
 until vltava cluster conditions | grep full-disk; do sleep 1; done
 """))
 
-        # The page's limit is for a real disk.
-        production.replacements["retention.bytes=10000000000"] = "retention.bytes=20000000"
-        production.follow("how-to/full-disk.md")
+    # The page's limit is for a real disk.
+    production.replacements["retention.bytes=10000000000"] = "retention.bytes=20000000"
+    production.follow("how-to/full-disk.md")
 
-        assert_orders_work(production, acknowledged)
+    assert_orders_work(production, acknowledged)
 
 
 def test_lost_quorum(production):
     acknowledged = fill_orders(production)
-    production.kill(2, 3)
-    production.wipe(2)
-    production.wipe(3)
-    journal = production.root(1) / "vltava.journal"
-    start = journal.stat().st_size
-    wait_for("node 1 to miss the quorum", lambda: b"waiting for the controller quorum" in journal.read_bytes()[start:])
+    production.on(1, ": > /var/log/units/vltava.log")
+    production.wipe(2, 3)
+    production.on(1, "until journalctl -u vltava | grep 'waiting for the controller quorum'; do sleep 1; done")
 
     production.follow("how-to/repair-the-quorum.md")
 
@@ -103,69 +80,61 @@ def test_power_cut(production):
     assert_orders_work(production, acknowledged)
 
 
-def running_programs(machines: Machines) -> dict[str, Path]:
-    pids = [(machines.root(node) / "vltava.pid").read_text().strip() for node in NODES]
-    return {pid: Path("/proc", pid, "exe").resolve() for pid in pids}
+def running_programs(machines: Machines) -> dict[tuple[int, str], str]:
+    """The binary of each node's process."""
+    found = {}
+    for node in NODES:
+        pid = machines.on(node, "cat /run/vltava.pid").strip()
+        found[node, pid] = machines.on(node, f"readlink /proc/{pid}/exe").strip()
+    return found
 
 
-def test_upgrade(machines):
+def test_upgrade(machines, folder):
     """Without VLTAVA_PREVIOUS, the old version is the binary under test."""
     previous = Path(os.environ.get("VLTAVA_PREVIOUS") or VLTAVA).resolve()
-    for node in NODES:
-        (machines.root(node) / "usr/bin/vltava").symlink_to(previous)
-    machines.follow("how-to/cluster.md")
-    machines.follow("how-to/security.md")
+    (folder / "earlier").mkdir()
+    earlier = build_package(folder / "earlier", "/run/earlier", version="0.2.0")
+    shutil.copy(earlier, machines.home / "earlier.deb")
+    shutil.copy(machines.home / "vltava.deb", machines.home / "vltava_0.3.0_amd64.deb")
+    machines.run(Step(f"# On each node\ntouch /run/earlier && mount --bind {previous} /run/earlier\n"
+                      f"apt-get install -qq {earlier}\n"))
+    for step in steps("how-to/security.md#your-own-files")[:3]:
+        machines.run(step)
+    machines.follow("how-to/secure-platform.md#add-an-application")
     acknowledged = fill_orders(machines)
     before = running_programs(machines)
-    (machines.root(WORKSTATION) / "vltava_0.3.0_amd64.deb").write_text(str(VLTAVA))
 
     machines.follow("how-to/upgrading.md#steps")
     machines.follow("how-to/upgrading.md#check-the-result")
 
     after = running_programs(machines)
-    assert set(after.values()) == {VLTAVA}
+    assert set(after.values()) == {"/run/vltava-binary"}
     assert after.keys().isdisjoint(before)
     assert_orders_work(machines, acknowledged)
 
     acknowledged = read_orders(machines)
-    (machines.root(WORKSTATION) / "earlier.deb").write_text(str(previous))
     machines.follow("how-to/upgrading.md#go-back")
 
     returned = running_programs(machines)
-    assert set(returned.values()) == {previous}
+    assert set(returned.values()) == {"/run/earlier"}
     assert returned.keys().isdisjoint(after)
     assert_orders_work(machines, acknowledged)
 
 
 def test_restart_stops_no_node_whose_file_is_wrong(production):
     before = running_programs(production)
-    production.run(Step("# On node 1\necho num.partitions=many >> /etc/vltava/server.properties\n"))
+    production.on(1, "echo num.partitions=many >> /etc/vltava/server.properties")
 
     production.run(Step(steps("how-to/resize-and-restart.md#restart")[0].commands, "…num.partitions…"))
 
     assert running_programs(production) == before
 
 
-def test_rotate_certificates(production):
+def test_restart(production):
     acknowledged = fill_orders(production)
     before = running_programs(production)
-    page = "how-to/rotate-certificates.md"
 
-    production.follow(f"{page}#steps")
-    production.follow(f"{page}#check-the-result")
-    acknowledged += write_orders(production, "between")
+    production.follow("how-to/resize-and-restart.md#restart")
 
-    production.run(Step("cp ~/secrets/node.pem ~/old-node.pem\n"))
-    for section in ("1-create-a-new-ca-and-trust-both", "2-give-each-node-a-new-key-and-certificate",
-                    "check-the-result", "3-stop-trusting-the-old-ca"):
-        production.follow(f"{page}#{section}")
-
-    old_key = "vltava topics list --profile node -X ssl.keystore.location=$HOME/old-node.pem"
-    production.run(Step(f"{old_key} --timeout-ms {outlasting(5000)} || echo rejected\n", "…UnknownCA…\nrejected"))
-    assert running_programs(production) == before
-
-    # Open connections keep their certificates. This makes the other two nodes connect with their new files.
-    production.run(Step("# On node 3\nsystemctl restart vltava\n"))
-    production.run(Step("vltava cluster health --wait 100\nvltava partitions elect --all\n"
-                        "vltava cluster health --wait 100\n"))
+    assert running_programs(production).keys().isdisjoint(before)
     assert_orders_work(production, acknowledged)

@@ -2,7 +2,6 @@
 
 import json
 import socket
-import urllib.request
 from contextlib import closing
 
 import pytest
@@ -11,26 +10,22 @@ from harness.expectations import CheckError
 from harness.node import SLOW_FAILOVER
 from harness.pages import Shell, Step, missing_line, steps
 from harness.ports import reserve_port
-from harness.waiting import TIMEOUT_SECONDS, outlasting, wait_for
+from harness.waiting import outlasting, wait_for
 from manual.incidents import replace_machine, survive_bucket_outage
-from manual.machines import AWAIT_METADATA, NETWORK, SPARE, TO_PRODUCTION
+from manual.machines import AWAIT_METADATA, NODES, SPARE, TO_PRODUCTION
 from manual.rehearsal import rehearse
 
 MAINTENANCE = ["resize-and-restart.md#remove-a-node", "size-and-tune.md", "replication-factor.md", "balancer.md",
-               "run-connect.md", "resize-and-restart.md#changing-the-voters"]
+               "resize-and-restart.md#changing-the-voters"]
 RUNBOOKS = ["replace-a-machine.md", "replace-a-disk.md", "full-disk.md", "repair-the-quorum.md", "power-cut.md",
             "upgrading.md", "rotate-certificates.md", "restore.md", "rehearse-a-restore.md", "fail-over.md",
             "fail-back.md", "lagging-group.md", "bucket-outage.md"]
 
 
 def await_balancer(machines):
-    """Waits until the new broker has a replica, so that its drain has work.
-
-    If neither the disk nor the shared memory has space for that, the balancer must say so.
-    """
+    """Waits until the new broker has a replica, so that its drain has work."""
     def has_acted(status):
-        has_replica = any(it["id"] == SPARE and it["replicas"] > 0 for it in status.get("load", []))
-        return has_replica or any("nearly full" in it["text"] for it in status["waits"])
+        return any(it["id"] == SPARE and it["replicas"] > 0 for it in status.get("load", []))
 
     def status():
         return json.loads(machines.run(Step("command vltava cluster balancer --json 2>/dev/null\n")))
@@ -46,21 +41,17 @@ def test_operator(machines, checks):
     for page in TO_PRODUCTION:
         with checks.step(page):
             machines.follow(f"how-to/{page}")
-    browser = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    console = f"http://{NETWORK}1:{machines.ports[9080]}/"
-    with checks.step("the console asks for a login"), browser.open(console, timeout=TIMEOUT_SECONDS) as response:
-        assert b'type="password"' in response.read()
+    with checks.step("the console asks for a login"):
+        page = machines.run(Step("curl -sSL --noproxy '*' --cacert prod/private/ca.pem https://node-1.example:9080/\n"))
+        assert 'type="password"' in page
     with checks.step("bucket-outage.md"):
         survive_bucket_outage(machines)
     with checks.step("rehearse-a-restore.md"):
+        machines.hosts.install(SPARE)
         rehearse(machines)
     with checks.step("replace-a-machine.md"):
         replace_machine(machines)
 
-    # The rehearsal has used this machine. The steps for a new broker refer to the step for certificates.
-    machines.wipe(4)
-    certificates = steps("how-to/security.md")[1].commands
-    machines.run(Step(certificates.replace("node-1.example node-2.example node-3.example", "node-4.example")))
     with checks.step("resize-and-restart.md#add-a-broker"):
         machines.follow("how-to/resize-and-restart.md#add-a-broker")
         await_balancer(machines)
@@ -69,6 +60,12 @@ def test_operator(machines, checks):
             machines.follow(f"how-to/{page}")
     with checks.step("the first record is still there"):
         machines.run(Step("vltava consume orders\n", "hello"))
+
+
+def test_own_files(machines):
+    machines.hosts.install(*NODES)
+    machines.follow("how-to/security.md#your-own-files")
+    machines.follow("how-to/secure-platform.md#add-an-application")
 
 
 @pytest.mark.parametrize("page", RUNBOOKS)

@@ -3,9 +3,9 @@
 import json
 from collections import Counter
 
-from harness.pages import Step
+from harness.pages import Step, steps
 from harness.waiting import wait_for
-from manual.machines import NODES, Machines
+from manual.machines import NODES, SPARE, Machines
 from manual.rehearsal import rehearse
 
 DRY_RUN = "# On node 1\nvltava restore s3://my-bucket/prod -c /etc/vltava/server.properties --dry-run --json\n"
@@ -36,8 +36,18 @@ def read(production: Machines, topic: str) -> list[str]:
     return sorted(production.run(Step(f"vltava consume {topic} --format '%s\\n'\n")).splitlines())
 
 
+def test_store_is_added_later(machines):
+    install, _, deploy = steps("how-to/secure-platform.md#start-the-cluster")
+    for step in (install, Step("vltava setup init prod node-{1,2,3}.example\n"), deploy):
+        machines.run(step)
+    machines.follow("how-to/secure-platform.md#add-an-application")
+
+    machines.follow("how-to/back-up.md")
+
+
 def test_rehearsal_has_the_records_and_production_continues(production):
     write_and_await_backup(production)
+    production.hosts.install(SPARE)
     assert sorted(rehearse(production)) == sorted(WRITTEN["orders"])
 
     production.run(Step("echo afterwards | vltava produce orders\n"))
@@ -45,11 +55,8 @@ def test_rehearsal_has_the_records_and_production_continues(production):
 
 
 def test_restore_after_the_loss_of_all_machines(production):
-    production.follow("how-to/back-up.md#keep-the-files")
     write_and_await_backup(production)
-    production.kill(*NODES)
-    for node in NODES:
-        production.wipe(node)
+    production.wipe(*NODES)
 
     production.follow("how-to/restore.md")
     for topic, records in WRITTEN.items():

@@ -9,8 +9,10 @@ from harness.pages import Step, steps
 
 def without_security(text: str) -> str:
     """The clusters' client files stand in for the profiles."""
-    replacements = {"--profile admin": "--command-config primary.properties",
+    replacements = {"--profile prod": "--command-config primary.properties",
                     "--profile standby": "--command-config standby.properties",
+                    "mirror-prod/client.properties": "primary.properties",
+                    "mirror-standby/client.properties": "standby.properties",
                     " --acls": "", "cluster health": " ".join(HEALTH)}
     for shown, own in replacements.items():
         text = text.replace(shown, own)
@@ -35,4 +37,4 @@ class Commands:
         self.promote = commands("fail-back.md", "mirrors promote")
         self.resend = commands("fail-back.md", "--delete")
         protect = commands("fail-back.md", "mirrors create primary").commands
-        self.protect = Step(f"{protect}vltava cluster health --wait 60 --profile admin\n")
+        self.protect = Step(f"{protect}vltava cluster health --wait 60 --profile prod\n")

@@ -20,16 +20,21 @@ from harness.server import log_tail
 
 HERE = Path(__file__).parent
 WORKSTATION = "workstation"
-ADDRESSES = {WORKSTATION: "192.0.2.100", **{f"node-{number}.example": f"192.0.2.{number}" for number in range(1, 5)}}
+HOSTS = {f"node-{number}.example": f"192.0.2.{number}" for number in range(1, 5)}
+STANDBY_HOSTS = {f"standby-{number}.example": f"192.0.2.1{number}" for number in range(1, 4)}
+ADDRESSES = {WORKSTATION: "192.0.2.100", **HOSTS, **STANDBY_HOSTS}
 MINIO = "127.0.0.1:9000"
 BUILD_PACKAGE = """
-import sys
+import re, sys
 from pathlib import Path
 import packages
-binary, work = map(Path, sys.argv[1:])
+binary, work, link = map(Path, sys.argv[1:4])
 root = packages.debian_tree(packages.lay_out(binary, "", work), "2.17", work)
 (root / "usr/bin/vltava").unlink()
-(root / "usr/bin/vltava").symlink_to("/run/vltava-binary")
+(root / "usr/bin/vltava").symlink_to(link)
+if version := sys.argv[4]:
+    control = root / "DEBIAN/control"
+    control.write_text(re.sub("(?m)^Version: .*", f"Version: {version}", control.read_text()))
 packages.run("dpkg-deb", "--root-owner-group", "-Znone", "--build", root, work / "vltava.deb")
 """
 
@@ -38,13 +43,14 @@ def run(*command: str | Path) -> None:
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
-def build_package(work: Path) -> Path:
-    """The Debian package as a release builds it, except that its binary is a link to the one under test."""
+def build_package(work: Path, link: str = "/run/vltava-binary", version: str = "") -> Path:
+    """The Debian package as a release builds it, except that its binary is a link, by default to the one under test."""
     # Packaging runs the binary and copies it twice. A script is much smaller.
     script = work / "vltava"
     script.write_text(f'#!/bin/sh\nexec {shlex.quote(str(VLTAVA))} "$@"\n')
     script.chmod(0o755)
-    subprocess.run([sys.executable, "-Bc", BUILD_PACKAGE, script, work], cwd=ROOT / "deploy/release", check=True)
+    subprocess.run([sys.executable, "-Bc", BUILD_PACKAGE, script, work, link, version], cwd=ROOT / "deploy/release",
+                   check=True)
     return work / "vltava.deb"
 
 
@@ -88,7 +94,7 @@ class Machines:
         self.boot(WORKSTATION)
         self.ip(WORKSTATION, "link add eth0 type bridge", f"address add {ADDRESSES[WORKSTATION]}/24 dev eth0",
                 "link set eth0 up")
-        for name in list(ADDRESSES)[1:]:
+        for name in HOSTS:
             self.add_host(name)
         print(f"exec {shlex.join(self.on_workstation('bash', '-e'))}", file=self.shell.process.stdin, flush=True)
 
@@ -119,10 +125,14 @@ class Machines:
         """Ends a machine with all its processes and files."""
         self.running.pop(name).communicate()
 
-    def on_workstation(self, *command: str | Path) -> list[str]:
-        pid = self.running[WORKSTATION].pid
+    def inside(self, name: str, *command: str | Path) -> list[str]:
+        """The command that runs another on a machine."""
+        pid = self.running[name].pid
         return ["nsenter", f"--target={pid}", "--net", "--mount", f"--pid=/proc/{pid}/ns/pid_for_children",
-                "env", "-C", str(self.home), *map(str, command)]
+                *map(str, command)]
+
+    def on_workstation(self, *command: str | Path) -> list[str]:
+        return self.inside(WORKSTATION, "env", "-C", self.home, *command)
 
     def run(self, commands: str, output: str = "") -> str:
         """Runs commands on the workstation. They must succeed, and print the lines of `output`."""
@@ -136,11 +146,21 @@ class Machines:
 
     def start_minio(self) -> None:
         """Runs an S3 server on the workstation. A tunnel brings it to the loopback address of each host."""
-        self.run(f"""mkdir -p minio/{BUCKET}
+        self.restart_minio()
+        for name in HOSTS:
+            self.open_tunnel(name)
+
+    def restart_minio(self) -> None:
+        self.run(f"""mkdir -p minio/{BUCKET} && : >minio.log
 MINIO_UPDATE=off MINIO_BROWSER=off MINIO_ROOT_USER={ACCESS_KEY} MINIO_ROOT_PASSWORD={SECRET_KEY} \\
-  minio server minio --address {MINIO} >minio.log 2>&1 &
-for host in {" ".join(list(ADDRESSES)[1:])}; do ssh -fN -R {MINIO}:{MINIO} root@$host; done
+  minio server minio --address {MINIO} >minio.log 2>&1 & minio=$!
 until grep -q API: minio.log; do sleep 0.1; done""")
+
+    def kill_minio(self) -> None:
+        self.run("kill -9 $minio && { wait $minio || true; }")
+
+    def open_tunnel(self, name: str) -> None:
+        self.run(f"ssh -fN -R {MINIO}:{MINIO} root@{name} >>tunnels.log 2>&1")
 
     def fail(self, command: str, output: str) -> None:
         """Runs a command that must fail."""
