@@ -102,14 +102,19 @@ impl Rounds {
 
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source: Source) {
     let mut rounds = Rounds::new(source.settings.sync_interval);
+    // A round that lost a race with another update may have left the ACLs uncopied, and reports no problem.
+    let mut was_cut_short = false;
     for number in 0..u64::MAX {
         if !mirrors.is_coordinator(&mirrors.image()) {
             *running.sync.lock() = Status::default();
             source = source.fork();
             mirrors.parts.logs.cluster.wait_for(|image| mirrors.is_coordinator(image)).await;
         }
-        let is_full = number.is_multiple_of(ROUNDS_PER_FULL) || !running.sync.lock().problems.is_empty();
+        let is_due = number.is_multiple_of(ROUNDS_PER_FULL);
+        let is_full = is_due || was_cut_short || !running.sync.lock().problems.is_empty();
         let result = round(&mirrors, &running, &mut source, if is_full { Scope::All } else { Scope::Topics }).await;
+        was_cut_short = result.as_ref().is_err_and(|error| error.code == ErrorCode::InvalidUpdateVersion);
+
         let is_active = mirrors.view(&running.name).state() == ACTIVE;
         let has_problem = {
             let mut status = running.sync.lock();
@@ -122,7 +127,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
             }
             !status.problems.is_empty()
         };
-        if number.is_multiple_of(ROUNDS_PER_FULL) {
+        if is_due {
             keep_offsets(&mirrors, &running).await;
         }
         rounds.wait(&mirrors, has_problem).await;
