@@ -304,15 +304,16 @@ fn connect_modules_import_from_lower_layers_only() {
 }
 
 const TERMINAL: Layers = &[
-    &["keys", "screen", "stop"],
+    &["denials", "keys", "screen", "service_keys", "stop"],
     &["output", "quick_build", "waiting"],
     &["conditions", "exit", "parse"],
-    &["input"],
+    &["input", "roles"],
     &["pairs", "password"],
-    &["java_options"],
+    &["java_options", "origins"],
     &["strimzi_options"],
     &["login_file", "meta_properties", "profiles"],
     &["config_file", "connect"],
+    &["grants", "http"],
 ];
 
 #[rustfmt::skip]

@@ -155,7 +155,7 @@ fn main() -> ExitCode {
         Command::KafkaTools(command) => command.run(),
     };
     let code = result.unwrap_or_else(report);
-    terminal::denials::advise(&matches);
+    terminal::grants::advise(&matches);
     code
 }
 

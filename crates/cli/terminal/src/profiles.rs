@@ -14,9 +14,8 @@ use config::{Properties, text};
 use runtime::Disk;
 use vltava_client::config::is_known_key;
 
-use crate::connect::settings::{URL_KEY, is_service_key};
 use crate::exit::Failure;
-use crate::http::CREDENTIALS_SOURCE_KEY;
+use crate::service_keys::{CREDENTIALS_SOURCE_KEY, URL_KEY, is_service_key};
 use crate::{input, pairs, screen};
 
 const EXTENSION: &str = ".properties";

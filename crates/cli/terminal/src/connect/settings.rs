@@ -14,13 +14,13 @@ use vltava_client::config::{is_known_key, known_keys, with_java_names};
 
 use crate::connect::Connect;
 use crate::exit::Failure;
-use crate::http::{self, CONNECT_URL_KEY, Origins, TABLES_URL_KEY};
+use crate::origins::Origins;
 use crate::pairs::{Pairs, default, properties, resolved, set, value};
 use crate::profiles::{self, Store};
+use crate::service_keys::split;
+pub use crate::service_keys::{URL_KEY, is_service_key};
 use crate::{parse, screen};
 
-/// The key that names the Schema Registry.
-pub const URL_KEY: &str = "schema.registry.url";
 const SERVERS: &str = "bootstrap.servers";
 const CONTROLLERS: &str = "bootstrap.controllers";
 const API_TIMEOUT: &str = "default.api.timeout.ms";
@@ -98,11 +98,6 @@ pub fn is_registry_key(key: &str) -> bool {
     ["schema.registry.", "basic.auth.", "bearer.auth."].iter().any(|prefix| key.starts_with(prefix))
 }
 
-/// True for the keys with the URLs of Connect and of the table service.
-pub fn is_service_key(key: &str) -> bool {
-    key == CONNECT_URL_KEY || key == TABLES_URL_KEY
-}
-
 /// Applies a further source. It also replaces the keys of earlier sources that exclude its own.
 pub fn overlay(pairs: &mut Pairs, source: Pairs) {
     let source = with_java_names(source);
@@ -167,8 +162,8 @@ impl Settings {
         let mut pairs = with_java_names(saved.unwrap_or_default());
         let origins = Origins::of(&pairs, &sources[0], &sources[1], &sources[2..].concat());
         // The profile's credentials must not go to another registry.
-        let is_saved = |url: &str| http::split(value(&pairs, URL_KEY).unwrap_or_default()).any(|own| own == url);
-        if !sources.iter().filter_map(|source| value(source, URL_KEY)).flat_map(http::split).all(is_saved) {
+        let is_saved = |url: &str| split(value(&pairs, URL_KEY).unwrap_or_default()).any(|own| own == url);
+        if !sources.iter().filter_map(|source| value(source, URL_KEY)).flat_map(split).all(is_saved) {
             pairs.retain(|(key, _)| !is_registry_key(key));
         }
         let shared_keys = pairs.iter().chain(&sources[0]).map(|(key, _)| key.clone()).collect();

@@ -1,12 +1,11 @@
 //! How a command reaches the HTTP API of Connect, the table service or the Schema Registry: at which URL, as whom, and
 //! with which CA.
 //!
-//! By default it uses its Kafka login and CA. `origins.rs` decides which URLs may get them, `inherited.rs` converts
+//! By default it uses its Kafka login and CA. `crate::origins` decides which URLs may get them, `inherited.rs` converts
 //! them, and `flags.rs` has the explicit login, which wins. No client follows a redirect.
 
 mod flags;
 mod inherited;
-mod origins;
 
 use std::net::TcpStream;
 use std::path::PathBuf;
@@ -18,20 +17,12 @@ pub use vltava_client::config::HttpCredential;
 
 pub use self::flags::{Access, HttpLogin, with_connect_aliases, with_short_aliases};
 pub use self::inherited::{Inherited, with_java_stores};
-pub(crate) use self::origins::Origins;
 use crate::connect::Connect;
 use crate::connect::settings::Settings;
 use crate::exit::Failure;
+use crate::service_keys::split;
+pub use crate::service_keys::{CONNECT_URL_KEY, CREDENTIALS_SOURCE_KEY, SASL_INHERIT, TABLES_URL_KEY};
 use crate::{pairs, profiles};
-
-/// The key with the URLs of one Connect cluster's workers.
-pub const CONNECT_URL_KEY: &str = "connect.url";
-/// The key with the URLs of the processes that write tables.
-pub const TABLES_URL_KEY: &str = "tables.url";
-/// With the value [`SASL_INHERIT`], the Schema Registry gets the Kafka login.
-pub const CREDENTIALS_SOURCE_KEY: &str = "basic.auth.credentials.source";
-/// Confluent's name for that.
-pub const SASL_INHERIT: &str = "SASL_INHERIT";
 
 /// How long a command tries one of several instances before the next.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -81,11 +72,6 @@ pub fn url_in_settings(settings: &Settings, key: &str) -> Result<Option<String>,
 fn accepts_connections(url: &Url) -> bool {
     let addresses = url.socket_addrs(|| None).unwrap_or_default();
     addresses.iter().any(|address| TcpStream::connect_timeout(address, PROBE_TIMEOUT).is_ok())
-}
-
-/// The entries of a list of URLs.
-pub(crate) fn split(urls: &str) -> impl Iterator<Item = &str> {
-    urls.split(',').map(str::trim).filter(|url| !url.is_empty())
 }
 
 /// Adds the `Authorization` header to a request.

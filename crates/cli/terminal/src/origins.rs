@@ -4,9 +4,8 @@
 
 use reqwest::Url;
 
-use super::{CONNECT_URL_KEY, CREDENTIALS_SOURCE_KEY, SASL_INHERIT, TABLES_URL_KEY, split};
-use crate::connect::settings::URL_KEY;
 use crate::pairs::{Pairs, value};
+use crate::service_keys::{CONNECT_URL_KEY, CREDENTIALS_SOURCE_KEY, SASL_INHERIT, TABLES_URL_KEY, URL_KEY, split};
 
 /// The origins that may get the login, each with the key that lists it.
 #[derive(Clone, Debug, Default)]
