@@ -195,3 +195,18 @@ async fn owned_user_rotates_with_apply() {
     site.run("apply -f third.yaml --owner team");
     assert_eq!(valid(), ["third"]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rotating_the_own_login_says_how_to_update_the_profile() {
+    let site = Site::start().await;
+
+    let refusal = site.fail("users rotate admin --keep-old 7d");
+    assert!(refusal.contains("--password-file") && refusal.contains("vltava profile set"), "{refusal}");
+    assert!(!site.path("admin").exists());
+
+    std::fs::write(site.path("new.password"), "another-secret").unwrap();
+    let rotate = site.line("admin.properties", "users rotate admin --keep-old 7d --password-file new.password");
+    let output = site.operator.try_run(&rotate);
+    let warning = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && warning.contains("vltava profile set"), "{output:?}");
+}

@@ -20,6 +20,7 @@ use super::{credentials_of, failure, keep_old, login_name, minute, set_password}
 
 /// An end within this time is printed with its time of day.
 const NEAR_MS: i64 = 2 * 86_400_000;
+const UPDATE_PROFILE: &str = "save it with `vltava profile set NAME --password-file FILE`";
 
 /// Change a user's password without an outage, and rewrite the files for its clients.
 #[derive(Debug, Args)]
@@ -63,10 +64,22 @@ impl Rotate {
         }
         reject_owned_user(&admin, user, &credentials).await?;
 
+        // The command's own profile does not get the new password, and would stop working days later.
+        let is_own_login = terminal::pairs::value(&pairs, "sasl.username") == Some(user);
+        if is_own_login && self.password_file.is_none() {
+            return Err(Failure::new(terminal::visible(&format!(
+                "this command authenticates as {user}; write a new password to a file, pass it as --password-file, and \
+                 then {UPDATE_PROFILE}"
+            ))));
+        }
+
         if let Some(file) = &self.password_file {
             let password = terminal::password::in_file(file)?;
             let stored = self.check(&admin, &password).await?;
             let end_ms = self.change(&admin, &password, &credentials, &stored).await?;
+            if is_own_login {
+                terminal::warn(&format!("this command has authenticated with the old password; {UPDATE_PROFILE}"));
+            }
             return Ok(report(user, &format!("user {user}: password changed"), Vec::new(), end_ms));
         }
 
