@@ -200,6 +200,7 @@ fn the_units_have_only_what_systemd_knows() {
                 "RestartSec",
                 "RestrictAddressFamilies",
                 "StateDirectory",
+                "StateDirectoryMode",
                 "SystemCallFilter",
                 "TimeoutStopSec",
                 "User",

@@ -59,7 +59,10 @@ impl Add {
                     host.name
                 )));
             }
-            Some(_) => report.line(format!("kept {}/, which exists already", directory.display())),
+            Some(host) => {
+                properties::require_applied(&site, host, &settings)?;
+                report.line(format!("kept {}/, which exists already", directory.display()));
+            }
             None => {
                 self.write(&site, &hosts, &settings)?;
                 report.line(format!("wrote {}/", directory.display()));

@@ -59,7 +59,7 @@ fn certificate_pem(der: &[u8]) -> String {
 }
 
 /// The serial number of the first certificate in a file, which may also contain a key.
-fn serial_in(file: &Path) -> Result<Option<Serial>, Failure> {
+pub(super) fn serial_in(file: &Path) -> Result<Option<Serial>, Failure> {
     let Some(content) = files::read_if_present(file)? else { return Ok(None) };
     let text = String::from_utf8_lossy(&content);
     let encoded = text.split_once("-----BEGIN CERTIFICATE-----").and_then(|(_, rest)| rest.split('-').next());
@@ -221,29 +221,30 @@ impl<'a> Signer<'a> {
         Ok(serials)
     }
 
-    /// Replaces the key in a file, unless the operator has put a certificate of their own there. Returns the serial
-    /// number of the certificate that the file now has.
-    pub(super) fn renew(&self, owner: &str, identity: Identity, file: &Path) -> Result<Option<Serial>, Failure> {
+    /// Replaces the key in a file, unless the operator has put a certificate of their own there. Returns whether
+    /// it has replaced it.
+    pub(super) fn renew(&self, owner: &str, identity: Identity, file: &Path) -> Result<bool, Failure> {
         let issued = self.issued_to(owner)?;
         if serial_in(file)?.is_some_and(|serial| !issued.contains(&serial)) {
             terminal::warn(&format!(
                 "kept {}, because this directory has no record of its certificate; delete the file to get a new one",
                 file.display()
             ));
-        } else {
-            files::write(file, &self.issue(owner, identity)?, Readers::Owner)?;
+            return Ok(false);
         }
-        serial_in(file)
+        files::write(file, &self.issue(owner, identity)?, Readers::Owner)?;
+        Ok(true)
     }
 
-    /// Replaces all keys of a host.
-    pub(super) fn renew_host(&self, host: &Host) -> Result<(), Failure> {
+    /// Replaces all keys of a host. Returns whether it has replaced any.
+    pub(super) fn renew_host(&self, host: &Host) -> Result<bool, Failure> {
+        let mut has_renewed = false;
         for part in host.parts.keys() {
             for identity in Identity::of(*part) {
-                self.renew(&host.name, *identity, &host.path(*part, &identity.file()))?;
+                has_renewed |= self.renew(&host.name, *identity, &host.path(*part, &identity.file()))?;
             }
         }
-        Ok(())
+        Ok(has_renewed)
     }
 
     /// Adds certificates to the list, and copies it to the hosts' directories. Returns how many were not on it.

@@ -138,17 +138,34 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Adds the user `admin` and the services' ACLs where they are missing. An existing password stays.
-    pub(super) async fn add_missing_rights(&self) -> Result<(), Failure> {
+    /// Creates the user `admin` if it is missing, and returns whether it was. An existing password stays.
+    pub(super) async fn add_missing_admin(&self) -> Result<bool, Failure> {
         let users = self.admin.describe_scram_credentials(Vec::<String>::new()).await?;
-        if !users.contains_key(ADMIN_USER) {
-            let password = terminal::password::in_file(&self.site.private(ADMIN_PASSWORD))?.into();
-            let change = ScramChange::Set { mechanism: ScramMechanism::Sha512, password, iterations: None };
-            for outcome in self.admin.alter_scram_credentials([(ADMIN_USER.to_owned(), change)]).await.into_values() {
-                outcome?;
-            }
+        if users.contains_key(ADMIN_USER) {
+            return Ok(false);
         }
+        // A new cluster gets its ACLs after this user. In any other, someone may have deleted it for a leaked password.
+        let is_new_cluster = self.admin.describe_acls(&AclFilter::default()).await?.is_empty();
 
+        let file = self.site.private(ADMIN_PASSWORD);
+        let password = terminal::password::in_file(&file)?.into();
+        let change = ScramChange::Set { mechanism: ScramMechanism::Sha512, password, iterations: None };
+        for outcome in self.admin.alter_scram_credentials([(ADMIN_USER.to_owned(), change)]).await.into_values() {
+            outcome?;
+        }
+        if !is_new_cluster {
+            terminal::end_progress();
+            terminal::warn(&format!(
+                "created the missing user {ADMIN_USER} with the password in {}; if that password has leaked, replace it \
+                 as in docs/how-to/secure-platform.md#keep-the-directory",
+                file.display()
+            ));
+        }
+        Ok(true)
+    }
+
+    /// Adds those of the services' ACLs that are missing.
+    pub(super) async fn add_missing_acls(&self) -> Result<(), Failure> {
         let existing = self.admin.describe_acls(&AclFilter::default()).await?;
         let missing: Vec<_> =
             Service::ALL.into_iter().flat_map(Service::acls).filter(|acl| !existing.contains(acl)).collect();

@@ -95,6 +95,7 @@ pub(super) struct Outcome {
     started: Vec<(String, Part)>,
     restarted: Vec<(String, Part)>,
     skipped: Vec<String>,
+    has_created_admin: bool,
     /// The first problem of the cluster, or `Ok`. It is `None` if the cluster was not asked.
     health: Option<Result<(), String>>,
     /// How to use the cluster.
@@ -137,6 +138,7 @@ impl Outcome {
         self.advice.iter().for_each(|line| report.line(line));
         report.set("updated", self.updated.clone());
         report.set("skipped", self.skipped.clone());
+        report.set("created_admin", self.has_created_admin);
         report.set("healthy", self.health.as_ref().map(Result::is_ok));
     }
 }
@@ -164,10 +166,22 @@ impl Process<'_> {
 /// Deploys a site.
 pub(super) fn run(site: &Site, options: &Options) -> Result<Outcome, Failure> {
     let (hosts, revoked) = prepare_directory(site, options)?;
-    let processes = if options.no_ssh { Vec::new() } else { check_hosts(site, &hosts, options)? };
+    let (processes, mut problems) =
+        if options.no_ssh { Default::default() } else { check_hosts(site, &hosts, options)? };
 
     let mut outcome = Outcome { skipped: revoked.iter().map(|host| host.name.clone()).collect(), ..Outcome::default() };
-    install_files(&processes, options, &mut outcome)?;
+    if options.revokes {
+        install_revocations(site, &hosts, &processes, problems, &mut outcome)?;
+    } else if problems.is_empty() {
+        install_files(&processes, options, &mut outcome)?;
+    } else {
+        problems.push("no host was changed".to_owned());
+        problems.extend(revoked.first().map(|host| {
+            let command = format!("vltava certs revoke {} {} --deploy", site.argument(), host.name);
+            format!("if the revocation is not deployed yet, `{command}` installs it on the hosts without a problem")
+        }));
+        return Err(Failure::all(problems));
+    }
     if options.no_start {
         return Ok(outcome);
     }
@@ -217,8 +231,12 @@ fn prepare_directory(site: &Site, options: &Options) -> Result<(Vec<Host>, Vec<H
     Ok((hosts, revoked))
 }
 
-/// Asks every host for its state, and decides what to do. If anything is in the way, no host has been changed.
-fn check_hosts<'a>(site: &Site, hosts: &'a [Host], options: &Options) -> Result<Vec<Process<'a>>, Failure> {
+/// Asks every host for its state, and decides what to do. Also returns what is in the way. It changes no host.
+fn check_hosts<'a>(
+    site: &Site,
+    hosts: &'a [Host],
+    options: &Options,
+) -> Result<(Vec<Process<'a>>, Vec<String>), Failure> {
     let mut processes = Vec::new();
     let mut problems = Vec::new();
     for host in hosts {
@@ -235,12 +253,7 @@ fn check_hosts<'a>(site: &Site, hosts: &'a [Host], options: &Options) -> Result<
     if problems.is_empty() && !options.no_start {
         problems = plan_nodes(site, &mut processes, options)?;
     }
-
-    if problems.is_empty() {
-        return Ok(processes);
-    }
-    problems.push("no host was changed".to_owned());
-    Err(Failure::all(problems))
+    Ok((processes, problems))
 }
 
 /// Sets the nodes' actions. Returns what is in the way.
@@ -292,6 +305,45 @@ fn install_files(processes: &[Process<'_>], options: &Options, outcome: &mut Out
         }
     }
     Ok(())
+}
+
+/// Installs the changed files wherever it can, and only then fails on any problem. A stolen key is a super user on each
+/// host that lacks the list, so no host waits for another.
+fn install_revocations(
+    site: &Site,
+    hosts: &[Host],
+    processes: &[Process<'_>],
+    mut problems: Vec<String>,
+    outcome: &mut Outcome,
+) -> Result<(), Failure> {
+    let mut missed = Vec::new();
+    for host in hosts {
+        let own: Vec<&Process<'_>> = processes.iter().filter(|process| process.host.name == host.name).collect();
+        let mut has_list = !own.is_empty();
+        for process in own.iter().filter(|process| process.state.has_changes) {
+            if let Err(failure) = process.install("updating", &["--no-start"]) {
+                problems.push(failure.to_string());
+                has_list = false;
+            }
+        }
+        if !has_list {
+            missed.push(host.name.as_str());
+        } else if own.iter().any(|process| process.state.has_changes) {
+            outcome.updated.push(host.name.clone());
+        }
+    }
+
+    if problems.is_empty() {
+        return Ok(());
+    }
+    let extent = if missed.is_empty() {
+        "all hosts have the revocation list".to_owned()
+    } else {
+        let done = counted(hosts.len() - missed.len(), "host");
+        format!("the revocation list is on {done}, but {} may still accept the revoked keys", missed.join(", "))
+    };
+    problems.push(format!("{extent}; correct the above, and run `vltava setup deploy {}`", site.argument()));
+    Err(Failure::all(problems))
 }
 
 /// The steps that start and restart processes.
@@ -387,9 +439,11 @@ impl<'a> Rollout<'a> {
         Ok(())
     }
 
-    async fn add_missing_rights(&self) -> Result<(), Failure> {
-        let what = "the user admin and the services' ACLs";
-        wait_for(what, self.options.wait(), async || self.cluster.add_missing_rights().await).await
+    async fn add_missing_rights(&mut self) -> Result<(), Failure> {
+        let limit = self.options.wait();
+        let has_created = wait_for("the user admin", limit, async || self.cluster.add_missing_admin().await).await?;
+        self.outcome.has_created_admin = has_created;
+        wait_for("the services' ACLs", limit, async || self.cluster.add_missing_acls().await).await
     }
 
     /// Starts the stopped workers together, and then restarts the changed ones, one at a time.

@@ -53,14 +53,25 @@ pub(super) struct Init {
 
 impl Init {
     pub(super) fn run(self) -> Result<Report, Failure> {
-        let (hosts, secrets) = self.describe_hosts()?;
+        let mut settings: Pairs = self.store.iter().map(|url| (STORE_URL.to_owned(), url.clone())).collect();
+        settings.extend(super::add::settings(&self.set)?);
+        let (hosts, secrets) = self.describe_hosts(&settings)?;
         let imported = self.ca.as_ref().zip(self.ca_key.as_ref());
         let imported = imported.map(|(chain, key)| certificates::import_ca(chain, key)).transpose()?;
 
         let site = Site::create(&self.directory)?;
         let existing = site.hosts()?;
         require_same_cluster(&site, &existing, &hosts, imported.as_ref())?;
+        for kept in existing.iter().filter(|kept| self.hosts.contains(&kept.name)) {
+            properties::require_applied(&site, kept, &settings)?;
+        }
         let mut has_written = write_private(&site, imported)?;
+        if hosts.iter().any(lends_cloud_role) {
+            terminal::warn(
+                "the store has no keys, so the nodes will use a cloud role, which connectors on the same hosts can use \
+                 too; delete the directory if it is not deployed yet, and put the workers elsewhere with --connect HOSTS",
+            );
+        }
 
         // The proxies forward to each other only with the same secret.
         let earlier = existing.iter().find(|host| host.has(Part::Node));
@@ -78,6 +89,14 @@ impl Init {
                     terminal::warn(&format!("kept {}, whose properties differ from these", kept.directory.display()));
                 }
                 continue;
+            }
+            // A killed `init` leaves the same state, so this cannot be an error.
+            if !signer.issued_to(&host.name)?.is_empty() {
+                terminal::warn(&format!(
+                    "{} is written again, without later edits, secrets and public.pem; if the host was deployed, copy \
+                     those from its /etc/vltava and /etc/vltava-connect before the next deployment replaces them",
+                    host.directory.display()
+                ));
             }
             let mut bundle = Bundle::new();
             for part in host.parts.keys() {
@@ -101,19 +120,17 @@ impl Init {
     }
 
     /// The hosts with their properties, and the nodes' files with the secrets of `--set`.
-    fn describe_hosts(&self) -> Result<(Vec<Host>, Files), Failure> {
+    fn describe_hosts(&self, settings: &Pairs) -> Result<(Vec<Host>, Files), Failure> {
         for names in [&self.hosts, &self.connect] {
             let mut seen = BTreeSet::new();
             if let Some(name) = names.iter().find(|name| !seen.insert(*name)) {
                 return Err(Failure::usage(format!("{name} is named twice")));
             }
         }
-        let mut settings: Pairs = self.store.iter().map(|url| (STORE_URL.to_owned(), url.clone())).collect();
-        settings.extend(super::add::settings(&self.set)?);
-        if self.hosts.len() > 1 && pairs::value(&settings, "node.id").is_some() {
+        if self.hosts.len() > 1 && pairs::value(settings, "node.id").is_some() {
             return Err(Failure::usage("--set node.id would give all nodes one id; edit their files afterwards"));
         }
-        let has_store = pairs::value(&settings, STORE_URL).is_some();
+        let has_store = pairs::value(settings, STORE_URL).is_some();
         let workers = if self.connect.is_empty() { &self.hosts } else { &self.connect };
         let empty_host =
             |name: &String| Host { name: name.clone(), directory: self.directory.join(name), parts: [].into() };
@@ -123,8 +140,8 @@ impl Init {
         let mut warnings = BTreeSet::new();
         for (index, name) in self.hosts.iter().enumerate() {
             let mut node = properties::node(&self.hosts, index, &workers[index % workers.len()], has_store);
-            secrets = properties::apply(&mut node, &settings)?;
-            warnings.extend(properties::validate(&node, &settings)?);
+            secrets = properties::apply(&mut node, settings)?;
+            warnings.extend(properties::validate(&node, settings)?);
             hosts.push(Host { parts: [(Part::Node, node)].into(), ..empty_host(name) });
         }
         warnings.iter().for_each(|warning| terminal::warn(warning));
@@ -138,6 +155,15 @@ impl Init {
         }
         Ok((hosts, secrets))
     }
+}
+
+/// Whether a worker runs beside a node that gets its access to the store from the machine.
+pub(super) fn lends_cloud_role(host: &Host) -> bool {
+    let Some(node) = host.parts.get(&Part::Node) else { return false };
+    let value = |key: &str| pairs::value(node, key).filter(|value| !value.is_empty());
+    let is_in_cloud = value(STORE_URL).is_some_and(|url| !url.starts_with("file:"));
+    let has_key = value("vltava.store.secret.access.key").or(value("vltava.store.session.token")).is_some();
+    host.has(Part::Connect) && is_in_cloud && !has_key
 }
 
 /// A repeated `init` completes the directory. With other hosts or another CA, it would mix two clusters.

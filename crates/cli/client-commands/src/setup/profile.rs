@@ -23,12 +23,54 @@ fn address_lists(hosts: &[Host]) -> Result<[(&'static str, Vec<String>); 4], Fai
     ])
 }
 
+fn trust_path(site: &Site) -> Result<String, Failure> {
+    Ok(site.private(TRUST).canonicalize()?.to_string_lossy().into_owned())
+}
+
+/// Removes a revoked host from the profile, so that it does not receive the password. `known` is what the directory
+/// still has of it, which may advertise other names.
+pub(super) fn remove_host(site: &Site, name: &str, known: &[Host]) -> Result<(), Failure> {
+    let store = Store::find()?;
+    if !store.has(&site.name) {
+        return Ok(());
+    }
+    let existing = store.read(&site.name)?;
+    let mut settings = existing.clone();
+    remove_addresses(&mut settings, name, known)?;
+    if settings != existing && pairs::value(&existing, TRUST_KEY) == Some(trust_path(site)?.as_str()) {
+        store.write(&site.name, &settings)?;
+    }
+    Ok(())
+}
+
+pub(super) fn remove_addresses(settings: &mut Pairs, name: &str, known: &[Host]) -> Result<(), Failure> {
+    let has_name = |entry: &str| {
+        let address = entry.split_once("://").map_or(entry, |(_, address)| address);
+        address.split([':', '/']).next().is_some_and(|host| host.eq_ignore_ascii_case(name))
+    };
+    for (key, unwanted) in address_lists(known)? {
+        let mut entries: Vec<String> = host::list(settings, key).into_iter().map(str::to_owned).collect();
+        entries.retain(|entry| !has_name(entry) && !unwanted.contains(entry));
+        set_list(settings, key, &entries);
+    }
+    Ok(())
+}
+
+/// An empty list removes the key.
+fn set_list(settings: &mut Pairs, key: &str, entries: &[String]) {
+    if entries.is_empty() {
+        settings.retain(|(name, _)| name != key);
+    } else {
+        properties::set(settings, key, &entries.join(","));
+    }
+}
+
 /// Creates the profile. In an existing one, it only adds the addresses of new hosts, and removes those of revoked ones,
 /// which must not receive the password. Returns a line for the user.
 pub(super) fn save(site: &Site, hosts: &[Host], revoked: &[Host]) -> Result<String, Failure> {
     let store = Store::find()?;
     let name = &site.name;
-    let trust = site.private(TRUST).canonicalize()?.to_string_lossy().into_owned();
+    let trust = trust_path(site)?;
     let existing = store.has(name).then(|| store.read(name)).transpose()?;
     if existing.as_ref().is_some_and(|settings| pairs::value(settings, TRUST_KEY) != Some(trust.as_str())) {
         let remedy = format!("to replace it, run `vltava profile delete {name}` and deploy again");
@@ -47,9 +89,7 @@ pub(super) fn save(site: &Site, hosts: &[Host], revoked: &[Host]) -> Result<Stri
                 entries.push(entry);
             }
         }
-        if !entries.is_empty() {
-            properties::set(&mut settings, key, &entries.join(","));
-        }
+        set_list(&mut settings, key, &entries);
     }
     if existing.as_ref() != Some(&settings) {
         store.write(name, &settings)?;

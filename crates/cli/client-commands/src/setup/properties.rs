@@ -7,6 +7,7 @@ use types::NodeId;
 
 use super::files::{self, Files};
 use super::host::{self, CLIENT, Host, Part, SERVICES};
+use super::site::Site;
 
 pub(super) const VOTERS: &str = "controller.quorum.voters";
 pub(super) const STORE_URL: &str = "vltava.store.url";
@@ -208,6 +209,36 @@ pub(super) fn apply(properties: &mut Pairs, settings: &Pairs) -> Result<Files, F
         set(properties, &format!("config.providers.{SECRETS_PROVIDER}.class"), class);
     }
     Ok(secrets)
+}
+
+/// Fails unless an existing host's node has these settings already, because no command overwrites its files.
+pub(super) fn require_applied(site: &Site, host: &Host, settings: &Pairs) -> Result<(), Failure> {
+    let Some(present) = host.parts.get(&Part::Node) else { return Ok(()) };
+    let mut wanted = present.clone();
+    let secrets = apply(&mut wanted, settings)?;
+
+    // The values are not printed, because they may be secrets.
+    let mut differences = Vec::new();
+    let file = host.path(Part::Node, Part::Node.properties_file());
+    for (key, _) in settings.iter().filter(|(key, _)| pairs::value(present, key) != pairs::value(&wanted, key)) {
+        differences.push(format!("{} does not have this value of {key}", file.display()));
+    }
+    for (name, content) in secrets {
+        let file = host.path(Part::Node, &name);
+        if files::read_if_present(&file)?.is_some_and(|present| present != content) {
+            differences.push(format!("{} has another secret", file.display()));
+        }
+    }
+
+    if differences.is_empty() {
+        return Ok(());
+    }
+    differences.push(format!(
+        "nothing was written, because existing files are never overwritten; edit them for each host that needs the \
+         change, and run `vltava setup deploy {}`",
+        site.argument()
+    ));
+    Err(Failure::all(differences))
 }
 
 /// Rejects what no node would start with, and returns the warnings about the keys of `--set`. Variables can be resolved

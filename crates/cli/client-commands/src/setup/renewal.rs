@@ -13,6 +13,7 @@ use super::cluster::{Cluster, wait_for};
 use super::deploy::{self, Options, RELOAD_TIME};
 use super::host::{self, Host, Part};
 use super::listeners::{self, Probe};
+use super::profile;
 use super::site::{ADMIN_CERTIFICATE, PRIVATE, Site};
 
 /// Issue new keys and certificates for all hosts of `vltava setup`, for one year.
@@ -82,14 +83,27 @@ impl Renew {
         let signer = Signer::open(&site)?;
         let (hosts, _) = certificates::active_and_revoked(&site)?;
 
-        let mut current = Vec::from_iter(signer.renew(PRIVATE, ADMIN, &site.private(ADMIN_CERTIFICATE))?);
+        let admin = site.private(ADMIN_CERTIFICATE);
+        let has_renewed_admin = signer.renew(PRIVATE, ADMIN, &admin)?;
+        let mut current = Vec::from_iter(certificates::serial_in(&admin)?);
         let mut old = signer.issued_to(PRIVATE)?;
+        let mut kept = if has_renewed_admin { Vec::new() } else { vec!["admin"] };
         for host in &hosts {
-            signer.renew_host(host)?;
+            if !signer.renew_host(host)? {
+                kept.push(host.name.as_str());
+            }
             current.extend(certificates::current_serials(host)?);
             old.extend(signer.issued_to(&host.name)?);
         }
         old.retain(|serial| !current.contains(serial));
+        if !kept.is_empty() {
+            return Err(Failure::new(format!(
+                "no certificate of {} was renewed, and nothing was deployed; delete the files that were kept and repeat \
+                 this command, or, if you renew those yourself, run `vltava setup deploy {}`",
+                kept.join(", "),
+                site.argument()
+            )));
+        }
 
         let mut report = Report::new();
         report.line(format!("renewed the certificates of {} and of admin for a year", counted(hosts.len(), "host")));
@@ -138,13 +152,13 @@ impl Revoke {
     pub(crate) fn run(&self) -> Result<Report, Failure> {
         let site = Site::open(&self.directory)?;
         let signer = Signer::open(&site)?;
-        let (mut others, revoked) = certificates::active_and_revoked(&site)?;
+        let (mut others, _) = certificates::active_and_revoked(&site)?;
 
         // The record also covers a host whose directory was deleted, and the directory a record that is out of date.
         let mut serials = signer.issued_to(&self.host)?;
-        let lost = others.iter().chain(&revoked).find(|host| host.name == self.host);
-        let had_node = lost.is_none_or(|host| host.has(Part::Node));
-        if let Some(host) = lost {
+        let lost = site.hosts()?.into_iter().find(|host| host.name == self.host);
+        let had_node = lost.as_ref().is_none_or(|host| host.has(Part::Node));
+        if let Some(host) = &lost {
             serials.extend(certificates::current_serials(host)?);
         }
         if serials.is_empty() {
@@ -158,6 +172,10 @@ impl Revoke {
 
         require_enforcement(&site, &others)?;
         let count = signer.revoke(&serials)?;
+        // The deployment may fail or come later. A broken profile must not delay it.
+        if let Err(failure) = profile::remove_host(&site, &self.host, lost.as_slice()) {
+            terminal::warn(&format!("remove {} from the profile {} yourself: {failure}", self.host, site.name));
+        }
         if had_node {
             terminal::warn("the host also had the nodes' *.secret files, such as the store's keys; change those too");
         }

@@ -9,8 +9,9 @@ use terminal::pairs;
 use super::certificates::{self, Signer};
 use super::files::{self, Files, Readers};
 use super::host::{self, Part};
+use super::renewal::Renew;
 use super::site::{CRL, Site};
-use super::{Setup, Verb};
+use super::{Setup, Verb, init, profile};
 
 #[derive(Parser)]
 struct Arguments {
@@ -56,13 +57,82 @@ fn repeated_init_completes_the_directory_and_overwrites_nothing() {
     // A kill leaves the next host under its hidden name.
     files::rename(&prod.join("c"), &prod.join(".c.new")).unwrap();
 
-    run(&prod, "init a b c --set num.partitions=7").unwrap();
+    run(&prod, "init a b c").unwrap();
     assert_eq!(node_files(&prod, "b"), before);
     for shared in ["proxy.secret", "ca.pem", "cluster-id", CRL] {
         assert_eq!(node_files(&prod, "c")[shared], before[shared], "{shared}");
     }
     assert!(run(&prod, "init a b d").unwrap_err().to_string().contains("other controllers"));
     assert!(!prod.join("d").exists());
+}
+
+#[test]
+fn repeated_command_fails_on_a_setting_that_the_files_lack() {
+    let temporary = tempfile::tempdir().unwrap();
+    let prod = temporary.path().join("prod");
+    let first = "init a --set broker.rack=x --set delegation.token.secret.key=hunter2";
+    for line in [first, first, "init a", "add b --set broker.rack=y", "add b --set broker.rack=y", "add b"] {
+        run(&prod, line).unwrap();
+    }
+    let before = [node_files(&prod, "a"), node_files(&prod, "b")];
+
+    for (line, expected) in [
+        ("init a --set delegation.token.secret.key=hunter3", "delegation.token.secret.key.secret has another secret"),
+        ("init a c --set num.partitions=7", "this value of num.partitions"),
+        ("init a --store file:///lake", "this value of vltava.store.url"),
+        ("add b --set broker.rack=z", "this value of broker.rack"),
+    ] {
+        let message = run(&prod, line).unwrap_err().to_string();
+        assert!(message.contains(expected) && !message.contains("hunter"), "{message}");
+    }
+    assert_eq!([node_files(&prod, "a"), node_files(&prod, "b")], before);
+    assert!(!prod.join("c").exists());
+}
+
+#[test]
+fn cloud_role_is_lent_only_to_a_worker_beside_a_node_without_keys() {
+    for (flags, expected) in [
+        ("--store s3://lake/a", true),
+        ("--store gs://lake/a --connect w,a", true),
+        ("--store s3://lake/a --connect w", false),
+        ("--store s3://lake/a --set vltava.store.access.key.id=id --set vltava.store.secret.access.key=key", false),
+        ("--store file:///lake", false),
+        ("--connect a", false),
+    ] {
+        let temporary = tempfile::tempdir().unwrap();
+        let prod = temporary.path().join("prod");
+        run(&prod, &format!("init a {flags}")).unwrap();
+        let hosts = Site::open(&prod).unwrap().hosts().unwrap();
+        assert_eq!(hosts.iter().any(init::lends_cloud_role), expected, "{flags}");
+    }
+}
+
+#[test]
+fn revoked_host_leaves_the_profile_also_without_its_directory_and_as_the_last_entry() {
+    let pairs = |pairs: &[(&str, &str)]| -> pairs::Pairs {
+        pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    };
+    let mut settings = pairs(&[("bootstrap.servers", "a:9092,b:9092,ba:9092"), ("connect.url", "https://b:8083")]);
+    profile::remove_addresses(&mut settings, "b", &[]).unwrap();
+    assert_eq!(settings, pairs(&[("bootstrap.servers", "a:9092,ba:9092")]));
+}
+
+#[test]
+fn renewal_fails_if_it_has_kept_all_certificates_of_a_host() {
+    #[derive(Parser)]
+    struct Renewal {
+        #[command(flatten)]
+        renew: Renew,
+    }
+    let temporary = tempfile::tempdir().unwrap();
+    let prod = temporary.path().join("prod");
+    let renew = || Renewal::parse_from(["renew", prod.to_str().unwrap()]).renew.run().map(drop);
+    run(&prod, "init a b").unwrap();
+    renew().unwrap();
+
+    files::rename(&prod.join("private/issued/b"), &prod.join("private/issued/.b")).unwrap();
+    let message = renew().unwrap_err().to_string();
+    assert!(message.starts_with("no certificate of b was renewed"), "{message}");
 }
 
 #[test]

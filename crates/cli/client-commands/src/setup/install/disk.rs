@@ -1,6 +1,8 @@
 //! A node's log directories: whether they are formatted for this cluster, and formatting them.
 
 use std::ffi::OsStr;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -108,12 +110,13 @@ impl LogDirectories {
 
     /// Formats the directories that are empty, as the node's user.
     pub(super) fn format(&self, properties: &Path, group: u32) -> Result<(), Failure> {
-        // A new mount belongs to root.
+        // A new mount belongs to root, and everybody can read it. The worker's user must not read the topics.
         let user = system::user_of(Part::Node)?;
         for path in self.paths.iter().filter(|path| !path.join(meta_properties::NAME).exists()) {
             runtime::Disk::os()
                 .create_dir_all(path)
                 .and_then(|()| std::os::unix::fs::chown(path, Some(user), Some(group)))
+                .and_then(|()| std::fs::set_permissions(path, Permissions::from_mode(0o750)))
                 .map_err(|error| files::cannot("prepare", path, &error))?;
         }
 

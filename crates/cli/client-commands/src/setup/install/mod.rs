@@ -19,7 +19,7 @@ use terminal::output::Report;
 
 pub(super) use self::disk::DiskState;
 use self::disk::LogDirectories;
-use self::record::{Installation, Stage};
+use self::record::Installation;
 use super::files::{self, Files};
 use super::host::{Bundle, Host, Part};
 use super::site::CLUSTER_ID;
@@ -69,7 +69,7 @@ pub(super) struct State {
     pub(super) is_running: bool,
     /// It runs, and has not read the wanted version of a file that it reads only at its start.
     pub(super) needs_restart: bool,
-    /// A node has run on this host, or something else has formatted its disk, such as a restore.
+    /// A node has run on this host, or may have: a restore has formatted its disk, or a formatted disk is gone.
     pub(super) has_run: bool,
     pub(super) disk: DiskState,
 }
@@ -135,6 +135,7 @@ impl Install {
         }
 
         let state = target.state()?;
+        target.installation.observe(&state)?;
         if matches!(state.disk, DiskState::Empty(_)) && !state.is_running && (self.format || self.replace) {
             if state.has_run && !self.replace {
                 return Err(Failure::new(
@@ -196,17 +197,15 @@ impl Target {
 
     fn state(&self) -> Result<State, Failure> {
         let pid = system::main_pid(self.part)?;
-        let stage = self.installation.stage();
+        let is_formatting = self.installation.is_formatting();
+        let disk = self.disks.as_ref().map_or(DiskState::Formatted, |disks| disks.state(is_formatting));
         let has_meta_properties = self.disks.as_ref().is_some_and(LogDirectories::is_any_formatted);
         Ok(State {
             has_changes: self.installation.has_changes(),
             is_running: pid.is_some(),
             needs_restart: pid.is_some_and(|pid| self.installation.needs_restart(pid)),
-            has_run: stage == Stage::Started || (stage == Stage::New && has_meta_properties),
-            disk: self
-                .disks
-                .as_ref()
-                .map_or(DiskState::Formatted, |disks| disks.state(self.installation.is_formatting())),
+            has_run: self.installation.has_run(&disk, has_meta_properties),
+            disk,
         })
     }
 

@@ -11,15 +11,18 @@ use serde::{Deserialize, Serialize};
 use siphasher::sip128::SipHasher24;
 use terminal::exit::Failure;
 
+use super::{DiskState, State};
 use crate::setup::files::{self, Readers};
 use crate::setup::site::{CLUSTER_ID, CRL};
 
 const RECORD: &str = ".installed";
+/// The directory with the last version of each file that was removed or replaced. Only root can read it.
+const PREVIOUS: &str = ".previous";
 
 /// How far a node has got on this host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Stage {
+enum Stage {
     #[default]
     New,
     /// `install` has begun to format its disk.
@@ -102,8 +105,28 @@ impl Installation {
         !self.changes.is_empty()
     }
 
-    pub(super) fn stage(&self) -> Stage {
-        self.record.stage
+    /// Whether a node may have stored data on this host.
+    pub(super) fn has_run(&self, disk: &DiskState, has_meta_properties: bool) -> bool {
+        match self.record.stage {
+            Stage::New => has_meta_properties,
+            // systemd can start a formatted node without `install`, so a disk that is empty again may have had data.
+            Stage::Formatted => !self.record.is_formatting && matches!(disk, DiskState::Empty(_)),
+            Stage::Started => true,
+        }
+    }
+
+    /// Records a start or a format that `install` has not seen, while the disk still shows it.
+    pub(super) fn observe(&mut self, state: &State) -> Result<(), Failure> {
+        // Another cluster's data must not block the format after the operator has removed it.
+        if self.record.stage == Stage::Started || matches!(state.disk, DiskState::Foreign(_)) {
+            Ok(())
+        } else if state.is_running || (self.record.stage == Stage::New && state.has_run) {
+            self.mark_started()
+        } else if self.record.is_formatting && state.disk == DiskState::Formatted {
+            self.end_format()
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn is_formatting(&self) -> bool {
@@ -144,6 +167,7 @@ impl Installation {
             self.record.stale_pid = running_pid()?;
         }
         self.save()?;
+        self.keep_previous_versions()?;
 
         for path in self.changes.keys().filter(|path| *path != properties) {
             match self.wanted.get(path) {
@@ -185,6 +209,23 @@ impl Installation {
         self.record.files = self.wanted.iter().map(|(path, content)| (path.clone(), [hash(content)].into())).collect();
         self.changes.clear();
         self.save()
+    }
+
+    /// The host may have the last copy of a secret or of edited properties, if the workstation's files were lost.
+    fn keep_previous_versions(&self) -> Result<(), Failure> {
+        let previous = self.directory.join(PREVIOUS);
+        for path in self.changes.keys() {
+            let Ok(name) = path.strip_prefix(&self.directory) else { continue };
+            let Some(present) = files::read_if_present(path)? else { continue };
+            // A renewed key has no further use, and may still be valid.
+            let is_pem = path.extension().is_some_and(|extension| extension == "pem");
+            if self.wanted.get(path).is_some_and(|wanted| is_pem || *wanted == present) {
+                continue;
+            }
+            files::create_private_directory(&previous)?;
+            files::write(&previous.join(name), &present, Readers::Owner)?;
+        }
+        Ok(())
     }
 
     pub(super) fn begin_format(&mut self) -> Result<(), Failure> {
@@ -243,6 +284,62 @@ mod tests {
     use super::*;
 
     const NAMES: [&str; 4] = ["server.properties", "node.pem", "public.pem", "proxy.secret"];
+
+    #[test]
+    fn empty_disk_counts_as_used_after_a_start_or_a_format_that_install_has_not_seen() {
+        let empty = DiskState::Empty(String::new());
+        let has_run_after = |history: &str| {
+            let temporary = tempfile::tempdir().unwrap();
+            let open = || Installation::examine(temporary.path(), BTreeMap::new(), &[]).unwrap();
+            for event in history.split_whitespace() {
+                let mut installation = open();
+                let seen = |disk: DiskState, is_running: bool| State {
+                    has_run: open().has_run(&disk, true),
+                    disk,
+                    is_running,
+                    ..State::default()
+                };
+                match event {
+                    "begin" => installation.begin_format().unwrap(),
+                    "end" => installation.end_format().unwrap(),
+                    "formatted" => installation.observe(&seen(DiskState::Formatted, false)).unwrap(),
+                    "running" => installation.observe(&seen(DiskState::Formatted, true)).unwrap(),
+                    _ => installation.observe(&seen(DiskState::Foreign(String::new()), true)).unwrap(),
+                }
+            }
+            (open().has_run(&empty, false), open().has_run(&DiskState::Formatted, true))
+        };
+
+        assert_eq!(has_run_after("foreign"), (false, true));
+        assert_eq!(has_run_after("begin"), (false, false));
+        // A killed first deployment must still format the other nodes.
+        for history in ["begin end", "begin formatted", "begin end formatted"] {
+            assert_eq!(has_run_after(history), (true, false), "{history}");
+        }
+        for history in ["formatted", "running", "begin running", "begin end running"] {
+            assert_eq!(has_run_after(history), (true, true), "{history}");
+        }
+    }
+
+    #[test]
+    fn removed_files_and_replaced_secrets_and_properties_leave_a_copy_for_root() {
+        let temporary = tempfile::tempdir().unwrap();
+        let directory = temporary.path();
+        let group = directory.metadata().unwrap().gid();
+        let install = |names: &[&str], content: &[u8]| {
+            let wanted = names.iter().map(|name| (directory.join(name), content.to_vec())).collect();
+            let mut installation = Installation::examine(directory, wanted, &[]).unwrap();
+            installation.apply(group, &directory.join(NAMES[0]), &|_| Ok(()), &|| Ok(None)).unwrap();
+        };
+        install(&NAMES, b"first");
+        install(&["server.properties", "node.pem", "proxy.secret"], b"second");
+
+        let previous = directory.join(PREVIOUS);
+        let expected = ["server.properties", "public.pem", "proxy.secret"];
+        let expected = expected.map(|name| (name.to_owned(), b"first".to_vec()));
+        assert_eq!(files::read_all(&previous).unwrap(), BTreeMap::from(expected));
+        assert_eq!(previous.metadata().unwrap().mode() & 0o077, 0);
+    }
 
     /// Installations that succeed or are interrupted, edits on the host, and restarts, in any order.
     #[test]

@@ -107,13 +107,15 @@ pub(super) fn check_properties(part: Part, file: &Path) -> Result<(), Failure> {
 }
 
 /// The file that lets the node's unit write these directories, if it needs one.
+///
+/// Its umask keeps the worker's user from the records in a `file:` store. The state directory's mode protects the rest.
 pub(super) fn writable_paths_drop_in(paths: &[&Path]) -> Option<(PathBuf, Vec<u8>)> {
     let mut lines = String::new();
     for path in paths.iter().filter(|path| !path.starts_with(STATE_DIRECTORY)) {
         // The dash lets the node start while one of its disks is missing.
         lines += &format!("ReadWritePaths=\"-{}\"\n", escape(&path.to_string_lossy()));
     }
-    (!lines.is_empty()).then(|| (PathBuf::from(DROP_IN), format!("[Service]\n{lines}").into_bytes()))
+    (!lines.is_empty()).then(|| (PathBuf::from(DROP_IN), format!("[Service]\nUMask=0027\n{lines}").into_bytes()))
 }
 
 /// Keeps a path one quoted word of one line in a unit file.
@@ -138,6 +140,9 @@ mod tests {
     fn drop_in_names_only_other_directories_and_keeps_them_text() {
         assert_eq!(writable_paths_drop_in(&[Path::new("/var/lib/vltava/a")]), None);
         let (_, content) = writable_paths_drop_in(&[Path::new("/a b/%h\"\nUser=root")]).unwrap();
-        assert_eq!(String::from_utf8(content).unwrap(), "[Service]\nReadWritePaths=\"-/a b/%%h\\\"\\nUser=root\"\n");
+        assert_eq!(
+            String::from_utf8(content).unwrap(),
+            "[Service]\nUMask=0027\nReadWritePaths=\"-/a b/%%h\\\"\\nUser=root\"\n"
+        );
     }
 }
