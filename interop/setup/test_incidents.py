@@ -141,6 +141,47 @@ def test_company_ca_with_configuration_management(machines, checks):
         machines.fail("ssh root@node-1.example vltava setup install files --format", "…a node has run on this host…")
 
 
+def test_data_secrets_and_revocations_survive_mistakes(machines, checks):
+    machines.install(1, 2, 3)
+    init = f"{INIT} --set log.dirs=/var/data --set vltava.backup.all.topics=true"
+    machines.run(f"{init} --set delegation.token.secret.key=hunter2")
+
+    with checks.step("--format leaves the unmounted disk of a node alone that systemd has started"):
+        machines.run(f"for h in {HOSTS}; do\n  scp -r prod/$h root@$h:files\n"
+                     "  ssh root@$h 'vltava setup install files --format --no-start && systemctl start vltava'\ndone")
+        machines.run("ssh root@node-1.example 'systemctl stop vltava && mount -t tmpfs empty /var/data'")
+        machines.fail("ssh root@node-1.example vltava setup install files --format", "…a node has run on this host…")
+        machines.run("ssh root@node-1.example umount /var/data")
+    assert "created the missing user" not in machines.run(f"vltava setup deploy prod 2>&1 && {FIRST_RECORD}")
+
+    with checks.step("the worker's user can read neither the logs nor the backup"):
+        machines.run('until [ "$(find /var/lake -type f)" ]; do sleep 1; done')
+        for path in ("/var/data", "/var/lib/vltava", "/var/lake/*/"):
+            machines.fail(f"ssh root@node-1.example runuser -u vltava-connect -- ls '{path}'", "…Permission denied")
+    with checks.step("deploy reports that it has created a deleted admin again"):
+        machines.run(f"{WITH_CERTIFICATE.replace('topics list', 'users delete admin')}prod/private/admin.pem")
+        machines.run(f"while {WITH_CERTIFICATE.replace('topics', 'users')}prod/private/admin.pem | grep SCRAM; do\n"
+                     "  sleep 0.2\ndone")
+        machines.run("vltava setup deploy prod", "warning: created the missing user admin …")
+
+    with checks.step("a host with an edited file keeps a revocation from no other, nor from the profile"):
+        machines.run("ssh root@node-1.example 'echo \\# edited >> /etc/vltava/server.properties'")
+        machines.run("rm -r prod/node-3.example")
+        machines.fail("vltava certs revoke prod node-3.example --deploy",
+                      "…the revocation list is on 1 host, but node-1.example may still accept the revoked keys…")
+        for directory in ("vltava", "vltava-connect"):
+            machines.run(f"ssh root@node-2.example cat /etc/{directory}/crl.pem | cmp - prod/private/crl.pem")
+        assert "node-3" not in machines.run("vltava profile show prod")
+        machines.run("ssh root@node-1.example rm /etc/vltava/server.properties")
+
+    with checks.step("directories that are written again cost no secret"):
+        machines.run("rm -r prod/node-*")
+        machines.run(init, "warning: prod/node-1.example is written again, without later edits…")
+        machines.run("vltava setup deploy prod --no-start")
+        machines.run("ssh root@node-2.example grep -h . /etc/vltava/.previous/delegation.token.secret.key.secret",
+                     "hunter2")
+
+
 def test_two_nodes_with_a_public_certificate(machines, checks):
     machines.install(1, 2)
     machines.run("vltava setup init prod node-{1,2}.example")
