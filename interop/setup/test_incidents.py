@@ -177,7 +177,7 @@ def test_data_secrets_and_revocations_survive_mistakes(machines, checks):
     with checks.step("directories that are written again cost no secret"):
         machines.run("rm -r prod/node-*")
         machines.run(init, "warning: prod/node-1.example is written again, without later edits…")
-        machines.run("vltava setup deploy prod --no-start")
+        machines.run("vltava setup deploy prod --no-start", "skipped node-3.example, whose certificates are revoked; …")
         machines.run("ssh root@node-2.example grep -h . /etc/vltava/.previous/delegation.token.secret.key.secret",
                      "hunter2")
 

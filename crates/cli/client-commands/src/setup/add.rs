@@ -109,6 +109,7 @@ impl Add {
         if let Some(other) = hosts.iter().find(|other| other.node_id().ok() == Some(id)) {
             return Err(Failure::usage(format!("{} has the node.id {id} already", other.name)));
         }
-        write_host(site, &Signer::open(site)?, &host, bundle)
+        let signer = Signer::open(site)?;
+        write_host(site, &host, bundle, |identity| signer.issue(&host.name, identity))
     }
 }

@@ -221,6 +221,15 @@ impl<'a> Signer<'a> {
         Ok(serials)
     }
 
+    /// One of an owner's certificates, without a key, if all of them are revoked.
+    pub(super) fn revoked_certificate(&self, owner: &str) -> Result<Option<Vec<u8>>, Failure> {
+        let Revocations(list) = Revocations::read(self.site)?;
+        if !self.issued_to(owner)?.iter().all(|serial| list.contains(serial)) {
+            return Ok(None);
+        }
+        Ok(files::read_all(&self.site.private(ISSUED).join(owner))?.into_values().next())
+    }
+
     /// Replaces the key in a file, unless the operator has put a certificate of their own there. Returns whether
     /// it has replaced it.
     pub(super) fn renew(&self, owner: &str, identity: Identity, file: &Path) -> Result<bool, Failure> {

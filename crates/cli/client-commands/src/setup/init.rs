@@ -104,7 +104,12 @@ impl Init {
                 own.insert(TRUST.to_owned(), files::read(&site.private(TRUST))?);
                 bundle.insert(*part, own);
             }
-            write_host(&site, &signer, host, bundle)?;
+            // A revoked machine may be in other hands. With this in place of keys, `deploy` skips it until `--replace`.
+            let revoked = signer.revoked_certificate(&host.name)?;
+            write_host(&site, host, bundle, |identity| match &revoked {
+                Some(certificate) => Ok(certificate.clone()),
+                None => signer.issue(&host.name, identity),
+            })?;
             has_written = true;
         }
 
@@ -212,15 +217,20 @@ fn write_private(site: &Site, imported: Option<Files>) -> Result<bool, Failure> 
     Ok(true)
 }
 
-/// Creates a host's directory with its properties, new keys, the revocation list, and the files in `bundle`.
-pub(super) fn write_host(site: &Site, signer: &Signer<'_>, host: &Host, mut bundle: Bundle) -> Result<(), Failure> {
+/// Creates a host's directory with its properties, its keys, the revocation list, and the files in `bundle`.
+pub(super) fn write_host(
+    site: &Site,
+    host: &Host,
+    mut bundle: Bundle,
+    key_of: impl Fn(Identity) -> Result<Vec<u8>, Failure>,
+) -> Result<(), Failure> {
     let mut all = Files::new();
     for (part, own_properties) in &host.parts {
         let mut own = bundle.remove(part).unwrap_or_default();
         own.insert(part.properties_file().to_owned(), properties::text(own_properties));
         own.entry(CRL.to_owned()).or_insert(files::read(&site.private(CRL))?);
         for identity in Identity::of(*part) {
-            own.insert(identity.file(), signer.issue(&host.name, *identity)?);
+            own.insert(identity.file(), key_of(*identity)?);
         }
         all.extend(own.into_iter().map(|(name, content)| (format!("{}/{name}", part.folder()), content)));
     }

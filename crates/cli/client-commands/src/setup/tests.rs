@@ -136,6 +136,32 @@ fn renewal_fails_if_it_has_kept_all_certificates_of_a_host() {
 }
 
 #[test]
+fn repeated_init_gives_a_revoked_host_no_keys() {
+    let temporary = tempfile::tempdir().unwrap();
+    let prod = temporary.path().join("prod");
+    run(&prod, "init a b c").unwrap();
+    {
+        let site = Site::open(&prod).unwrap();
+        let signer = Signer::open(&site).unwrap();
+        signer.revoke(&signer.issued_to("c").unwrap()).unwrap();
+    }
+    for host in ["b", "c"] {
+        files::rename(&prod.join(host), &temporary.path().join(host)).unwrap();
+    }
+    run(&prod, "init a b c").unwrap();
+
+    let site = Site::open(&prod).unwrap();
+    let (active, revoked) = certificates::active_and_revoked(&site).unwrap();
+    assert_eq!((active.len(), revoked[0].name.as_str()), (2, "c"));
+    let has_key = || String::from_utf8_lossy(&node_files(&prod, "c")["node.pem"]).contains("PRIVATE KEY");
+    assert!(!has_key());
+
+    // This is what `deploy --replace` does.
+    Signer::open(&site).unwrap().renew_host(&revoked[0]).unwrap();
+    assert!(has_key() && certificates::active_and_revoked(&site).unwrap().1.is_empty());
+}
+
+#[test]
 fn wrong_setting_writes_nothing() {
     let temporary = tempfile::tempdir().unwrap();
     let prod = temporary.path().join("prod");
