@@ -18,6 +18,7 @@ mod routes;
 mod signal;
 pub(crate) mod topic;
 mod window;
+mod written;
 
 use connect_api::{Config, ConfigError, Key, KeyType};
 
@@ -26,6 +27,7 @@ pub use queue::{replaced_topics, snapshot_outcome};
 pub(crate) use repairs::{Cause, Effect, Gap, KEY_DEFAULT, Repairs, check_size};
 pub(crate) use signal::{Action, Signal};
 pub(crate) use window::Window;
+pub(crate) use written::written_tables;
 
 /// The values of a key's columns as text. Only the database knows their order.
 pub(crate) type RowKey = Vec<String>;

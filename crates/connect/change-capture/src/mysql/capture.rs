@@ -136,8 +136,14 @@ impl Capture {
             (settings.snapshot_mode(), stored.as_ref().is_some_and(|it| it.position.file_id.is_none()));
         let tables = Box::pin(self.check(is_takeover)).await?;
         if let Some(loss_id) = self.host.loss_id().filter(|_| settings.streams()) {
-            let written = tables.iter().filter(|_| previous.is_some()).map(|(name, _)| name.to_string());
-            self.repairs.report_loss(&mut self.queue, loss_id, &Vec::from_iter(written));
+            let mut written = Vec::from_iter(tables.iter().map(|(name, _)| name.to_string()));
+            // Without a client, no table is known to be new.
+            if previous.is_none()
+                && let Ok(admin) = self.host.reader()
+            {
+                written = Box::pin(incremental::written_tables(&admin, &settings.config, written)).await;
+            }
+            self.repairs.report_loss(&mut self.queue, loss_id, &written);
         }
         let mut reads_again = false;
         if let Some(offset) = stored.as_mut().filter(|_| settings.streams())

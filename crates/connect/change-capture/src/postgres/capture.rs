@@ -315,7 +315,9 @@ impl Capture {
 
     async fn report_loss(&mut self) -> Result<()> {
         let Some(loss_id) = self.host.loss_id() else { return Ok(()) };
-        let tables = if self.previous.is_some() { self.tables().await? } else { Vec::new() };
+        // The loss may have taken the offset too. The slot then shows that the connector is not new.
+        let has_run = self.previous.is_some() || slot::find(&self.catalog, self.settings.slot()).await?.is_some();
+        let tables = if has_run { self.tables().await? } else { Vec::new() };
         let written = Vec::from_iter(tables.iter().map(Listed::id));
         self.mark_changed();
         self.repairs.report_loss(&mut self.queue, loss_id, &written);

@@ -151,6 +151,21 @@ async fn without_the_key_a_restore_of_the_cluster_names_the_table() {
 }
 
 #[tokio::test]
+async fn restore_that_loses_the_offset_names_the_table_but_a_new_connector_names_none() {
+    let Some(mut fixture) = Fixture::new("CREATE TABLE t (id int PRIMARY KEY)", &[]).await else { return };
+    fixture.host.set_loss_id("before the connector");
+    fixture.stream().await;
+    assert_eq!(fixture.host.warnings().messages(), BTreeMap::new());
+
+    fixture.crash().await;
+    fixture.host.stored().offsets.clear();
+    fixture.host.set_loss_id("restored");
+    fixture.start().await.unwrap();
+    assert_eq!(fixture.drain().await.len(), 0);
+    assert_eq!(Vec::from_iter(fixture.host.warnings().messages().into_keys()), ["public.t (loss)"]);
+}
+
+#[tokio::test]
 async fn user_decides_about_a_large_table() {
     let Some(mut fixture) = capture(&[("auto.repair", "true"), ("auto.repair.max.bytes", "1")]).await else { return };
     fixture.db.execute(MIGRATIONS[0].2).await;
