@@ -8,15 +8,15 @@ use connect_api::{Result, SourceOffset, SourcePartition};
 use super::{ConnectorOffsets, OffsetStore};
 
 const NAME_PREFIX: &str = "__vltava.losses.";
-const FIRST_CLUSTER: &str = "__vltava.first-cluster";
+const LAST_CLUSTER: &str = "__vltava.last-cluster";
 
 /// How a worker recognizes a loss.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LossSignal {
     /// The config topic's `vltava.loss.id`. It has none before the first loss, and in Apache Kafka.
     LossId(Option<String>),
-    /// The cluster's id, for a worker that has no config topic or may not describe it. Any other cluster than the first
-    /// one counts as a loss.
+    /// The cluster's id, for a worker that has no config topic or may not describe it. Each change of it counts as a loss,
+    /// also a return to an earlier cluster.
     ClusterId(String),
 }
 
@@ -35,13 +35,19 @@ impl LossSignal {
             LossSignal::LossId(id) => return Ok(id.clone()),
             LossSignal::ClusterId(id) => id,
         };
-        let stored = ConnectorOffsets::new(FIRST_CLUSTER, None, store.clone());
+        let stored = ConnectorOffsets::new(LAST_CLUSTER, None, store.clone());
         stored.refresh().await?;
-        let own = SourceOffset::from_iter([("cluster_id".to_owned(), current.as_str().into())]);
-        match stored.get(&SourcePartition::new())? {
-            Some(first) => Ok((first != own).then(|| current.clone())),
-            None => stored.write(&[(SourcePartition::new(), Some(own))]).await.map(|()| None),
+        let last = stored.get(&SourcePartition::new())?;
+        let is_same = last.as_ref().is_some_and(|last| last.get("cluster_id").is_some_and(|id| id == current));
+        let known_changes = last.as_ref().and_then(|last| last.get("changes")?.as_u64());
+        let changes = known_changes.map_or(0, |known| known.saturating_add(u64::from(!is_same)));
+
+        // Tasks that start together write the same value.
+        if !is_same {
+            let fields = [("cluster_id".to_owned(), current.as_str().into()), ("changes".to_owned(), changes.into())];
+            stored.write(&[(SourcePartition::new(), Some(SourceOffset::from_iter(fields)))]).await?;
         }
+        Ok((changes > 0).then(|| format!("{changes}-{current}")))
     }
 }
 

@@ -49,11 +49,12 @@ async fn each_loss_is_reported_once_to_a_source_that_is_older() {
         // With a config topic, the source is created in a cluster that has been restored before.
         let mut losses = u64::from(has_config_topic);
         for run in 1..=8 {
-            let is_lost = run == 2 || (run > 2 && random.next_u64().is_multiple_of(2));
+            let is_lost = matches!(run, 2 | 4 | 5) || (run > 5 && random.next_u64().is_multiple_of(2));
             losses += u64::from(is_lost);
             *rig.environment.loss_signal.lock() = match has_config_topic {
                 true => LossSignal::LossId(Some(losses.to_string())),
-                false => LossSignal::ClusterId(losses.to_string()),
+                // Two clusters take over from each other.
+                false => LossSignal::ClusterId((losses % 2).to_string()),
             };
 
             rig.world.append(&["line"]);
