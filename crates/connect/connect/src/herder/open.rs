@@ -93,7 +93,7 @@ async fn require_no_super_user(config: &WorkerConfig) -> Result<()> {
     })
 }
 
-async fn open(setup: &Setup, probe: &Probe, cluster: ClusterDescription) -> Result<Herder> {
+async fn open(setup: &Setup, probe: &mut Probe, cluster: ClusterDescription) -> Result<Herder> {
     let Setup { config, catalog, conditions, .. } = setup;
     let log = |key_prefix: &'static str| {
         let properties: Properties = config.values.properties().clone();

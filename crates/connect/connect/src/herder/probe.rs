@@ -21,7 +21,8 @@ use crate::offsets::losses::LossSignal;
 const LOSS_ID: &str = "vltava.loss.id";
 const TIMEOUT: Duration = Duration::from_secs(2);
 const INTERVAL: Duration = Duration::from_secs(2);
-/// How often the check is repeated for a cluster that does not report the mirrors of topics. It may have been upgraded.
+/// How often the check is repeated for a cluster that does not report the mirrors of topics, or denies DescribeConfigs.
+/// It may have been upgraded, or have new ACLs.
 const UNSUPPORTED_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Why the worker must stop its tasks.
@@ -37,6 +38,8 @@ pub(crate) struct Probe {
     /// The internal topics, the config topic first.
     topics: Vec<String>,
     unsupported_until: Option<Instant>,
+    /// The id of the cluster that has denied DescribeConfigs, and when to try again. Brokers log each denial.
+    denied: Option<(String, Instant)>,
 }
 
 impl Probe {
@@ -44,7 +47,7 @@ impl Probe {
         let admin = Admin::new(AdminConfig::new(config.client.clone())).map_err(Error::fatal)?.within(TIMEOUT);
         config.tasks.clients.add(ClientKind::Admin, admin.traffic());
         let topics = config.topic_names().into_iter().map(str::to_owned).collect();
-        Ok(Probe { admin, topics, unsupported_until: None })
+        Ok(Probe { admin, topics, unsupported_until: None, denied: None })
     }
 
     pub async fn cluster(&self) -> Result<ClusterDescription> {
@@ -97,16 +100,23 @@ impl Probe {
     }
 
     /// The config topic must exist. A failure is never taken for "no loss".
-    pub async fn loss_signal(&self, cluster: &ClusterDescription) -> Result<LossSignal> {
+    pub async fn loss_signal(&mut self, cluster: &ClusterDescription) -> Result<LossSignal> {
         let by_cluster = LossSignal::ClusterId(cluster.cluster_id.clone());
         let Some(topic) = self.topics.first() else { return Ok(by_cluster) };
+        if self.denied.as_ref().is_some_and(|(id, until)| *id == cluster.cluster_id && Instant::now() < *until) {
+            return Ok(by_cluster);
+        }
+
         let described = self.admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
         let cause = match described.into_values().next() {
             Some(Ok(entries)) => {
                 let entry = entries.into_iter().find(|entry| entry.name == LOSS_ID);
                 return Ok(LossSignal::LossId(entry.and_then(|entry| entry.value)));
             }
-            Some(Err(error)) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => return Ok(by_cluster),
+            Some(Err(error)) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+                self.denied = Some((cluster.cluster_id.clone(), Instant::now() + UNSUPPORTED_INTERVAL));
+                return Ok(by_cluster);
+            }
             Some(Err(error)) => error.to_string(),
             None => "the response lacks the topic".to_owned(),
         };
@@ -144,5 +154,49 @@ impl Probe {
                 return Replaced::Standby;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use testkit::TestBroker;
+    use vltava_client::{Acl, AclOperation, AclPermission, AclResourceType, Execution, Granted, NewTopic, PatternType};
+
+    use super::*;
+
+    async fn allow(admin: &Admin, principal: &str) {
+        let acl = Acl {
+            kind: AclResourceType::Topic,
+            pattern: PatternType::Literal,
+            name: "configs".into(),
+            principal: principal.into(),
+            host: "*".into(),
+            operation: Granted::One(AclOperation::DescribeConfigs),
+            permission: AclPermission::Allow,
+        };
+        assert!(admin.create_acls([acl]).await.values().all(|created| created.is_ok()));
+        sleep(INTERVAL).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn denied_request_is_repeated_only_after_an_interval_or_in_another_cluster() {
+        testkit::simulate();
+        let broker = TestBroker::secured_with(&[("allow.everyone.if.no.acl.found", "true")]).await;
+        let admin = Admin::new(AdminConfig::new(broker.address().to_string().as_str())).unwrap();
+        admin.create_topics([NewTopic::new("configs", 1, 1)], Execution::Apply).await;
+        // The first ACL of the topic excludes all other principals.
+        allow(&admin, "User:alice").await;
+        let mut probe = Probe { admin, topics: vec!["configs".to_owned()], unsupported_until: None, denied: None };
+        let cluster = probe.cluster().await.unwrap();
+        let by_cluster = LossSignal::ClusterId(cluster.cluster_id.clone());
+        assert_eq!(probe.loss_signal(&cluster).await.unwrap(), by_cluster);
+
+        allow(&probe.admin, "User:ANONYMOUS").await;
+        assert_eq!(probe.loss_signal(&cluster).await.unwrap(), by_cluster);
+        let mut other = cluster.clone();
+        other.cluster_id = "other".to_owned();
+        assert_eq!(probe.loss_signal(&other).await.unwrap(), LossSignal::LossId(None));
+        sleep(UNSUPPORTED_INTERVAL).await;
+        assert_eq!(probe.loss_signal(&cluster).await.unwrap(), LossSignal::LossId(None));
     }
 }
