@@ -15,8 +15,8 @@ const STATEMENT_WORDS: [&str; 7] =
     ["error", "warning", "are hidden", "unknown", "could not", "failed", "may be incomplete"];
 /// The words of an error that denies an object's existence.
 const ABSENCE_WORDS: [&str; 3] = ["does not exist", "not found", "has no"];
-/// The lists that really get shorter when a broker stops.
-const SHRINKING_LISTS: [&str; 1] = ["isr"];
+/// The fields that really lose values when a node stops. If it has led the quorum, the new leader has no time for it.
+const SHRINKING_FIELDS: [&str; 2] = ["isr", "last_caught_up_ms"];
 /// The numbers that can grow with each ACL.
 const ACL_COUNTS: [&str; 2] = ["/listing/total", "/memory_budget/limits/vltava.metadata.memory.bytes"];
 
@@ -101,7 +101,7 @@ impl Answer {
     fn dropped_in(&self, other: &Answer, fault: &Fault) -> Vec<String> {
         let mut dropped = Vec::new();
         for (path, count) in &self.paths {
-            let may_shrink = *fault == Fault::StoppedBroker && path.split('/').any(|it| SHRINKING_LISTS.contains(&it));
+            let may_shrink = *fault == Fault::StoppedBroker && path.split('/').any(|it| SHRINKING_FIELDS.contains(&it));
             let left = other.paths.get(path).copied().unwrap_or(0);
             if left < *count && !may_shrink {
                 dropped.push(format!("{} of {count} values at {path}", count - left));
