@@ -192,6 +192,48 @@ fn files_that_root_owns_are_named_with_the_command_that_returns_them() {
     }
 }
 
+#[test]
+fn check_never_advises_to_take_over_a_shared_directory() {
+    const NOBODY: u32 = 65534;
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().canonicalize().expect("the directory exists");
+    let shared = path.join("shared");
+    let foreign = shared.join("vltava");
+    std::fs::create_dir_all(&foreign).expect("a directory can be created");
+    for (path, mode) in [(&path, 0o777), (&shared, 0o777), (&foreign, 0o555)] {
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).expect("the mode can be changed");
+    }
+    let is_root = path.metadata().expect("the directory exists").uid() == 0;
+    let check = |key: &str, value: String| {
+        let mut serve = Command::new(env!("CARGO_BIN_EXE_vltava"));
+        serve.args(["serve", "--check", "--set", &format!("{key}={value}")]).current_dir(&path);
+        for setting in [
+            "listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
+            "vltava.metrics.listener=",
+            "vltava.tables.listener=127.0.0.1:0",
+            "vltava.tables.store.url=file://./tables",
+        ] {
+            serve.args(["--set", setting]);
+        }
+        if is_root {
+            serve.uid(NOBODY).gid(NOBODY);
+        }
+        let output = serve.output().ok()?;
+        Some((output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()))
+    };
+
+    let Some((has_passed, text)) = check("vltava.tables.state.dir", shared.display().to_string()) else {
+        return testkit::skipped("another user may not run the program");
+    };
+    assert!(has_passed, "{text}");
+
+    let (has_passed, text) = check("vltava.tables.state.dir", foreign.display().to_string()).unwrap();
+    assert!(!has_passed && text.contains("set state.dir") && !text.contains("chown"), "{text}");
+
+    let (has_passed, text) = check("vltava.store.url", format!("file://{}", shared.display())).unwrap();
+    assert!(!has_passed && text.contains(&format!("{}` as root", foreign.display())), "{text}");
+}
+
 /// An unwritable standard output must not cause a panic, which has the exit code 101.
 #[test]
 fn a_full_disk_behind_standard_output_is_reported() {

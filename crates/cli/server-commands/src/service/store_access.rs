@@ -46,7 +46,7 @@ pub(super) async fn try_out(store: Store, writes: Writes) -> Verdict {
     }
 
     // This comes before the errors of the reads, which it explains.
-    if let Some(problem) = directory.as_deref().and_then(unwritable) {
+    if let Some(problem) = directory.as_deref().and_then(unwritable_store) {
         return Verdict::Rejected(problem);
     }
     let readable = readable.and(other_owner.map(drop));
@@ -73,27 +73,41 @@ async fn write_and_delete(store: &Store) -> Result<(), StoreError> {
     read.map(drop)
 }
 
-/// Why this user cannot write to the directory of a store or of a service, or cannot create it.
+/// Why this user cannot write to the directory of a `file://` store, or cannot create it.
+fn unwritable_store(directory: &Path) -> Option<String> {
+    // The brokers' own directories can have another owner than the store's, as after a restore by root.
+    let own = directory.join("vltava");
+    let below = std::fs::read_dir(&own).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut below = [own].into_iter().chain(below).filter(|path| path.is_dir());
+
+    let check = |path: &Path| write_problem(path, chown_remedy);
+    check(directory).or_else(|| below.find_map(|path| check(&path)))
+}
+
+/// Why this user cannot write to a service's `state.dir`, or cannot create it.
 pub(crate) fn unwritable(directory: &Path) -> Option<String> {
+    // An existing one may hold other users' files, as the default does: the system's temporary directory.
+    write_problem(directory, |path| match path.exists() {
+        true => "set state.dir to a directory that this user can write".to_owned(),
+        false => chown_remedy(path),
+    })
+}
+
+/// Checks only the directory itself, or its nearest existing ancestor. `remedy` is for a missing permission.
+fn write_problem(directory: &Path, remedy: fn(&Path) -> String) -> Option<String> {
     let directory = std::path::absolute(directory).ok()?;
     let existing = directory.ancestors().find(|path| path.exists())?;
     if !existing.is_dir() {
         return Some(format!("{} is not a directory", existing.display()));
     }
-    // The brokers' own directories can have another owner than the store's, as after a restore by root.
-    let own = directory.join("vltava");
-    let below = std::fs::read_dir(&own).into_iter().flatten().flatten().map(|entry| entry.path());
-    let below = [own].into_iter().chain(below).filter(|path| path.is_dir());
 
-    let (path, error) = [existing.to_owned()].into_iter().chain(below).find_map(|path| {
-        let error = rustix::fs::access(&path, Access::WRITE_OK | Access::EXEC_OK).err()?;
-        Some((path, error))
-    })?;
+    let error = rustix::fs::access(existing, Access::WRITE_OK | Access::EXEC_OK).err()?;
+    let problem = format!("user {} cannot write to {}: {error}", geteuid().as_raw(), existing.display());
+    Some(if error == rustix::io::Errno::ACCESS { format!("{problem}; {}", remedy(&directory)) } else { problem })
+}
+
+fn chown_remedy(directory: &Path) -> String {
     let (user, group) = (geteuid().as_raw(), getegid().as_raw());
     let word = shell_word(&directory.display().to_string());
-    let remedy = match error == rustix::io::Errno::ACCESS {
-        true => format!("; run `mkdir -p {word} && chown -R {user}:{group} {word}` as root"),
-        false => String::new(),
-    };
-    Some(format!("user {user} cannot write to {}: {error}{remedy}", path.display()))
+    format!("run `mkdir -p {word} && chown -R {user}:{group} {word}` as root")
 }
