@@ -113,6 +113,15 @@ fn no_remedy_offers_a_drain() {
     }
 }
 
+/// A broker cannot tell a copy of a config topic from the original, and a worker on a copy runs its connectors twice.
+#[test]
+fn remedy_for_unserved_connectors_warns_of_a_copy_before_it_starts_a_worker() {
+    let kind = &table::services::CONNECTOR_UNSERVED;
+    let (before, _) = kind.remedy.split_once("start a worker").unwrap();
+    assert!(before.contains("start no worker on a copy"), "{before}");
+    assert!(kind.because("").describe("", None, 0).command.starts_with("vltava topics describe"));
+}
+
 /// Each rule's name, and its expression on one line.
 fn expressions(rules: &str) -> Vec<(&str, String)> {
     let of_rule = |rule| {

@@ -36,8 +36,11 @@ kinds! {
         .affects_clients_if(USES_CONNECTOR)
         .problem("no worker runs the connectors of topic {topic}")
         .remedy(
-            "start a worker whose config.storage.topic is {topic}, as with `vltava connect serve worker.properties`, or \
-             correct what the workers' logs report; if those connectors are no longer needed, delete that topic",
+            "start no worker on a copy of another cluster's config topic, such as MirrorMaker 2's, because its \
+             connectors would run twice; `vltava topics describe {topic}` shows which clients write the topic; exclude a \
+             copy from the replication and delete it, and delete a topic whose connectors are no longer needed; otherwise \
+             start a worker whose config.storage.topic is {topic}, as with `vltava connect serve worker.properties`, or \
+             correct what the workers' logs report",
         );
 
     /// A task is `RUNNING`, but [keeps retrying or waiting](connect-tasks.md#conditions) for Kafka or for the other system.
