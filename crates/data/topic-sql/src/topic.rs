@@ -51,7 +51,9 @@ impl Topic {
 
         let name: Arc<str> = name.into();
         // In this order no start is beyond its end, unless retention has passed it.
-        let starts = list(session, &name, partitions, OffsetSpec::Earliest, ISOLATION)?;
+        // A start is the same at both isolation levels, but brokers take a `read_committed` request for it as the sign
+        // of a running table service.
+        let starts = list(session, &name, partitions, OffsetSpec::Earliest, IsolationLevel::ReadUncommitted)?;
         let written = list(session, &name, partitions, OffsetSpec::Latest, IsolationLevel::ReadUncommitted)?;
         let ends = list(session, &name, partitions, OffsetSpec::Latest, ISOLATION)?;
         let held_back = written.into_iter().filter(|(partition, end)| ends.get(partition) < Some(end)).collect();
