@@ -8,12 +8,16 @@ use vltava_client::Admin;
 use wire::log_alerts::Alert;
 use wire::{DescribeActivityRequest, DescribeActivityResponse};
 
+use crate::Style;
 use crate::finding::Finding;
 
-/// Queries these brokers. Other checks report those that do not respond.
-pub(crate) async fn read(admin: &Admin, brokers: &[NodeId]) -> Vec<Finding> {
+/// Queries these running brokers. A failure is a finding too.
+pub(crate) async fn read(admin: &Admin, brokers: &[NodeId], style: Style) -> Vec<Finding> {
     let responses = admin.describe_activity(brokers, &request(DescribeActivityRequest::default())).await;
-    findings(responses.iter().filter_map(|(id, response)| Some((*id, response.as_ref().ok()?))))
+    let mut found = findings(responses.iter().filter_map(|(id, response)| Some((*id, response.as_ref().ok()?))));
+    let failures = responses.iter().filter_map(|(id, response)| Some((*id, response.as_ref().err()?)));
+    found.extend(failures.filter_map(|(id, error)| crate::unchecked::conditions_of(id, error, style)));
+    found
 }
 
 /// Makes a request include the conditions, the alerts, and the [unfit nodes](crate::fitness::unfit). The broker examines

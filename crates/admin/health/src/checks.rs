@@ -25,7 +25,8 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
     let parts = Parts { disks: true, reassignments: voters.is_ok(), ..Parts::default() };
     let mut snapshot = Snapshot::read(admin, parts, style).await?;
     let alive = snapshot.alive();
-    let (mut alerts, cut_off) = tokio::join!(crate::alerts::read(admin, &alive), cut_off::read(admin, &snapshot));
+    let (mut alerts, cut_off) =
+        tokio::join!(crate::alerts::read(admin, &alive, style), cut_off::read(admin, &snapshot));
     alerts.extend(crate::tiers::differing_stores(admin, &snapshot).await);
     alerts.extend(crate::mirrors::read(admin, &snapshot.alive(), &alerts).await);
     let quorum = match voters {

@@ -9,17 +9,26 @@ use crate::voters::{self, Voters, majority};
 use crate::{ReadError, Style};
 
 /// Reads the cluster and finds what the stop of a node would break. Outages that no wait can avoid get the severity
-/// `unavoidable`.
+/// `unavoidable`. A failed read gives the error [`unchecked`](crate::unchecked::finding), if there is no other.
 pub async fn examine(
     admin: &Admin,
     id: NodeId,
     unavoidable: Severity,
     style: Style,
 ) -> Result<Vec<Finding>, ReadError> {
-    match voters::read_or_finding(admin, style).await? {
-        Ok(voters) => Ok(findings(&Snapshot::read(admin, Parts::default(), style).await?, &voters, id, unavoidable)),
-        Err(finding) => Ok(vec![finding]),
+    // The verdict needs the failed reads, also if the caller's client does not record them.
+    let admin = &admin.recording(&admin.unknowns());
+    let voters = match voters::read_or_finding(admin, style).await? {
+        Ok(voters) => voters,
+        Err(finding) => return Ok(vec![finding]),
+    };
+    let snapshot = Snapshot::read(admin, Parts::default(), style).await?;
+
+    let mut found = findings(&snapshot, &voters, id, unavoidable);
+    if found.iter().all(|finding| finding.severity != Severity::Error) {
+        found.extend(crate::unchecked::finding(admin, id, style));
     }
+    Ok(found)
 }
 
 /// A mistyped id must not pass as safe or as drained.

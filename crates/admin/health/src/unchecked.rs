@@ -1,10 +1,13 @@
-//! Keeps a node from being called safe to stop when the check could not see everything.
+//! The findings that a check could not see everything.
 
-use types::NodeId;
-use vltava_client::Admin;
+use conditions::table::cluster::UNCHECKED;
+use types::{ErrorCode, NodeId};
+use vltava_client::{Admin, AdminError};
 
 use crate::Style;
 use crate::finding::Finding;
+
+const REMEDY: &str = "repeat the check; if it fails again, run it on a host that reaches every broker";
 
 /// An error if the [recording](Admin::recording) client of the check has failed to read something. A broker that has
 /// not reported may be unable to take over, and may know of partitions that ACLs hide.
@@ -14,6 +17,31 @@ pub fn finding(admin: &Admin, id: NodeId, style: Style) -> Option<Finding> {
     if sentences.is_empty() {
         return None;
     }
-    let finding = Finding::error("unchecked", "the check could not see the whole cluster").cause(sentences.join("; "));
-    Some(finding.remedy("repeat the check; if it fails again, run it on a host that reaches every broker"))
+    let finding =
+        Finding::error(UNCHECKED.name, "the check could not see the whole cluster").cause(sentences.join("; "));
+    Some(finding.remedy(REMEDY))
+}
+
+/// A warning that a running broker has not reported its conditions.
+pub(crate) fn conditions_of(id: NodeId, error: &AdminError, style: Style) -> Option<Finding> {
+    // Apache Kafka has no conditions, and the permission to read them is optional.
+    if matches!(error.code(), Some(ErrorCode::UnsupportedVersion | ErrorCode::ClusterAuthorizationFailed)) {
+        return None;
+    }
+    let finding = Finding::warning(UNCHECKED.name, format!("the conditions of broker {id} could not be read"));
+    Some(finding.cause((style.error)(error)).remedy(REMEDY).nodes([id]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn apache_kafka_and_a_missing_permission_are_no_finding() {
+        let style = Style { error: AdminError::to_string, size: |bytes| bytes.to_string(), progress: |_, _, _| {} };
+        let is_reported = |code| conditions_of(2, &AdminError::Refused { code, message: None }, style).is_some();
+        assert!(is_reported(ErrorCode::UnknownServerError));
+        assert!(!is_reported(ErrorCode::UnsupportedVersion));
+        assert!(!is_reported(ErrorCode::ClusterAuthorizationFailed));
+    }
 }

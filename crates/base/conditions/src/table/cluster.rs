@@ -145,6 +145,12 @@ kinds! {
     /// A rebalance would move more than a tenth of the replicas.
     UNEVEN = Kind::warning("uneven").source(Cluster(None)).remedy("run `vltava cluster rebalance` when all brokers run");
 
+    /// A request to a running broker has failed, so the check is incomplete. For `cluster safe-to-stop` it is an error.
+    UNCHECKED = Kind::warning("unchecked")
+        .affects_clients_if("the broker has a fault that it could not report")
+        .source(Cluster(None))
+        .remedy("repeat `vltava cluster health`; if it fails again, run it on a host that reaches every broker");
+
     /// The principal may not describe all topics, so the check is incomplete.
     HIDDEN_PARTITIONS = Kind::warning("hidden-partitions")
         .affects_clients_if("a hidden partition has a fault")

@@ -20,9 +20,11 @@ mod relay;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use health::Style;
+use health::finding::{Finding, Severity};
 use runtime::Random;
 use testkit::wait_until;
-use vltava_client::{AclOperation, AclResourceType};
+use vltava_client::{AclOperation, AclResourceType, AdminError};
 
 use self::answer::Answer;
 use self::platform::{Fault, Platform};
@@ -47,6 +49,7 @@ struct Baseline {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_answer_is_whole_or_says_what_is_missing() {
     let mut platform = Platform::start().await;
+    query_does_not_pass_for_a_table_service(&platform).await;
     known_omissions_are_named(&platform).await;
     guards_that_cannot_look_refuse(&platform).await;
 
@@ -153,6 +156,14 @@ async fn expect(platform: &Platform, command: &str, text: &str) {
         .await;
 }
 
+/// A `read_committed` request for the earliest offset would keep the broker from raising `table-unserved`.
+async fn query_does_not_pass_for_a_table_service(platform: &Platform) {
+    const READ_UNCOMMITTED: u8 = 0;
+    platform.take_isolations_of_starts();
+    expect(platform, "sql 'SELECT count(*) AS total FROM orders' --json", "\"total\"").await;
+    assert_eq!(platform.take_isolations_of_starts(), BTreeSet::from([READ_UNCOMMITTED]));
+}
+
 /// The text form of some cases, with their words. The sample may not have them.
 async fn known_omissions_are_named(platform: &Platform) {
     let settings = Fault::Denied(AclOperation::DescribeConfigs, AclResourceType::Topic, "orders");
@@ -178,6 +189,7 @@ async fn known_omissions_are_named(platform: &Platform) {
 
     let activity = Fault::Request("DescribeActivity".to_owned());
     platform.begin(&activity).await;
+    expect(platform, "cluster health", "warning: the conditions of broker 1 could not be read").await;
     expect(platform, "cluster rebalance --dry-run", "estimated from the offsets").await;
     platform.end(&activity).await;
 }
@@ -189,6 +201,11 @@ async fn guards_that_cannot_look_refuse(platform: &Platform) {
     platform.begin(&hidden).await;
     platform.begin(&activity).await;
     expect(platform, "cluster safe-to-stop 2", "error: the check could not see the whole cluster").await;
+    // `vltava setup` calls the check with such a client before a restart.
+    let style = Style { error: AdminError::to_string, size: |bytes| bytes.to_string(), progress: |_, _, _| {} };
+    let findings = health::safe_to_stop::examine(&platform.admin(), 2, Severity::Warning, style).await.unwrap();
+    let is_unchecked = |finding: &Finding| finding.check == "unchecked" && finding.severity == Severity::Error;
+    assert!(findings.iter().any(is_unchecked), "{findings:?}");
     expect(platform, "cluster rebalance", "error: cannot tell whether the balancer is on").await;
     platform.end(&activity).await;
     platform.end(&hidden).await;

@@ -311,6 +311,25 @@ impl Platform {
         Answer::new(status, &body.unwrap_or_else(|_| "the download has failed".to_owned()), "")
     }
 
+    /// A client of the caller that does not record its failed reads.
+    pub(super) fn admin(&self) -> vltava_client::Admin {
+        let keys = [
+            ("bootstrap.servers", "VLTAVA_BROKERS"),
+            ("security.protocol", "VLTAVA_SECURITY_PROTOCOL"),
+            ("sasl.mechanism", "VLTAVA_SASL_MECHANISM"),
+            ("sasl.username", "VLTAVA_SASL_USERNAME"),
+            ("sasl.password", "VLTAVA_SASL_PASSWORD"),
+        ];
+        let properties = keys.map(|(key, variable)| (key, self.caller[variable].as_str()));
+        let (config, _) = vltava_client::AdminConfig::from_properties(properties).unwrap();
+        vltava_client::Admin::new(config).unwrap()
+    }
+
+    /// The isolation levels with which the caller has listed earliest offsets since the last call.
+    pub(super) fn take_isolations_of_starts(&self) -> BTreeSet<u8> {
+        std::mem::take(&mut self.switches.lock().unwrap().isolations_of_starts)
+    }
+
     /// The kinds of requests that the caller has sent since the last call.
     pub(super) fn take_requests(&self) -> BTreeSet<String> {
         std::mem::take(&mut self.switches.lock().unwrap().seen)

@@ -22,6 +22,8 @@ pub(super) struct Switches {
     pub(super) failing: Option<String>,
     /// The broker whose relay closes each connection at its next request.
     pub(super) unreachable: Option<i32>,
+    /// The isolation levels of the ListOffsets requests for an earliest offset.
+    pub(super) isolations_of_starts: BTreeSet<u8>,
 }
 
 /// What is behind a relay.
@@ -89,6 +91,9 @@ async fn relay_kafka(
             if !HANDSHAKE.contains(&api) && switches.lock().unwrap().fails(api.to_owned()) {
                 failing_correlation_ids.lock().unwrap().insert(request[4..8].to_vec());
             }
+            if api == "ListOffsets" {
+                switches.lock().unwrap().isolations_of_starts.extend(isolation_of_start(&request));
+            }
             write_frame(&mut to_broker, &request).await?;
         }
         Ok::<(), io::Error>(())
@@ -106,6 +111,15 @@ async fn relay_kafka(
         result = requests => result,
         result = responses => result,
     }
+}
+
+/// The isolation level of a ListOffsets request in a flexible version, if it has the timestamp for the earliest offset.
+fn isolation_of_start(request: &[u8]) -> Option<u8> {
+    const EARLIEST: [u8; 8] = (-2_i64).to_be_bytes();
+    let client_id_length = usize::from(u16::from_be_bytes([request[8], request[9]]));
+    // The client id is followed by the header's empty tagged fields, and by the replica id.
+    let (isolation, topics) = request.get(10 + client_id_length + 1 + 4..)?.split_first()?;
+    topics.windows(EARLIEST.len()).any(|bytes| bytes == EARLIEST).then_some(*isolation)
 }
 
 async fn read_frame(source: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {

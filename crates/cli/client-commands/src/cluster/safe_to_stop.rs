@@ -5,7 +5,7 @@ use terminal::exit::Failure;
 use types::NodeId;
 use vltava_client::Admin;
 
-use super::findings::{CheckFlags, Outcome, Severity, Verdict, has_error};
+use super::findings::{CheckFlags, Outcome, Severity, Verdict};
 use super::snapshot::{STYLE, failure, require_brokers};
 
 /// Check that no partition and no quorum majority depends on a node.
@@ -32,13 +32,7 @@ impl SafeToStop {
         let id = self.id;
         let unavoidable = if self.accept_unavoidable { Severity::Warning } else { Severity::Error };
         let (passed, failed) = (format!("node {id} is safe to stop"), format!("node {id} is not safe to stop"));
-        let check = async || {
-            let mut findings = health::safe_to_stop::examine(admin, id, unavoidable, STYLE).await.map_err(failure)?;
-            if !has_error(&findings) {
-                findings.extend(health::unchecked::finding(admin, id, STYLE));
-            }
-            Ok::<_, Failure>(findings)
-        };
+        let check = async || health::safe_to_stop::examine(admin, id, unavoidable, STYLE).await.map_err(failure);
         self.flags.run(admin, Verdict { field: "safe", passed, failed }, check).await
     }
 }
