@@ -1221,7 +1221,7 @@ groups:
         labels: {condition: connector-unserved, severity: error}
         annotations:
           summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''connector-unserved''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}connector-unserved on {{ $labels.instance }}{{ end }}'
-          description: 'A connector or a standing query is neither paused nor stopped, but no worker has read the topic with its configuration for a minute. `vltava cluster conditions --name connector-unserved` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'A connector or a standing query is neither paused nor stopped, but no worker has read the topic with its configuration for a minute. Start no worker on a copy of another cluster''s config topic, such as MirrorMaker 2''s, because its connectors would run twice. `vltava cluster conditions --name connector-unserved` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name connector-unserved` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#connector-unserved'
 
