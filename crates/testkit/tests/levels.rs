@@ -320,9 +320,10 @@ const TERMINAL: Layers = &[
 const CLIENT_COMMANDS: Layers = &[
     &["conditions", "csv", "load", "ownership", "schemas", "usage"],
     &["groups", "quorum", "topics"],
-    &["acls", "api_versions", "bench", "certs", "cluster", "completion", "configs", "features",
-      "logdirs", "manifests", "mirrors", "partitions", "profile", "quotas", "produce_consume", "tokens", "transactions", "users"],
-    &["clients", "sql"],
+    &["acls", "api_versions", "bench", "cluster", "completion", "configs", "features",
+      "logdirs", "mirrors", "partitions", "profile", "quotas", "produce_consume", "tokens", "transactions", "users"],
+    &["clients", "manifests", "setup"],
+    &["certs", "sql"],
     &["demo", "top"],
 ];
 
