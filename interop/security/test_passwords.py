@@ -1,4 +1,4 @@
-"""Java and librdkafka use the files of `users add` through a rotation, and Apache Kafka opens the rotated credential."""
+"""Java and librdkafka use the files of `users add` through a rotation, and Apache Kafka opens the rotated user."""
 
 import shutil
 
