@@ -328,7 +328,7 @@ const CLIENT_COMMANDS: Layers = &[
 ];
 
 const SERVER_COMMANDS: Layers = &[
-    &["format", "http_login", "log", "service", "silent_owner"],
+    &["format", "log", "service", "silent_owner"],
     &["proxy", "registry", "tables"],
     &["worker"],
     &["serve"],
