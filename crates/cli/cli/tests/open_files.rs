@@ -41,7 +41,9 @@ async fn write(client: &mut Client, partition: usize, number: usize) -> ErrorCod
 fn stop(mut process: BrokerProcess) {
     process.stop();
     let log = process.log();
-    assert!(!log.contains("offline"), "{log}");
+    // A remedy that restarts the node has this warning.
+    let events = log.replace("stopping a node can take partitions offline", "");
+    assert!(!events.contains("offline"), "{log}");
 }
 
 #[tokio::test]
