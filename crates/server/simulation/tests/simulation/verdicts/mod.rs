@@ -164,7 +164,7 @@ impl Run {
         let mut nodes: Vec<NodeId> = self.world.shape.nodes().collect();
         nodes.sort_by_cached_key(|_| self.random.next_u64());
         for id in nodes.into_iter().take(3) {
-            let is_safe = self.finish(self.observers.clone().is_safe_to_stop(id)).await;
+            let is_safe = self.finish(self.observers.clone().passes_safe_to_stop(id)).await;
             if !is_safe || self.world.machine(id).node().is_none() {
                 continue;
             }

@@ -154,7 +154,7 @@ impl Observers {
     }
 
     /// Whether `cluster safe-to-stop` passes.
-    pub(super) async fn is_safe_to_stop(self, id: NodeId) -> bool {
+    pub(super) async fn passes_safe_to_stop(self, id: NodeId) -> bool {
         let examined = health::safe_to_stop::examine(&self.admin(), id, Severity::Error, STYLE).await;
         examined.is_ok_and(|findings| findings.iter().all(|finding| finding.severity != Severity::Error))
     }
