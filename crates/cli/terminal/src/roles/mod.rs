@@ -311,6 +311,11 @@ fn check(roles: &[Role], scope: &Scope) -> Result<(), Failure> {
             return Err(Failure::usage(format!("{flag} must not be empty")));
         }
     }
+
+    // No topic has these characters, so such an ACL would grant nothing.
+    if scope.topics.iter().any(|topic| topic != WILDCARD && topic.contains([',', '*'])) {
+        return Err(Failure::usage("a topic's name has no `,` or `*`; repeat --topic, or use --prefixed for a prefix"));
+    }
     Ok(())
 }
 

@@ -113,3 +113,11 @@ fn missing_unused_and_boundless_names_are_rejected() {
         assert_eq!(acls(&[role], "User:shop", &scope).unwrap_err().to_string(), expected);
     }
 }
+
+#[test]
+fn list_or_pattern_of_topics_is_rejected() {
+    for topic in ["orders,sales", "ord*"] {
+        let error = acls(&[Role::Producer], "User:shop", &scope(&[topic], &[])).unwrap_err().to_string();
+        assert!(error.contains("repeat --topic, or use --prefixed"), "{topic}: {error}");
+    }
+}
