@@ -90,6 +90,12 @@ pub fn advise(matches: &ArgMatches) {
 fn print(principal: Option<&str>, denial: &Denial) {
     let (subject, grant) = (principal.unwrap_or("the principal"), denial.grant(principal));
     screen::note(&screen::visible(&format!("{subject} needs {denial}; an administrator can run `{grant}`")));
+    if denial.kind == Cluster && denial.operations.contains(&Alter) {
+        screen::warn(
+            "that permission lets its holder set every password and ACL; unless this user is an administrator, let one \
+             run the denied command instead",
+        );
+    }
 }
 
 /// The words of the subcommand, and its arguments.

@@ -210,3 +210,19 @@ async fn rotating_the_own_login_says_how_to_update_the_profile() {
     let warning = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && warning.contains("vltava profile set"), "{output:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn application_gets_neither_the_ca_key_nor_an_unexplained_grant_of_the_cluster() {
+    let site = Site::start().await;
+    std::fs::create_dir_all(site.path("prod/private")).unwrap();
+    std::fs::write(site.path("prod/private/ca.key"), "").unwrap();
+
+    let refusal = site.fail("users add prod");
+    assert!(refusal.contains("--dir"), "{refusal}");
+    assert!(!site.path("prod/client.properties").exists());
+
+    site.run(ADD);
+    let denied = site.operator.try_run(&site.line(FILES[0], "acls add --principal User:a --operation read --topic t"));
+    let advice = String::from_utf8_lossy(&denied.stderr);
+    assert!(advice.contains("--operation alter --cluster") && advice.contains("set every password"), "{advice}");
+}

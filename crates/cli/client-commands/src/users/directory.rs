@@ -136,6 +136,11 @@ impl Directory {
             return Err(Failure::usage("the directory's name must be UTF-8 without control characters"));
         }
 
+        // The directory is handed to the application's team.
+        if Disk::os().exists(&path.join("private/ca.key")) {
+            return Err(Failure::usage("this directory has a cluster's CA key; choose another with --dir"));
+        }
+
         let is_created = !Disk::os().exists(&path);
         DirBuilder::new().recursive(true).mode(0o700).create(&path).map_err(|error| failed(&path, &error))?;
         let handle = File::open(&path).map_err(|error| failed(&path, &error))?;
