@@ -187,18 +187,18 @@ impl BrokerProcess {
 
     /// The resident memory in bytes; `None` if the system does not report it.
     pub fn resident_bytes(&self) -> Option<u64> {
-        self.memory("VmRSS:")
+        bytes_in(&self.status()?, "VmRSS:")
     }
 
     /// The peak resident memory since the start, without the code pages.
     pub fn most_resident_data_bytes(&self) -> Option<u64> {
-        self.memory("VmHWM:")?.checked_sub(self.memory("RssFile:")?)
+        // Both come from one reading, because the code pages of a starting process can overtake an earlier peak.
+        let status = self.status()?;
+        bytes_in(&status, "VmHWM:")?.checked_sub(bytes_in(&status, "RssFile:")?)
     }
 
-    fn memory(&self, name: &str) -> Option<u64> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.as_ref()?.id())).ok()?;
-        let line = status.lines().find_map(|line| line.strip_prefix(name))?;
-        line.trim().strip_suffix(" kB")?.parse::<u64>().ok().map(|kilobytes| kilobytes * 1024)
+    fn status(&self) -> Option<String> {
+        std::fs::read_to_string(format!("/proc/{}/status", self.child.as_ref()?.id())).ok()
     }
 
     /// Formats the data directory.
@@ -348,4 +348,10 @@ fn reserve_ports() -> Range<u16> {
             return first..first + BLOCK;
         }
     }
+}
+
+/// A size in the text of `/proc/PID/status`.
+fn bytes_in(status: &str, name: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(name))?;
+    line.trim().strip_suffix(" kB")?.parse::<u64>().ok().map(|kilobytes| kilobytes * 1024)
 }
