@@ -131,7 +131,7 @@ pub(super) fn violation(probe: &Probe, whole: &Answer, faulted: &Answer, fault: 
         return report("has passed, although it refuses when it can look".to_owned());
     }
 
-    // Kafka's ACLs hide that an object exists from whoever may not describe it. Only a probe that names it can miss it.
+    // Kafka's ACLs hide an object from a principal that may not describe it. Only a probe that names it can miss it.
     if fault.hidden_name().is_some_and(|name| !probe.line.contains(name)) {
         return None;
     }

@@ -129,7 +129,7 @@ pub(crate) fn keep_old(text: &str) -> Result<Duration, String> {
     if text == "0" {
         return Ok(Duration::ZERO);
     }
-    // A number alone would be milliseconds, and whoever writes 7 means days.
+    // A number alone would be milliseconds, but an operator who writes 7 means days.
     let has_unit = text.bytes().any(|byte| byte.is_ascii_alphabetic());
     let ms = terminal::parse::duration(text).ok().filter(|_| has_unit).and_then(|ms| u64::try_from(ms).ok());
     ms.map(Duration::from_millis).ok_or_else(|| "expected a duration with its unit, such as 12h or 7d, or 0".to_owned())

@@ -278,7 +278,7 @@ pub fn acls(roles: &[Role], principal: &str, scope: &Scope) -> Result<Vec<Acl>, 
                 }
             }
         }
-        // Whoever reads a table's files bypasses the ACLs of its topic.
+        // A reader of a table's files bypasses the ACLs of its topic.
         if role == Role::Tables && scope.topics.iter().any(|topic| topic == WILDCARD) {
             for topic in INTERNAL_TOPICS {
                 acls.insert(acl(principal, Topic, pattern_of(topic), Granted::One(Read), Permission::Deny));
