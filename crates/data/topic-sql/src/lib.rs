@@ -49,6 +49,7 @@ mod windows;
 
 pub use columns::{Column, Type};
 pub use error::{Error, ErrorKind};
+pub use functions::{FUNCTIONS, Function};
 pub use heap::prepare_heap_limits;
 pub use options::{Cluster, Limits, Mask, Masks, Options, Point, Schedule};
 pub use run::{Event, Run, Step, Task, check_syntax};

@@ -1,6 +1,7 @@
 //! The functions that SQLite lacks, and replacements for those that would round a value or return null in silence.
 
 mod json;
+mod list;
 mod numbers;
 mod times;
 
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use rusqlite::Connection;
 use rusqlite::functions::FunctionFlags;
 
+pub use self::list::{FUNCTIONS, Function};
 pub(crate) use self::numbers::to_15_digits;
 pub(crate) use self::times::{TIME_COLLATION, nanos_of};
 use crate::Value;
