@@ -58,7 +58,10 @@ def test_lost_host_lost_disks_and_a_restore(machines, checks):
         machines.run("while vltava cluster describe | grep 'node-3.*alive'; do sleep 1; done")
         machines.fail("vltava profile show prod | grep node-3", "")
     with checks.step("an old copy of the directory undoes no revocation"):
-        machines.fail("vltava setup deploy backup", "…revokes certificates that the new list lacks…")
+        machines.fail("vltava setup deploy backup", "error: backup is not the newest copy…")
+        machines.fail("vltava setup deploy backup --overwrite-newer", "error: another copy has revoked node-3.example…")
+        machines.run("rm -r backup/node-3.example")
+        machines.fail("vltava setup deploy backup --overwrite-newer", "…revokes certificates that the new list lacks…")
     with checks.step("another cluster's directory does not take the hosts"):
         machines.run("vltava setup init other node-1.example")
         machines.fail("vltava setup deploy other --no-start", "…has the files of a cluster with another CA…")
@@ -180,6 +183,58 @@ def test_data_secrets_and_revocations_survive_mistakes(machines, checks):
         machines.run("vltava setup deploy prod --no-start", "skipped node-3.example, whose certificates are revoked; …")
         machines.run("ssh root@node-2.example grep -h . /etc/vltava/.previous/delegation.token.secret.key.secret",
                      "hunter2")
+
+
+def test_older_copies_and_wrong_settings(machines, checks):
+    machines.install(1, 2, 3)
+    machines.run(f"{INIT} && echo log.retention.huors=1 >> prod/node-1.example/node/server.properties")
+    machines.run("vltava setup deploy prod", "warning: node-1.example: node: …log.retention.huors…")
+    machines.run(f"{FIRST_RECORD} && cp -a prod old")
+    installed = "ssh root@node-1.example cat /etc/vltava/server.properties"
+    logs = [machines.folder / f"node-{number}.example/vltava.log" for number in (1, 2, 3)]
+
+    with checks.step("the warnings about a running node's new file are printed"):
+        machines.run("echo num.partitons=2 >> prod/node-1.example/node/server.properties")
+        machines.run("vltava setup deploy prod", "warning: node-1.example: node: …num.partitons…")
+    with checks.step("an older copy changes nothing"):
+        machines.fail("vltava setup deploy old", "error: old is not the newest copy…")
+        machines.run(f"{installed} | grep num.partitons")
+    with checks.step("a file without an authorizer or a super user is rejected"):
+        file = "prod/node-2.example/node/server.properties"
+        for key, error in [("authorizer", "has no authorizer"), ("super.users", "lacks User:CN=admin")]:
+            machines.run(f"sed -i~ /^{key}/d {file}")
+            machines.fail("vltava setup deploy prod", f"error: node-2.example: …{error}…")
+            machines.run(f"mv {file}~ {file}")
+
+    with checks.step("--revoke-old fences no broker"):
+        earlier = {log: len(log.read_text()) for log in logs}
+        machines.run("vltava certs renew prod --deploy --revoke-old", f"…; {HEALTHY}")
+        for log, length in earlier.items():
+            assert "closed the connections of a revoked certificate" in log.read_text()[length:]
+            assert "closed its connections" not in log.read_text()[length:]
+
+    with checks.step("--restart-now undoes super users that lock deploy out"):
+        machines.run(f"for h in {HOSTS}; do ssh root@$h 'cd /etc/vltava\n"
+                     "  sed -i \"s/;User:CN=admin[^;]*//\" server.properties\n"
+                     "  systemctl restart vltava' & done; wait")
+        machines.run("until vltava cluster health --wait 100 --expect-brokers 3; do sleep 1; done")
+        machines.run(f"for h in {HOSTS}; do ssh root@$h rm /etc/vltava/server.properties; done")
+        flags = " ".join(f"--restart-now node-{number}.example" for number in (1, 2, 3))
+        machines.fail("vltava setup deploy prod --wait 1", f"…`vltava setup deploy prod {flags}`…")
+        machines.run(f"vltava setup deploy prod {flags}", "restarted 3 nodes; …")
+        machines.run("vltava cluster health --wait 100")
+
+    with checks.step("an older copy revokes a later certificate"):
+        machines.run("rm -r old && cp -a prod old && vltava certs renew prod --deploy")
+        machines.fail("vltava certs revoke old node-3.example", "error: the cluster still accepts node-3.example")
+        machines.run("vltava setup deploy old --overwrite-newer", "skipped node-3.example, …")
+        machines.run("ssh root@node-1.example cat /etc/vltava/crl.pem > installed.pem")
+        machines.fail("openssl verify -crl_check -CAfile prod/private/ca.pem -CRLfile installed.pem "
+                      "prod/node-3.example/node/node.pem", "…certificate revoked")
+        machines.fail("vltava setup deploy prod", "error: prod is not the newest copy…")
+    with checks.step("a node does not start without its revocation list"):
+        machines.fail("ssh root@node-3.example 'rm /etc/vltava/crl.pem && systemctl restart vltava'", "Job for …")
+        assert "vltava.ssl.crl.location: /etc/vltava/crl.pem" in logs[2].read_text()
 
 
 def test_two_nodes_with_a_public_certificate(machines, checks):

@@ -20,6 +20,13 @@ impl Serial {
     pub fn of(certificate: &[u8]) -> Option<Serial> {
         parse(certificate).map(|certificate| Serial(certificate.raw_serial().to_vec()))
     }
+
+    /// Parses a serial number as it is displayed.
+    pub fn from_hex(text: &str) -> Option<Serial> {
+        let byte_at = |start: usize| u8::from_str_radix(text.get(start..start + 2)?, 16).ok();
+        let serial = Serial((0..text.len()).step_by(2).map(byte_at).collect::<Option<_>>()?);
+        (!text.is_empty() && serial.to_string() == text).then_some(serial)
+    }
 }
 
 impl fmt::Display for Serial {

@@ -1,5 +1,6 @@
 //! The cluster's CA: which certificates a host has, the record of all that were issued, and their revocation.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use base64::Engine;
@@ -9,8 +10,9 @@ use runtime::Clock;
 use terminal::exit::Failure;
 
 use super::files::{self, Files, Readers};
+use super::history::History;
 use super::host::{Host, Part};
-use super::site::{CA, CA_KEY, CRL, PRIVATE, Site, TRUST};
+use super::site::{ADMIN_CERTIFICATE, CA, CA_KEY, CRL, PRIVATE, Site, TRUST};
 
 /// Nodes accept this organization only in a certificate of the cluster's CA.
 const ORGANIZATION: &str = "vltava-system";
@@ -127,6 +129,10 @@ impl Revocations {
         }
     }
 
+    pub(super) fn contains(&self, serial: &Serial) -> bool {
+        self.0.contains(serial)
+    }
+
     /// Whether a certificate in the host's directory is revoked.
     pub(super) fn has_host(&self, host: &Host) -> Result<bool, Failure> {
         Ok(current_serials(host)?.iter().any(|serial| self.0.contains(serial)))
@@ -176,6 +182,44 @@ pub(super) fn current_serials(host: &Host) -> Result<Vec<Serial>, Failure> {
     Ok(serials)
 }
 
+/// All certificates that this directory has issued or has learned of, by their owner.
+pub(super) fn all_issued(site: &Site) -> Result<BTreeMap<String, Vec<Serial>>, Failure> {
+    let mut issued = History::read(site)?.learned()?;
+    for owner in files::names(&site.private(ISSUED))? {
+        for serial in recorded(site, &owner)? {
+            issued.entry(owner.clone()).or_default().push(serial);
+        }
+    }
+    Ok(issued)
+}
+
+fn recorded(site: &Site, owner: &str) -> Result<Vec<Serial>, Failure> {
+    let records = site.private(ISSUED).join(owner);
+    let mut serials = Vec::new();
+    for name in files::names(&records)? {
+        serials.extend(serial_in(&records.join(name))?);
+    }
+    Ok(serials)
+}
+
+/// The hosts that are not among `deployed`, but have a certificate that is not revoked.
+pub(super) fn unrevoked_absent_hosts(site: &Site, deployed: &[Host]) -> Result<Vec<String>, Failure> {
+    let revocations = Revocations::read(site)?;
+    let mut issued = all_issued(site)?;
+    issued.retain(|owner, _| owner != PRIVATE && !deployed.iter().any(|host| host.name == *owner));
+    issued.retain(|_, serials| !serials.iter().all(|serial| revocations.contains(serial)));
+    Ok(issued.into_keys().collect())
+}
+
+/// Every certificate except those in `admin.pem` and in the directories of these hosts.
+pub(super) fn superseded(site: &Site, deployed: &[Host]) -> Result<Vec<Serial>, Failure> {
+    let mut current = Vec::from_iter(serial_in(&site.private(ADMIN_CERTIFICATE))?);
+    for host in deployed {
+        current.extend(current_serials(host)?);
+    }
+    Ok(all_issued(site)?.into_values().flatten().filter(|serial| !current.contains(serial)).collect())
+}
+
 /// The CA of a site, with its key.
 pub(super) struct Signer<'a> {
     site: &'a Site,
@@ -211,13 +255,10 @@ impl<'a> Signer<'a> {
         Ok(format!("{}{}{chain}", issued.key_pem, issued.certificate_pem).into_bytes())
     }
 
-    /// All certificates that were issued to an owner.
+    /// All certificates that were issued to an owner, also by other copies of the directory as far as that is known.
     pub(super) fn issued_to(&self, owner: &str) -> Result<Vec<Serial>, Failure> {
-        let records = self.site.private(ISSUED).join(owner);
-        let mut serials = Vec::new();
-        for name in files::names(&records)? {
-            serials.extend(serial_in(&records.join(name))?);
-        }
+        let mut serials = recorded(self.site, owner)?;
+        serials.extend(History::read(self.site)?.learned()?.remove(owner).into_iter().flatten());
         Ok(serials)
     }
 

@@ -51,6 +51,14 @@ fn failure_of(finding: &Finding) -> Failure {
     Failure::new(format!("{}, because {}; {}", finding.problem, finding.cause, finding.remedy))
 }
 
+/// Fails if the warnings about stopping a node include an outage that no wait can avoid.
+pub(super) fn require_no_outage(id: NodeId, warnings: &[Finding]) -> Result<(), Failure> {
+    match warnings.iter().find(|finding| ["no-redundancy", "quorum-majority"].contains(&finding.check)) {
+        Some(outage) => Err(failure_of(outage).about(format!("node {id} was not restarted"))),
+        None => Ok(()),
+    }
+}
+
 pub(super) struct Cluster<'a> {
     site: &'a Site,
     pub(super) admin: Admin,
@@ -113,15 +121,10 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    /// Waits until no partition and no majority of the quorum depends on a node.
-    pub(super) async fn wait_until_safe_to_stop(
-        &self,
-        id: NodeId,
-        limit: Duration,
-        accepts_unavoidable: bool,
-    ) -> Result<(), Failure> {
+    /// Waits until no partition and no majority of the quorum depends on a node. Returns the remaining warnings.
+    pub(super) async fn wait_until_safe_to_stop(&self, id: NodeId, limit: Duration) -> Result<Vec<Finding>, Failure> {
         // As warnings, the outages that no wait can avoid end the wait at once.
-        let warnings = wait_for(&format!("node {id} to be safe to stop"), limit, async || {
+        wait_for(&format!("node {id} to be safe to stop"), limit, async || {
             let examined = health::safe_to_stop::examine(&self.admin, id, Severity::Warning, STYLE).await;
             let findings = examined.map_err(read_failure)?;
             match findings.iter().find(|finding| finding.severity == Severity::Error) {
@@ -129,13 +132,7 @@ impl<'a> Cluster<'a> {
                 None => Ok(findings),
             }
         })
-        .await?;
-        match warnings.iter().find(|finding| ["no-redundancy", "quorum-majority"].contains(&finding.check)) {
-            Some(outage) if !accepts_unavoidable => {
-                Err(failure_of(outage).about(format!("node {id} was not restarted")))
-            }
-            _ => Ok(()),
-        }
+        .await
     }
 
     /// Creates the user `admin` if it is missing, and returns whether it was. An existing password stays.

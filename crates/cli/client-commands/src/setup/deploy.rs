@@ -1,5 +1,6 @@
 //! `vltava setup deploy`: brings the hosts to the state of the directory. [`run`] lists the steps.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use terminal::exit::Failure;
 use terminal::output::{Report, counted};
 
 use super::certificates::{self, Revocations, Signer};
-use super::cluster::{ADMIN_USER, Cluster, wait_for};
+use super::cluster::{self, ADMIN_USER, Cluster, wait_for};
+use super::history::{Replacement, Stamps};
 use super::host::{self, Host, Part};
 use super::install::State;
 use super::listeners::{self, Probe};
@@ -20,6 +22,8 @@ use super::{profile, ssh};
 const DEFAULT_WAIT_SECONDS: u32 = 600;
 /// How long services may take to notice their ACLs and to start. After that, their problems are only reported.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long `--restart-now` lets a node catch up before it restarts the next one.
+const UNCHECKED_RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 /// A process reloads its certificates and its revocation list within this time.
 pub(super) const RELOAD_TIME: Duration = Duration::from_secs(10);
 
@@ -54,24 +58,44 @@ pub(super) struct Options {
     /// Restart a node although that interrupts partitions without a spare replica, or a quorum of one voter.
     #[arg(long)]
     accept_unavoidable: bool,
+    /// Restart this host's changed node at once, without asking the cluster whether that is safe; may be repeated. It
+    /// undoes a setting that has locked this command out, and can interrupt clients.
+    #[arg(long, value_name = "HOST", value_parser = host::name, conflicts_with_all = ["no_ssh", "no_start"])]
+    restart_now: Vec<String>,
+    /// Deploy although the hosts have a later deployment from another copy of the directory. Its settings are lost,
+    /// and a shorter retention deletes records.
+    #[arg(long, conflicts_with = "no_ssh")]
+    overwrite_newer: bool,
     /// The limit for each wait, such as for a restarted node's replicas.
     #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_WAIT_SECONDS, value_parser = terminal::parse::seconds::<u32>)]
     wait: u32,
     /// The deployment brings a longer revocation list, and waits until that is in force.
     #[arg(skip)]
     revokes: bool,
+    /// The host that must enforce that list before the others get it.
+    #[arg(skip)]
+    first_host: Option<String>,
 }
 
 impl Default for Options {
     fn default() -> Options {
-        let wait = DEFAULT_WAIT_SECONDS;
-        Options { replace: Vec::new(), no_ssh: false, no_start: false, accept_unavoidable: false, wait, revokes: false }
+        Options {
+            replace: Vec::new(),
+            no_ssh: false,
+            no_start: false,
+            accept_unavoidable: false,
+            restart_now: Vec::new(),
+            overwrite_newer: false,
+            wait: DEFAULT_WAIT_SECONDS,
+            revokes: false,
+            first_host: None,
+        }
     }
 }
 
 impl Options {
-    pub(super) fn for_revocation() -> Options {
-        Options { revokes: true, ..Options::default() }
+    pub(super) fn for_revocation(first_host: Option<String>) -> Options {
+        Options { revokes: true, first_host, ..Options::default() }
     }
 
     pub(super) fn wait(&self) -> Duration {
@@ -166,12 +190,18 @@ impl Process<'_> {
 /// Deploys a site.
 pub(super) fn run(site: &Site, options: &Options) -> Result<Outcome, Failure> {
     let (hosts, revoked) = prepare_directory(site, options)?;
-    let (processes, mut problems) =
-        if options.no_ssh { Default::default() } else { check_hosts(site, &hosts, options)? };
+    let (stamps, unreachable) = if options.no_ssh { Default::default() } else { ssh::read_stamps(&hosts) };
+    require_newest_copy(site, &hosts, &stamps, options)?;
+    let (mut processes, mut problems) =
+        if options.no_ssh { Default::default() } else { check_hosts(site, &hosts, &unreachable, options)? };
+    if problems.is_empty() || options.revokes {
+        problems.extend(stamp_hosts(site, &hosts, &stamps, &mut processes, options)?);
+    }
+    warn_of_valid_keys(site, &hosts)?;
 
     let mut outcome = Outcome { skipped: revoked.iter().map(|host| host.name.clone()).collect(), ..Outcome::default() };
     if options.revokes {
-        install_revocations(site, &hosts, &processes, problems, &mut outcome)?;
+        install_revocations(site, &hosts, &processes, problems, options, &mut outcome)?;
     } else if problems.is_empty() {
         install_files(&processes, options, &mut outcome)?;
     } else {
@@ -191,6 +221,7 @@ pub(super) fn run(site: &Site, options: &Options) -> Result<Outcome, Failure> {
         let probe = Probe::new(site)?;
         let mut rollout = Rollout { site, options, cluster, probe, processes: &processes, outcome: &mut outcome };
         rollout.start_formatted_nodes()?;
+        rollout.restart_named_nodes().await?;
         rollout.join_empty_nodes().await?;
         rollout.wait_for_nodes(&hosts).await?;
         rollout.restart_changed_nodes().await?;
@@ -218,6 +249,11 @@ fn prepare_directory(site: &Site, options: &Options) -> Result<(Vec<Host>, Vec<H
             Signer::open(site)?.renew_host(host)?;
         }
     }
+    for name in &options.restart_now {
+        if !all.iter().any(|host| host.name == *name && host.has(Part::Node)) {
+            return Err(site.unknown_host(name));
+        }
+    }
     revocations.distribute(&all)?;
     site.distribute_cluster_id(&all)?;
 
@@ -231,15 +267,69 @@ fn prepare_directory(site: &Site, options: &Options) -> Result<(Vec<Host>, Vec<H
     Ok((hosts, revoked))
 }
 
+/// This precedes the check of the hosts, which sends them their keys: an older copy may not know that one is stolen.
+fn require_newest_copy(site: &Site, hosts: &[Host], stamps: &Stamps, options: &Options) -> Result<(), Failure> {
+    if !options.overwrite_newer {
+        return stamps.require_newest(site);
+    }
+    let kept: Vec<&Host> = hosts.iter().filter(|host| !options.replace.contains(&host.name)).collect();
+    stamps.require_none_revoked(site, &kept)
+}
+
+/// Records the deployment on the hosts that have passed their check. Returns the failures, and removes the processes of
+/// those hosts, because no file may change without that record.
+fn stamp_hosts(
+    site: &Site,
+    hosts: &[Host],
+    stamps: &Stamps,
+    processes: &mut Vec<Process<'_>>,
+    options: &Options,
+) -> Result<Vec<String>, Failure> {
+    let has_changes = processes.iter().any(|process| process.state.has_changes);
+    let mut problems = Vec::new();
+    let Some(next) = stamps.begin_deployment(site, has_changes)? else { return Ok(problems) };
+    for host in hosts {
+        let is_checked = processes.iter().any(|process| process.host.name == host.name);
+        let Some(expected) = stamps.0.get(&host.name).filter(|_| is_checked) else { continue };
+        let replacement = Replacement { expected: expected.clone(), next: next.clone() };
+        if let Err(failure) = ssh::replace_stamp(host, &replacement) {
+            problems.push(failure.to_string());
+            processes.retain(|process| process.host.name != host.name);
+            // Of two copies that deploy at once, the one that is second on the first host leaves the others alone.
+            if !options.revokes {
+                break;
+            }
+        }
+    }
+    Ok(problems)
+}
+
+fn warn_of_valid_keys(site: &Site, hosts: &[Host]) -> Result<(), Failure> {
+    for name in certificates::unrevoked_absent_hosts(site, hosts)? {
+        terminal::end_progress();
+        terminal::warn(&format!(
+            "{name} is not deployed, but has certificates that are not revoked; if that machine is gone, run `vltava \
+             certs revoke {} {name} --deploy`",
+            site.argument()
+        ));
+    }
+    Ok(())
+}
+
 /// Asks every host for its state, and decides what to do. Also returns what is in the way. It changes no host.
 fn check_hosts<'a>(
     site: &Site,
     hosts: &'a [Host],
+    unreachable: &BTreeMap<String, Failure>,
     options: &Options,
 ) -> Result<(Vec<Process<'a>>, Vec<String>), Failure> {
     let mut processes = Vec::new();
-    let mut problems = Vec::new();
-    for host in hosts {
+    let mut problems: Vec<String> = unreachable.values().map(Failure::to_string).collect();
+    // Such a host may be the only one that knows of a later deployment. Only a revocation cannot wait for it.
+    if !problems.is_empty() && !options.revokes {
+        return Ok((processes, problems));
+    }
+    for host in hosts.iter().filter(|host| !unreachable.contains_key(&host.name)) {
         terminal::progress(&format!("checking {}", host.name));
         match ssh::install(host, &Part::ALL, &["--check"]) {
             Ok(states) => processes.extend(states.into_iter().map(|(part, state)| {
@@ -308,16 +398,21 @@ fn install_files(processes: &[Process<'_>], options: &Options, outcome: &mut Out
 }
 
 /// Installs the changed files wherever it can, and only then fails on any problem. A stolen key is a super user on each
-/// host that lacks the list, so no host waits for another.
+/// host that lacks the list, so no host waits for one that has a problem.
 fn install_revocations(
     site: &Site,
     hosts: &[Host],
     processes: &[Process<'_>],
     mut problems: Vec<String>,
+    options: &Options,
     outcome: &mut Outcome,
 ) -> Result<(), Failure> {
+    let is_first = |host: &Host| options.first_host.as_ref() == Some(&host.name);
+    let mut ordered: Vec<&Host> = hosts.iter().collect();
+    ordered.sort_by_key(|host| !is_first(host));
+
     let mut missed = Vec::new();
-    for host in hosts {
+    for host in ordered {
         let own: Vec<&Process<'_>> = processes.iter().filter(|process| process.host.name == host.name).collect();
         let mut has_list = !own.is_empty();
         for process in own.iter().filter(|process| process.state.has_changes) {
@@ -330,6 +425,13 @@ fn install_revocations(
             missed.push(host.name.as_str());
         } else if own.iter().any(|process| process.state.has_changes) {
             outcome.updated.push(host.name.clone());
+            if is_first(host) {
+                terminal::progress(&format!("waiting until the revocation list is in force on {}", host.name));
+                block_on_workers(async {
+                    tokio::time::sleep(RELOAD_TIME).await;
+                    Ok(())
+                })?;
+            }
         }
     }
 
@@ -372,6 +474,43 @@ impl<'a> Rollout<'a> {
         Ok(())
     }
 
+    /// The restarts of `--restart-now`. They need nothing of the cluster, which may deny this command's requests.
+    async fn restart_named_nodes(&mut self) -> Result<(), Failure> {
+        let mut nodes = self.stale_nodes();
+        nodes.retain(|node| self.options.restart_now.contains(&node.host.name));
+        for node in nodes {
+            node.install("restarting", &["--restart"])?;
+            self.outcome.restarted.push(node.name());
+            // The node may be unable to serve before the next one has restarted too, so that is no failure yet.
+            let limit = UNCHECKED_RESTART_TIMEOUT.min(self.options.wait());
+            let what = format!("the node on {}", node.host.name);
+            let _ = wait_for(&what, limit, async || self.cluster.require_ready(&[node.host], true).await).await;
+        }
+        Ok(())
+    }
+
+    /// The running nodes that still need their restart.
+    fn stale_nodes(&self) -> Vec<&'a Process<'a>> {
+        let mut nodes = self.select(Part::Node, &[Action::Keep]);
+        nodes.retain(|node| node.state.needs_restart && !self.outcome.restarted.contains(&node.name()));
+        nodes
+    }
+
+    /// Adds the way on to the failure of a guard, which the settings that are to be replaced may have locked out.
+    fn with_restart_remedy(&self, failure: Failure) -> Failure {
+        let flags: String =
+            self.stale_nodes().iter().map(|node| format!(" --restart-now {}", node.host.name)).collect();
+        if flags.is_empty() {
+            return failure;
+        }
+        let remedy = format!(
+            "if the nodes' earlier settings cause this, such as a wrong super.users, `vltava setup deploy {}{flags}` \
+             restarts them without this check, which can interrupt clients",
+            self.site.argument()
+        );
+        Failure::all([failure.to_string(), remedy])
+    }
+
     /// Formats and starts the new and the replaced nodes. A quorum that responds without them has the cluster's data.
     async fn join_empty_nodes(&mut self) -> Result<(), Failure> {
         let nodes = self.select(Part::Node, &[Action::Join, Action::Replace]);
@@ -402,14 +541,15 @@ impl<'a> Rollout<'a> {
 
     /// Waits until the nodes serve. One that waits for its restart may be unable to, so it is left out.
     async fn wait_for_nodes(&self, hosts: &[Host]) -> Result<(), Failure> {
-        let stale: Vec<_> = self.select(Part::Node, &[Action::Keep]);
-        let is_stale = |host: &Host| stale.iter().any(|node| node.host.name == host.name && node.state.needs_restart);
+        let stale = self.stale_nodes();
+        let is_stale = |host: &Host| stale.iter().any(|node| node.host.name == host.name);
         let nodes: Vec<&Host> = hosts.iter().filter(|host| host.has(Part::Node) && !is_stale(host)).collect();
         wait_for("the nodes", self.options.wait(), async || {
             self.cluster.known_nodes().await?;
             self.cluster.require_ready(&nodes, false).await
         })
-        .await?;
+        .await
+        .map_err(|failure| self.with_restart_remedy(failure))?;
 
         if self.options.no_ssh {
             nodes.iter().try_for_each(|host| self.site.mark_started(host))?;
@@ -419,18 +559,22 @@ impl<'a> Rollout<'a> {
 
     /// The rolling restart. With the active controller last, the quorum needs only one election.
     async fn restart_changed_nodes(&mut self) -> Result<(), Failure> {
-        let mut nodes = self.select(Part::Node, &[Action::Keep]);
-        nodes.retain(|node| node.state.needs_restart);
+        let mut nodes = self.stale_nodes();
         if nodes.is_empty() {
             return Ok(());
         }
-        let leader = self.cluster.admin.describe_quorum().await?.leader;
+        let quorum = self.cluster.admin.describe_quorum().await;
+        let leader = quorum.map_err(|error| self.with_restart_remedy(error.into()))?.leader;
         nodes.sort_by_key(|node| node.host.node_id().ok() == Some(leader));
 
         let limit = self.options.wait();
         for node in nodes {
             let id = node.host.node_id()?;
-            self.cluster.wait_until_safe_to_stop(id, limit, self.options.accept_unavoidable).await?;
+            let findings = self.cluster.wait_until_safe_to_stop(id, limit).await;
+            let findings = findings.map_err(|failure| self.with_restart_remedy(failure))?;
+            if !self.options.accept_unavoidable {
+                cluster::require_no_outage(id, &findings)?;
+            }
             node.install("restarting", &["--restart"])?;
             let what = format!("node {id} to catch up");
             wait_for(&what, limit, async || self.cluster.require_ready(&[node.host], true).await).await?;

@@ -6,6 +6,7 @@
 //! | Generating it | `init.rs`, `add.rs`, `properties.rs`, `certificates.rs` |
 //! | What happens to each node, without I/O | `plan.rs` |
 //! | Running that plan | `deploy.rs`, with `ssh.rs`, `cluster.rs`, `listeners.rs` and `profile.rs` |
+//! | Noticing an older copy of the directory | `history.rs` |
 //! | The part that runs on a host | `install/` |
 //! | `vltava certs renew` and `revoke` | `renewal.rs` |
 //!
@@ -16,6 +17,7 @@ mod certificates;
 mod cluster;
 mod deploy;
 mod files;
+mod history;
 mod host;
 mod init;
 mod install;

@@ -11,15 +11,16 @@ use terminal::output::{Report, counted};
 use super::certificates::{self, ADMIN, Signer};
 use super::cluster::{Cluster, wait_for};
 use super::deploy::{self, Options, RELOAD_TIME};
-use super::host::{self, Host, Part};
+use super::history::History;
+use super::host::{self, Host, Part, SERVICES};
 use super::listeners::{self, Probe};
-use super::profile;
 use super::site::{ADMIN_CERTIFICATE, PRIVATE, Site};
+use super::{profile, ssh};
 
 /// Issue new keys and certificates for all hosts of `vltava setup`, for one year.
 #[derive(Debug, Args)]
 #[command(after_help = "Nodes and services reload their certificates, so nothing restarts.
---revoke-old closes the connections that were opened earlier, which can cause a short failover.
+--revoke-old closes the connections that were opened earlier. It also revokes the hosts whose directories are gone.
 
 Examples:
   vltava certs renew prod --deploy
@@ -85,17 +86,12 @@ impl Renew {
 
         let admin = site.private(ADMIN_CERTIFICATE);
         let has_renewed_admin = signer.renew(PRIVATE, ADMIN, &admin)?;
-        let mut current = Vec::from_iter(certificates::serial_in(&admin)?);
-        let mut old = signer.issued_to(PRIVATE)?;
         let mut kept = if has_renewed_admin { Vec::new() } else { vec!["admin"] };
         for host in &hosts {
             if !signer.renew_host(host)? {
                 kept.push(host.name.as_str());
             }
-            current.extend(certificates::current_serials(host)?);
-            old.extend(signer.issued_to(&host.name)?);
         }
-        old.retain(|serial| !current.contains(serial));
         if !kept.is_empty() {
             return Err(Failure::new(format!(
                 "no certificate of {} was renewed, and nothing was deployed; delete the files that were kept and repeat \
@@ -108,18 +104,60 @@ impl Renew {
         let mut report = Report::new();
         report.line(format!("renewed the certificates of {} and of admin for a year", counted(hosts.len(), "host")));
         report.set("renewed", hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>());
+        let mut options = Options::default();
         if self.revoke_old {
             deploy::run(&site, &Options::default())?;
             require_enforcement(&site, &hosts)?;
+            let old = certificates::superseded(&site, &hosts)?;
+            let absent = certificates::unrevoked_absent_hosts(&site, &hosts)?;
             wait_until_replaced(&site, &hosts, &old).map_err(|failure| failure.about("nothing was revoked"))?;
+            options = Options::for_revocation(active_controller(&site, &hosts)?);
             let count = signer.revoke(&old)?;
             report.line(format!("revoked {}", counted(count, "earlier certificate")));
             report.set("revoked", count);
+            for name in absent {
+                report.line(format!("revoked all certificates of {name}, which is not deployed"));
+                remove_from_profile(&site, &name, &[]);
+            }
         }
-        let options = if self.revoke_old { Options::for_revocation() } else { Options::default() };
         deploy_or_advise(&site, self.deploy.then_some(options), &mut report)?;
         Ok(report)
     }
+}
+
+/// The host of the active controller, which must get the list of the earlier certificates first.
+///
+/// The list closes all connections between the nodes. If a broker closes its own, the controller takes it for dead and
+/// fences it, unless it is back within 50 ms. If the controller closes them, it concludes nothing.
+fn active_controller(site: &Site, hosts: &[Host]) -> Result<Option<String>, Failure> {
+    let quorum = block_on_workers(async { Ok(Cluster::connect(site, hosts)?.admin.describe_quorum().await?) });
+    let leader = quorum.map_err(|failure| failure.about("nothing was revoked"))?.leader;
+    Ok(hosts.iter().find(|host| host.node_id().ok() == Some(leader)).map(|host| host.name.clone()))
+}
+
+/// The deployment may fail or come later. A broken profile must not delay it.
+fn remove_from_profile(site: &Site, name: &str, known: &[Host]) {
+    if let Err(failure) = profile::remove_host(site, name, known) {
+        terminal::warn(&format!("remove {name} from the profile {} yourself: {failure}", site.name));
+    }
+}
+
+/// Without `ssh`, an older copy shows only in this: a broker presents a certificate that it does not know.
+fn require_known_certificates(site: &Site, signer: &Signer<'_>, hosts: &[Host]) -> Result<(), Failure> {
+    let probe = Probe::new(site)?;
+    for host in hosts.iter().filter(|host| host.has_role("broker")) {
+        // A broker that is down must not delay a revocation.
+        let Ok(serial) = probe.certificate(&host.address(SERVICES)?) else { continue };
+        if !signer.issued_to(&host.name)?.contains(&serial) && !certificates::current_serials(host)?.contains(&serial) {
+            return Err(Failure::new(format!(
+                "{} is not the newest copy: it does not know the certificate of {}; run this in the newest copy, or, \
+                 if that is lost, add --deploy, which asks the hosts for the certificates",
+                site.argument(),
+                host.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Waits until every listener responds with a certificate that is not among `old`.
@@ -153,6 +191,13 @@ impl Revoke {
         let site = Site::open(&self.directory)?;
         let signer = Signer::open(&site)?;
         let (mut others, _) = certificates::active_and_revoked(&site)?;
+        others.retain(|host| host.name != self.host);
+
+        // The other hosts know the certificates that another copy of the directory has issued.
+        let uses_ssh = self.deploy || History::read(&site)?.has_deployments();
+        let (stamps, _) = if uses_ssh { ssh::read_stamps(&others) } else { Default::default() };
+        terminal::end_progress();
+        stamps.learn_certificates(&site)?;
 
         // The record also covers a host whose directory was deleted, and the directory a record that is out of date.
         let mut serials = signer.issued_to(&self.host)?;
@@ -164,7 +209,6 @@ impl Revoke {
         if serials.is_empty() {
             return Err(site.unknown_host(&self.host));
         }
-        others.retain(|host| host.name != self.host);
         if !others.iter().any(|host| host.has_role("broker")) {
             let remedy = format!("run `vltava certs renew {} --deploy --revoke-old`", site.argument());
             return Err(Failure::new(format!("{} has the last broker; to replace its keys, {remedy}", self.host)));
@@ -172,12 +216,19 @@ impl Revoke {
 
         require_enforcement(&site, &others)?;
         let count = signer.revoke(&serials)?;
-        // The deployment may fail or come later. A broken profile must not delay it.
-        if let Err(failure) = profile::remove_host(&site, &self.host, lost.as_slice()) {
-            terminal::warn(&format!("remove {} from the profile {} yourself: {failure}", self.host, site.name));
-        }
+        remove_from_profile(&site, &self.host, lost.as_slice());
         if had_node {
             terminal::warn("the host also had the nodes' *.secret files, such as the store's keys; change those too");
+        }
+
+        // This comes after the revocation, because `deploy --overwrite-newer` must then skip the lost host.
+        let is_newest = if stamps.0.values().any(Option::is_some) {
+            stamps.require_newest(&site)
+        } else {
+            require_known_certificates(&site, &signer, &others)
+        };
+        if let Err(failure) = is_newest {
+            return Err(Failure::all([failure.to_string(), format!("the cluster still accepts {}", self.host)]));
         }
 
         let mut report = Report::new();
@@ -186,7 +237,7 @@ impl Revoke {
             _ => format!("revoked {} of {}", counted(count, "certificate"), self.host),
         });
         report.set("revoked", count);
-        deploy_or_advise(&site, self.deploy.then(Options::for_revocation), &mut report)?;
+        deploy_or_advise(&site, self.deploy.then(|| Options::for_revocation(None)), &mut report)?;
         Ok(report)
     }
 }

@@ -5,6 +5,7 @@
 //! private/admin.pem, admin.password     the administrator's two credentials
 //! private/crl.pem, cluster-id           the originals of the hosts' copies
 //! private/issued/OWNER/                 every certificate that the CA has signed, without its key
+//! private/deployments.json              the deployments that this copy knows
 //! private/started/HOST                  marks a node that may have data
 //! HOST/node/, HOST/connect/             what is installed on the host
 //! ```

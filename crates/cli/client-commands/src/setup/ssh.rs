@@ -5,31 +5,71 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use serde::Deserialize;
 use terminal::exit::Failure;
 
+use super::history::{Replacement, Stamp, Stamps};
 use super::host::{Host, Part};
-use super::install::State;
+use super::install::{State, warnings_in};
 
 /// A host that does not respond must not hold the command for ever.
 const OPTIONS: [&str; 5] = ["-T", "-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=30"];
 /// The exit code with which `ssh` reports an error of its own.
 const SSH_FAILED: i32 = 255;
+/// The exit code with which a program rejects a flag.
+const WRONG_USE: i32 = 2;
+const STAMP_FLAG: &str = "--stamp";
 
 /// The JSON output of `install`.
 #[derive(Deserialize)]
 struct Response {
     error: Option<String>,
     parts: Option<BTreeMap<Part, State>>,
+    /// It has the stamp, or is empty.
+    stamps: Option<Vec<Stamp>>,
 }
 
 /// Sends those of these parts that the host has. Returns their states afterwards.
 pub(super) fn install(host: &Host, parts: &[Part], flags: &[&'static str]) -> Result<BTreeMap<Part, State>, Failure> {
     let bundle = host.bundle(parts)?;
-    let input = serde_json::to_vec(&bundle)?;
+    let output = run(host, &serde_json::to_vec(&bundle)?, flags)?;
+    let states = response(host, &output)?.parts.filter(|states| states.keys().eq(bundle.keys()));
+    states.ok_or_else(|| did_not_run(host, &output))
+}
 
+/// Reads the hosts' stamps, and sends them nothing. Also returns the failure of each host that has not responded.
+pub(super) fn read_stamps(hosts: &[Host]) -> (Stamps, BTreeMap<String, Failure>) {
+    let mut stamps = Stamps::default();
+    let mut failures = BTreeMap::new();
+    for host in hosts {
+        terminal::progress(&format!("contacting {}", host.name));
+        if let Err(failure) = read_stamp(host, &mut stamps) {
+            failures.insert(host.name.clone(), failure);
+        }
+    }
+    (stamps, failures)
+}
+
+fn read_stamp(host: &Host, stamps: &mut Stamps) -> Result<(), Failure> {
+    let output = run(host, b"null", &[STAMP_FLAG])?;
+    if output.status.code() == Some(WRONG_USE) && String::from_utf8_lossy(&output.stderr).contains(STAMP_FLAG) {
+        warn(host, "its Vltava records no deployments, so an older copy of the directory goes unnoticed; upgrade it");
+        return Ok(());
+    }
+    let mut found = response(host, &output)?.stamps.ok_or_else(|| did_not_run(host, &output))?;
+    stamps.0.insert(host.name.clone(), found.pop());
+    Ok(())
+}
+
+pub(super) fn replace_stamp(host: &Host, replacement: &Replacement) -> Result<(), Failure> {
+    let output = run(host, &serde_json::to_vec(replacement)?, &[STAMP_FLAG])?;
+    response(host, &output)?.stamps.map(drop).ok_or_else(|| did_not_run(host, &output))
+}
+
+/// Runs `install`, and prints its warnings.
+fn run(host: &Host, input: &[u8], flags: &[&'static str]) -> Result<Output, Failure> {
     let mut child = Command::new("ssh")
         .args(OPTIONS)
         .args(["--", &format!("root@{}", host.name), "vltava", "setup", "install", "-", "--json"])
@@ -41,26 +81,37 @@ pub(super) fn install(host: &Host, parts: &[Part], flags: &[&'static str]) -> Re
         .map_err(|error| Failure::new(format!("cannot run ssh: {error}; install OpenSSH's client")))?;
     if let Some(mut stdin) = child.stdin.take() {
         // If the other side has ended early, its output says why.
-        let _ = stdin.write_all(&input);
+        let _ = stdin.write_all(input);
     }
     let output = child.wait_with_output()?;
 
+    for warning in warnings_in(&String::from_utf8_lossy(&output.stderr)) {
+        warn(host, warning);
+    }
+    Ok(output)
+}
+
+fn warn(host: &Host, warning: &str) {
+    terminal::end_progress();
+    terminal::warn(&format!("{}: {}", host.name, terminal::visible(warning)));
+}
+
+fn response(host: &Host, output: &Output) -> Result<Response, Failure> {
     // A login script may print something first.
     let printed = String::from_utf8_lossy(&output.stdout);
-    let response = printed.match_indices('{').find_map(|(start, _)| serde_json::from_str(&printed[start..]).ok());
-    let reason = match response {
-        Some(Response { parts: Some(states), .. }) if output.status.success() && states.keys().eq(bundle.keys()) => {
-            return Ok(states);
-        }
-        Some(Response { error: Some(error), .. }) => error,
-        _ => {
-            let complaint = String::from_utf8_lossy(&output.stderr);
-            let remedy = match output.status.code() {
-                Some(SSH_FAILED) => format!("`ssh root@{} true` must succeed", host.name),
-                _ => "install this version's package on the host".to_owned(),
-            };
-            format!("`vltava setup install` did not run ({}): {}; {remedy}", output.status, complaint.trim())
-        }
+    match printed.match_indices('{').find_map(|(start, _)| serde_json::from_str(&printed[start..]).ok()) {
+        Some(Response { error: Some(error), .. }) => Err(Failure::new(terminal::inert(&error)).about(&host.name)),
+        Some(response) if output.status.success() => Ok(response),
+        _ => Err(did_not_run(host, output)),
+    }
+}
+
+fn did_not_run(host: &Host, output: &Output) -> Failure {
+    let complaint = String::from_utf8_lossy(&output.stderr);
+    let remedy = match output.status.code() {
+        Some(SSH_FAILED) => format!("`ssh root@{} true` must succeed", host.name),
+        _ => "install this version's package on the host".to_owned(),
     };
-    Err(Failure::new(terminal::inert(&reason)).about(&host.name))
+    let reason = format!("`vltava setup install` did not run ({}): {}; {remedy}", output.status, complaint.trim());
+    Failure::new(terminal::inert(&reason)).about(&host.name)
 }

@@ -1,14 +1,17 @@
 //! The commands that work on the directory alone. `interop/setup` tests the deployment.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::Parser;
+use runtime::Random;
 use terminal::exit::Failure;
 use terminal::pairs;
 
 use super::certificates::{self, Signer};
 use super::files::{self, Files, Readers};
+use super::history::{self, Replacement, Stamps};
 use super::host::{self, Part};
+use super::install::require_authorization;
 use super::renewal::Renew;
 use super::site::{CRL, Site};
 use super::{Setup, Verb, init, profile};
@@ -219,4 +222,156 @@ fn revocation_keeps_other_cas_lists_and_renewal_keeps_foreign_certificates() {
     assert_eq!(after[CRL], [foreign[CRL].clone(), files::read(&site.private(CRL)).unwrap()].concat());
     assert_eq!(after["console.pem"], before["console.pem"]);
     assert_ne!(after["node.pem"], before["node.pem"]);
+}
+
+/// Hosts that have only their stamps, and copies of a directory for the hosts `a`, `b` and `c`.
+struct Copies(tempfile::TempDir);
+
+impl Copies {
+    fn new() -> Copies {
+        let copies = Copies(tempfile::tempdir().expect("a directory"));
+        run(&copies.path("prod"), "init a b c").expect("a new directory");
+        copies
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn open(&self, name: &str) -> Site {
+        Site::open(&self.path(name)).expect("a copy")
+    }
+
+    fn copy(&self, from: &str, to: &str) {
+        let mut command = std::process::Command::new("cp");
+        assert!(command.arg("-aT").args([self.path(from), self.path(to)]).status().expect("cp").success());
+    }
+
+    fn stamps(&self) -> Stamps {
+        let read = |host: &str| history::exchange(&self.path(host), None).expect("a readable stamp");
+        Stamps(["a", "b", "c"].map(|host| (host.to_owned(), read(host))).into())
+    }
+
+    /// A deployment that is killed after it has reached this number of hosts.
+    fn deploy(&self, site: &Site, has_changes: bool, reached: usize) {
+        let stamps = self.stamps();
+        let Some(next) = stamps.begin_deployment(site, has_changes).expect("a writable directory") else { return };
+        for (host, expected) in stamps.0.into_iter().take(reached) {
+            let replacement = Replacement { expected, next: next.clone() };
+            history::exchange(&self.path(&host), Some(replacement)).expect("an unchanged stamp");
+        }
+    }
+}
+
+/// Copies are made, deployed, killed and forced in any order.
+#[test]
+fn copy_may_deploy_exactly_if_it_has_missed_no_deployment_on_a_host() {
+    for seed in types::test_size::seeds(0..4) {
+        let random = Random::seeded(seed);
+        let below = |limit: usize| random.next_u64() as usize % limit;
+        let copies = Copies::new();
+        // The steps whose deployments each copy knows, and the step that each host has.
+        let mut known = vec![("prod".to_owned(), Vec::new())];
+        let mut on_hosts = [None; 3];
+
+        for step in 0..25 {
+            let index = below(known.len());
+            let (name, steps) = known[index].clone();
+            if below(4) == 0 {
+                copies.copy(&name, &format!("copy{step}"));
+                known.push((format!("copy{step}"), steps));
+                continue;
+            }
+            let site = copies.open(&name);
+            let is_newest = on_hosts.iter().flatten().all(|deployed| steps.contains(deployed));
+            assert_eq!(copies.stamps().require_newest(&site).is_ok(), is_newest, "seed {seed}, step {step}");
+            if is_newest || below(3) == 0 {
+                let reached = below(4);
+                copies.deploy(&site, true, reached);
+                known[index].1.extend(on_hosts.into_iter().flatten().chain([step]));
+                on_hosts[..reached].fill(Some(step));
+            }
+        }
+    }
+}
+
+#[test]
+fn deployment_without_changes_keeps_other_copies_usable_and_only_one_of_two_at_once_begins() {
+    let copies = Copies::new();
+    copies.deploy(&copies.open("prod"), false, 3);
+    copies.copy("prod", "other");
+    copies.deploy(&copies.open("prod"), false, 3);
+    let earlier = copies.stamps();
+    earlier.require_newest(&copies.open("other")).unwrap();
+
+    copies.deploy(&copies.open("prod"), true, 1);
+    let next = earlier.begin_deployment(&copies.open("other"), true).unwrap().unwrap();
+    let replacement = Replacement { expected: earlier.0["a"].clone(), next };
+    let message = history::exchange(&copies.path("a"), Some(replacement)).unwrap_err().to_string();
+    assert!(message.starts_with("another deployment has begun"), "{message}");
+}
+
+#[test]
+fn older_copy_learns_later_certificates_and_revoked_hosts_but_another_cluster_does_not() {
+    let copies = Copies::new();
+    copies.copy("prod", "old");
+    run(&copies.path("prod"), "add d").unwrap();
+    run(&copies.path("stranger"), "init a").unwrap();
+    let prod = copies.open("prod");
+    let signer = Signer::open(&prod).unwrap();
+    let hosts = prod.hosts().unwrap();
+    signer.renew_host(&hosts[1]).unwrap();
+    signer.revoke(&signer.issued_to("c").unwrap()).unwrap();
+    copies.deploy(&prod, true, 3);
+
+    let old = copies.open("old");
+    let stamps = copies.stamps();
+    stamps.learn_certificates(&old).unwrap();
+    let learned = Signer::open(&old).unwrap().issued_to("b").unwrap();
+    assert!(certificates::current_serials(&hosts[1]).unwrap().iter().all(|serial| learned.contains(serial)));
+    assert_eq!(certificates::unrevoked_absent_hosts(&old, &old.hosts().unwrap()).unwrap(), ["d"]);
+    assert!(stamps.require_newest(&old).is_err());
+    stamps.require_none_revoked(&old, &[&hosts[0], &hosts[1]]).unwrap();
+    let message = stamps.require_none_revoked(&old, &[&hosts[2]]).unwrap_err().to_string();
+    assert!(message.starts_with("another copy has revoked c"), "{message}");
+
+    let stranger = copies.open("stranger");
+    stamps.learn_certificates(&stranger).unwrap();
+    assert!(Signer::open(&stranger).unwrap().issued_to("b").unwrap().is_empty());
+}
+
+#[test]
+fn certificates_of_a_deleted_directory_are_superseded() {
+    let copies = Copies::new();
+    files::rename(&copies.path("prod/c"), &copies.path("deleted")).unwrap();
+    let site = copies.open("prod");
+    let superseded = certificates::superseded(&site, &site.hosts().unwrap()).unwrap();
+    assert_eq!(superseded.len(), 7);
+    assert_eq!(superseded, Signer::open(&site).unwrap().issued_to("c").unwrap());
+}
+
+#[test]
+fn node_needs_an_authorizer_and_the_super_users_of_the_nodes_and_of_deploy() {
+    let copies = Copies::new();
+    let generated = copies.open("prod").hosts().unwrap().remove(0).parts.remove(&Part::Node).unwrap();
+    let certificate = node_files(&copies.path("prod"), "a").remove("node.pem");
+    let check = |changes: &[(&str, &str)]| {
+        let mut properties = generated.clone();
+        changes.iter().for_each(|(key, value)| super::properties::set(&mut properties, key, value));
+        require_authorization(&properties, certificate.as_deref()).map_err(|failure| failure.to_string())
+    };
+
+    check(&[]).unwrap();
+    check(&[("super.users", "${env:SUPER_USERS}")]).unwrap();
+    check(&[("super.users", "User:admin;User:node"), ("ssl.principal.mapping.rules", "RULE:^CN=(.*),.*$/$1/")])
+        .unwrap();
+    for (key, value, expected) in [
+        ("authorizer.class.name", "", "has no authorizer"),
+        ("super.users", "User:admin;User:CN=node,O=vltava-system", "lacks User:CN=admin,O=vltava-system"),
+        ("super.users", "User:CN=admin,O=vltava-system", "lacks User:CN=node,O=vltava-system"),
+        ("super.users", "User:CN=admin,O=vltava-system,User:CN=node,O=vltava-system", "lacks User:CN=admin"),
+    ] {
+        let message = check(&[(key, value)]).unwrap_err();
+        assert!(message.contains(expected), "{message}");
+    }
 }

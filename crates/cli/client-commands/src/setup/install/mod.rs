@@ -1,10 +1,11 @@
 //! `vltava setup install`: runs on a host as root, installs its files, and formats and starts what it is told to.
 //!
 //! `record.rs` knows which files were edited on the host, `disk.rs` examines and formats the log directories, and
-//! `system.rs` calls systemd and changes the user.
+//! `system.rs` calls systemd and changes the user. `requirements.rs` rejects properties that are unsafe.
 
 mod disk;
 mod record;
+mod requirements;
 mod system;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use config::Properties;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use terminal::exit::Failure;
 use terminal::output::Report;
@@ -20,13 +22,18 @@ use terminal::output::Report;
 pub(super) use self::disk::DiskState;
 use self::disk::LogDirectories;
 use self::record::Installation;
+pub(super) use self::requirements::require_authorization;
+pub(super) use self::system::warnings_in;
 use super::files::{self, Files};
+use super::history;
 use super::host::{Bundle, Host, Part};
-use super::site::CLUSTER_ID;
+use super::site::{CLUSTER_ID, CRL};
 
 const MAX_INPUT_BYTES: u64 = 64 * 1024 * 1024;
 /// A killed `deploy` leaves its `install` running, and the next one must wait for it.
 const LOCK: &str = "/run/vltava-setup.lock";
+/// It belongs to the whole host, also to one that has only a worker.
+const STAMP: &str = "/etc/vltava/.deployment";
 /// The configurations for one node that the Debian package and the archive bring. Nobody has edited those.
 const SAMPLES: [&str; 2] =
     ["/usr/share/vltava/single-node/server.properties", "/usr/local/share/vltava/single-node/server.properties"];
@@ -59,6 +66,31 @@ pub(super) struct Install {
     /// Restart a process that runs with earlier properties. This does not wait until that is safe.
     #[arg(long)]
     restart: bool,
+    /// Install nothing. Report the host's last deployment, or record the next one. Only `deploy` uses this.
+    #[arg(long, hide = true, conflicts_with_all = ["check", "format", "replace", "no_start", "restart"])]
+    stamp: bool,
+}
+
+fn lock() -> Result<std::fs::File, Failure> {
+    files::lock(Path::new(LOCK)).map_err(|failure| failure.about("`setup install` must run as root"))
+}
+
+/// Reads what `deploy` sends.
+fn read_input<T: DeserializeOwned>() -> Result<T, Failure> {
+    let mut input = Vec::new();
+    std::io::stdin().take(MAX_INPUT_BYTES).read_to_end(&mut input)?;
+    // The parser's message could quote a key.
+    serde_json::from_slice(&input)
+        .map_err(|_| Failure::new("the input is incomplete, or is not from this version's `setup deploy`"))
+}
+
+fn exchange_stamp() -> Result<Report, Failure> {
+    let replacement = read_input()?;
+    let _lock = lock()?;
+    let stamp = history::exchange(Path::new(STAMP), replacement)?;
+    let mut report = Report::new();
+    report.set("stamps", serde_json::to_value(stamp.as_slice())?);
+    Ok(report)
 }
 
 /// The state of a node or a worker on its host.
@@ -76,9 +108,11 @@ pub(super) struct State {
 
 impl Install {
     pub(super) fn run(self) -> Result<Report, Failure> {
+        if self.stamp {
+            return exchange_stamp();
+        }
         let bundle = self.read_bundle()?;
-        let _lock =
-            files::lock(Path::new(LOCK)).map_err(|failure| failure.about("`setup install` must run as root"))?;
+        let _lock = lock()?;
         // An edited file of one part keeps the other unchanged too.
         let mut targets: Vec<Target> =
             bundle.into_iter().map(|(part, files)| Target::examine(part, files)).collect::<Result<_, _>>()?;
@@ -108,11 +142,7 @@ impl Install {
 
     fn read_bundle(&self) -> Result<Bundle, Failure> {
         let bundle: Bundle = if self.directory == Path::new("-") {
-            let mut input = Vec::new();
-            std::io::stdin().take(MAX_INPUT_BYTES).read_to_end(&mut input)?;
-            // The parser's message could quote a key.
-            serde_json::from_slice(&input)
-                .map_err(|_| Failure::new("the input is incomplete, or is not from this version's `setup deploy`"))?
+            read_input()?
         } else {
             Host::read(&self.directory, "")?.bundle(&Part::ALL)?
         };
@@ -172,6 +202,11 @@ impl Target {
         let file =
             |name: &str| wanted.get(name).ok_or_else(|| Failure::new(format!("{}/ lacks {name}", part.folder())));
         let (properties, _) = Properties::parse(part.properties_file(), file(part.properties_file())?)?.effective();
+        // A process does not start without the list in a directory that `install` has written.
+        file(CRL)?;
+        if part == Part::Node {
+            require_authorization(&properties, wanted.get("node.pem").map(Vec::as_slice))?;
+        }
         let disks = match part {
             Part::Node => Some(LogDirectories::of(&properties, &String::from_utf8_lossy(file(CLUSTER_ID)?))?),
             Part::Connect => None,
@@ -237,6 +272,10 @@ impl Target {
                 )));
             }
             DiskState::Foreign(reason) | DiskState::Unusable(reason) => return Err(Failure::new(reason)),
+        }
+        // The unit checks the file too, but only into the journal. A running node's file was checked at its change.
+        if self.part == Part::Node && system::main_pid(self.part)?.is_none() {
+            system::print_node_warnings(&self.properties_path())?;
         }
         self.installation.mark_started()?;
         system::enable_and_restart(self.part)

@@ -15,6 +15,7 @@ use super::{DiskState, State};
 use crate::setup::files::{self, Readers};
 use crate::setup::site::{CLUSTER_ID, CRL};
 
+/// A process whose identity directory has this file requires `crl.pem`.
 const RECORD: &str = ".installed";
 /// The directory with the last version of each file that was removed or replaced. Only root can read it.
 const PREVIOUS: &str = ".previous";

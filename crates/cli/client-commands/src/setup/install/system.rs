@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use terminal::exit::Failure;
 
@@ -17,10 +17,14 @@ const DROP_IN: &str = "/etc/systemd/system/vltava.service.d/setup.conf";
 /// Beside a running node, `serve --check` fails on its ports and directories, and says this if nothing else is wrong.
 const ONLY_IN_USE: &str = "all other checks passed";
 
+fn execute(command: &mut Command) -> Result<Output, Failure> {
+    let output = command.stdin(Stdio::null()).output();
+    output.map_err(|error| files::cannot("run", Path::new(command.get_program()), &error))
+}
+
 /// Returns the standard output of a program that succeeds, and all output of one that fails.
 fn output(command: &mut Command) -> Result<Result<String, String>, Failure> {
-    let output = command.stdin(Stdio::null()).output();
-    let output = output.map_err(|error| files::cannot("run", Path::new(command.get_program()), &error))?;
+    let output = execute(command)?;
     let printed = String::from_utf8_lossy(&output.stdout);
     if output.status.success() {
         return Ok(Ok(printed.trim().to_owned()));
@@ -76,21 +80,48 @@ pub(super) fn enable_and_restart(part: Part) -> Result<(), Failure> {
         .map_err(|failure| Failure::new(format!("{failure}; `journalctl -u {unit}` on the host shows why")))
 }
 
-/// Runs this program as a part's user. The inner error is the output of a run that has failed.
-pub(super) fn run_as(part: Part, arguments: &[&OsStr]) -> Result<Result<(), String>, Failure> {
+/// This program, as a part's user.
+fn command_as(part: Part, arguments: &[&OsStr]) -> Result<Command, Failure> {
     let mut command = Command::new("runuser");
     command.args(["-u", part.unit(), "--"]).arg(std::env::current_exe()?).args(arguments).current_dir("/");
-    Ok(output(&mut command)?.map(drop))
+    Ok(command)
 }
 
-/// Fails unless a part that runs now would start again with this file.
+/// Runs this program as a part's user. The inner error is the output of a run that has failed.
+pub(super) fn run_as(part: Part, arguments: &[&OsStr]) -> Result<Result<(), String>, Failure> {
+    Ok(output(&mut command_as(part, arguments)?)?.map(drop))
+}
+
+/// The warnings in this program's standard error.
+pub(in crate::setup) fn warnings_in(printed: &str) -> impl Iterator<Item = &str> {
+    printed.lines().filter_map(|line| line.strip_prefix("warning: "))
+}
+
+/// Runs a `--check` of a file, and prints its warnings. Returns all its output if it has failed.
+fn run_check(part: Part, command: &[&str], file: &Path) -> Result<Option<String>, Failure> {
+    let arguments: Vec<&OsStr> = command.iter().map(OsStr::new).chain([file.as_os_str()]).collect();
+    let output = execute(&mut command_as(part, &arguments)?)?;
+    let complaints = String::from_utf8_lossy(&output.stderr);
+    for warning in warnings_in(&complaints) {
+        terminal::warn(&format!("{}: {warning}", part.noun()));
+    }
+    let printed = format!("{complaints}{}", String::from_utf8_lossy(&output.stdout));
+    Ok((!output.status.success()).then(|| printed.trim().to_owned()))
+}
+
+/// Prints the warnings about a stopped node's file. An error is left to its start, which reports it.
+pub(super) fn print_node_warnings(file: &Path) -> Result<(), Failure> {
+    // The other nodes may not run yet.
+    run_check(Part::Node, &["serve", "--check", "--offline"], file).map(drop)
+}
+
+/// Fails unless a part that runs now would start again with this file. It prints the warnings about the file.
 pub(super) fn check_properties(part: Part, file: &Path) -> Result<(), Failure> {
     let command: &[&str] = match part {
         Part::Node => &["serve", "--check"],
         Part::Connect => &["connect", "serve", "--check"],
     };
-    let arguments: Vec<&OsStr> = command.iter().map(OsStr::new).chain([file.as_os_str()]).collect();
-    let Err(printed) = run_as(part, &arguments)? else { return Ok(()) };
+    let Some(printed) = run_check(part, command, file)? else { return Ok(()) };
     if printed.contains(ONLY_IN_USE) {
         return Ok(());
     }

@@ -47,6 +47,8 @@ const TRUST_FILE: &str = "trust.pem";
 const CA_FILE: &str = "ca.pem";
 const PUBLIC_FILE: &str = "public.pem";
 const CRL_FILE: &str = "crl.pem";
+/// The record that `vltava setup install` keeps in the directories that it writes.
+const INSTALLED_FILE: &str = ".installed";
 const SECRET_FILE: &str = "proxy.secret";
 const MAX_SECRET_BYTES: usize = 4096;
 const DEFAULT_MECHANISM: &str = "SCRAM-SHA-512";
@@ -117,7 +119,7 @@ impl Identity {
     /// The keys that a node's own listeners inherit, and a warning if `public.pem` is left unused.
     pub fn expand_for_node(&self, node: &Settings) -> (Properties, Option<String>) {
         let mut added = Expansion::default();
-        if node.explicit(CRL_KEY).is_none() && self.has(CRL_FILE) {
+        if node.explicit(CRL_KEY).is_none() && self.needs_list() {
             added.set(CRL_KEY, self.path(CRL_FILE));
         }
         let has_tls = listener_protocol(node, CLIENT_LISTENER).is_some_and(SecurityProtocol::has_tls);
@@ -172,7 +174,7 @@ impl Identity {
             _ => {}
         }
         // The list applies to the whole process, so a service in a node has the node's.
-        if node.is_none() && self.has(CRL_FILE) {
+        if node.is_none() && self.needs_list() {
             added.set(CRL_KEY, self.path(CRL_FILE));
         }
         added.keys.retain(|key, _| key == "listeners" || !given.contains_key(key));
@@ -308,6 +310,12 @@ impl Identity {
 
     fn path(&self, file: &str) -> String {
         self.directory.join(file).display().to_string()
+    }
+
+    /// `vltava setup` always installs a revocation list. If that is gone, the start must fail, because the process would
+    /// otherwise accept the revoked keys again.
+    fn needs_list(&self) -> bool {
+        self.has(CRL_FILE) || self.has(INSTALLED_FILE)
     }
 
     fn has(&self, file: &str) -> bool {

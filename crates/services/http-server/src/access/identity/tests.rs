@@ -136,3 +136,18 @@ fn the_connectors_certificate_goes_only_to_the_workers_registry() {
     let mixed = connectors().for_connector(&keys("schema.registry.url=https://c:2,https://b:2"));
     assert_eq!((mixed["schema.registry.url"].as_str(), mixed.len()), ("https://b:2", 5));
 }
+
+#[test]
+fn installed_directory_needs_its_revocation_list_also_after_that_was_deleted() {
+    let directory = tempfile::tempdir().unwrap();
+    let identity = Identity { directory: directory.path().to_owned() };
+    let (node, _) = Settings::from_properties(&Settings::zero_configuration_properties()).unwrap();
+    let has_lists = || {
+        let worker = identity.expand(Service::Connect, &Properties::new(), None).unwrap().keys;
+        [identity.expand_for_node(&node).0, worker].map(|keys| file(&keys, CRL_KEY) == Some(CRL_FILE))
+    };
+    assert_eq!(has_lists(), [false, false]);
+
+    Disk::os().create_dir_all(&directory.path().join(INSTALLED_FILE)).unwrap();
+    assert_eq!(has_lists(), [true, true]);
+}
