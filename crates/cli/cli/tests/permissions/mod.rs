@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests run the program and touch real files")]
 
 mod applications;
+mod connectors;
 mod services;
 
 use std::path::Path;

@@ -24,7 +24,7 @@ impl Site {
     }
 
     /// A worker whose connectors have a principal of their own, and which is the profile's second one.
-    async fn start_worker(&self) -> (String, Background) {
+    pub(super) async fn start_worker(&self) -> (String, Background) {
         self.run("vltava acls add --principal User:connect --role connect");
         self.run("vltava acls add --principal User:connectors --role connectors && mkdir files");
         let clients = ["producer.", "consumer.", "admin."].map(|client| self.login("connectors", client)).concat();
@@ -54,7 +54,7 @@ impl Site {
     }
 
     /// Waits for the failure of a connector's task, and pastes each command of its cause and its remedy. Returns the grant.
-    async fn paste_remedy(&self, connector: &str) -> String {
+    pub(super) async fn paste_remedy(&self, connector: &str) -> String {
         let listed = self.wait_for("vltava cluster conditions --name task-failed --json", connector).await;
         let listed: Value = serde_json::from_str(&listed).unwrap();
         let mut conditions = listed["conditions"].as_array().unwrap().iter();

@@ -2,18 +2,57 @@
 
 use activity::denial::Denial;
 use connect_api::Error;
-use vltava_client::Admin;
+use vltava_client::{AclOperation, AclResourceType, Admin, ErrorCode};
 
+use super::host::Start;
 use super::monitor::Monitor;
 
 /// Adds the grant to an error that reports a denial. `admin` has the credentials of `client`, the task's `producer` or
 /// `consumer`, whose principal is seldom that of the connector's owner.
-pub(super) async fn explain(mut error: Error, client: &str, admin: &Admin, monitor: &Monitor) -> Error {
-    let Some(denial) = Denial::in_error(&error.message) else { return error };
-    let principal = activity::principal(admin).await;
+pub(super) async fn explain(error: Error, client: &str, admin: &Admin, monitor: &Monitor) -> Error {
+    match Denial::in_error(&error.message) {
+        Some(denial) => with_grant(error, &denial, client, admin, monitor).await,
+        None => error,
+    }
+}
+
+/// The same for a failure to look up or create a topic that the task is about to write. The grant includes Write, so
+/// that the task is not denied a second time.
+pub(super) async fn explain_creation(error: Error, topic: &str, admin: &Admin, monitor: &Monitor) -> Error {
+    if !error.message.contains(ErrorCode::TopicAuthorizationFailed.name()) {
+        return error;
+    }
+    let operations = vec![AclOperation::Create, AclOperation::Write];
+    let denial = Denial { kind: AclResourceType::Topic, name: topic.to_owned(), operations };
+    with_grant(error, &denial, "admin", admin, monitor).await
+}
+
+/// The same for a failure to open a source's own offsets topic. `admin` is that of its producer.
+pub(super) async fn explain_offsets(error: Error, start: &Start, admin: &Admin) -> Error {
+    let is_denied = error.message.contains(ErrorCode::TopicAuthorizationFailed.name());
+    let Some(topic) = start.spec.properties.get("offsets.storage.topic").filter(|_| is_denied) else { return error };
+    let operations = vec![AclOperation::Create, AclOperation::Read, AclOperation::Write];
+    let denial = Denial { kind: AclResourceType::Topic, name: topic.trim().to_owned(), operations };
+    with_grant(error, &denial, "producer", admin, &start.control.monitor).await
+}
+
+/// The same for a failure to start the producer with this transactional id.
+pub(super) async fn explain_transactions(error: Error, id: &str, admin: &Admin, monitor: &Monitor) -> Error {
+    if !error.message.contains(ErrorCode::TransactionalIdAuthorizationFailed.name()) {
+        return error;
+    }
+    let denial = Denial::new(AclOperation::Write, AclResourceType::TransactionalId, id);
+    with_grant(error, &denial, "producer", admin, monitor).await
+}
+
+async fn with_grant(mut error: Error, denial: &Denial, client: &str, admin: &Admin, monitor: &Monitor) -> Error {
+    let principal = Box::pin(activity::principal(admin)).await;
     let grant = format!("grant {denial} with `{}`", denial.grant(principal.as_deref()));
-    error.message =
-        format!("{}; {grant}, or give the connector other credentials with `{client}.override.*`", error.message);
+    // A source's dead letter queue and the source itself both explain the errors of their shared producer.
+    if !error.message.contains(&grant) {
+        error.message =
+            format!("{}; {grant}, or give the connector other credentials with `{client}.override.*`", error.message);
+    }
     *monitor.missing_grant.lock() = Some(grant);
     error
 }

@@ -14,9 +14,10 @@ use parking_lot::Mutex;
 use runtime::Clock;
 use tokio::time::Instant;
 use types::Backoff;
-use vltava_client::{Delivery, NewTopic, Producer, ProducerRecord, SendError};
+use vltava_client::{Admin, Delivery, NewTopic, Producer, ProducerRecord, SendError};
 
 use super::control::Control;
+use super::denial;
 use super::host::Start;
 use super::pipeline::{Failure, Stage, to_json};
 use crate::metrics::ClientKind;
@@ -198,7 +199,9 @@ impl ErrorHandler {
         }
         if let Some(queue) = &self.queue {
             metrics.dead_letters.add(1);
-            self.dead_letter(queue, &failure, record).await.map_err(|error| self.queue_error(&error))?;
+            if let Err(error) = self.dead_letter(queue, &failure, record).await {
+                return Err(Box::pin(self.queue_error(queue, &error)).await);
+            }
         }
         metrics.skipped.add(1);
         self.control.set_detail("skipped_records", metrics.skipped.value().into());
@@ -257,20 +260,16 @@ impl ErrorHandler {
             let Some(delivery) = queue.unacknowledged.lock().last().cloned() else { return Ok(()) };
             let cause = "Kafka has not acknowledged a record for the dead letter queue";
             let _ = self.control.monitor.watch(KAFKA_STALL_TIMEOUT, cause, delivery).await;
-            let mut unacknowledged = queue.unacknowledged.lock();
-            let outcome = |delivery: &Delivery| {
-                futures_util::FutureExt::now_or_never(tokio::task::unconstrained(delivery.clone()))
-            };
-            unacknowledged.retain(|delivery| !matches!(outcome(delivery), Some(Ok(_))));
-            if let Some(error) = unacknowledged.iter().find_map(|delivery| outcome(delivery)?.err()) {
-                return Err(self.queue_error(&error));
+            if let Some(error) = queue.forget_acknowledged() {
+                return Err(Box::pin(self.queue_error(queue, &error)).await);
             }
         }
     }
 
-    fn queue_error(&self, error: &SendError) -> Error {
+    async fn queue_error(&self, queue: &DeadLetterQueue, error: &SendError) -> Error {
         self.control.metrics.dead_letter_failures.add(1);
-        Error::failed(send_error(error).context("cannot write to the dead letter queue"))
+        let error = Error::failed(send_error(error).context("cannot write to the dead letter queue"));
+        denial::explain(error, "producer", &queue.producer.admin(), &self.control.monitor).await
     }
 
     async fn dead_letter(
@@ -326,17 +325,33 @@ impl ErrorHandler {
 }
 
 impl DeadLetterQueue {
-    async fn open(start: &Start, topic: &str, producer: Option<&Producer>) -> Result<DeadLetterQueue> {
-        let settings = &start.environment.settings;
-        let admin = settings.admin(&start.spec.properties)?;
-        if partition_count(&admin, topic).await?.is_none() {
+    /// Returns the first error of the other deliveries.
+    fn forget_acknowledged(&self) -> Option<SendError> {
+        let mut unacknowledged = self.unacknowledged.lock();
+        let outcome =
+            |delivery: &Delivery| futures_util::FutureExt::now_or_never(tokio::task::unconstrained(delivery.clone()));
+        unacknowledged.retain(|delivery| !matches!(outcome(delivery), Some(Ok(_))));
+        unacknowledged.iter().find_map(|delivery| outcome(delivery)?.err())
+    }
+
+    async fn create_if_missing(start: &Start, topic: &str, admin: &Admin) -> Result<()> {
+        if partition_count(admin, topic).await?.is_none() {
             let key = format!("{QUEUE_PREFIX}.replication.factor");
             // Without the key, the default of 3 is lowered to fit a small cluster.
             let mut factor = start.common.integer(&key).unwrap_or(-1);
             if !start.spec.properties.contains_key(&key) {
                 factor = admin.nodes().await.map_or(factor, |nodes| factor.min(nodes.len() as i64));
             }
-            create_topic(&admin, NewTopic::new(topic, 1, factor as i16), QUEUE_PREFIX).await?;
+            create_topic(admin, NewTopic::new(topic, 1, factor as i16), QUEUE_PREFIX).await?;
+        }
+        Ok(())
+    }
+
+    async fn open(start: &Start, topic: &str, producer: Option<&Producer>) -> Result<DeadLetterQueue> {
+        let settings = &start.environment.settings;
+        let admin = settings.admin(&start.spec.properties)?;
+        if let Err(error) = DeadLetterQueue::create_if_missing(start, topic, &admin).await {
+            return Err(denial::explain_creation(error, topic, &admin, &start.control.monitor).await);
         }
         let producer = match producer {
             Some(producer) => producer.clone(),

@@ -38,7 +38,8 @@ impl Boundary {
 /// Makes the task's transactional producer, which fences the previous one.
 pub(super) async fn producer(start: &Start, mut config: ProducerConfig) -> Result<Producer> {
     let (settings, spec, owner) = (&start.environment.settings, &start.spec, &start.control.owner);
-    config.transactional_id = Some(settings.transactional_id(&spec.connector, spec.task));
+    let id = settings.transactional_id(&spec.connector, spec.task);
+    config.transactional_id = Some(id.clone());
     (config.idempotence, config.acks) = (true, Acks::All);
     let has_timeout =
         settings.client_properties(Client::Producer, &spec.properties).contains_key("transaction.timeout.ms");
@@ -47,7 +48,10 @@ pub(super) async fn producer(start: &Start, mut config: ProducerConfig) -> Resul
     }
     let producer = Producer::new(config).map_err(Error::fatal)?;
     owner.before_init_transactions().await?;
-    producer.init_transactions().await.map_err(|error| transaction_error(&error))?;
+    if let Err(error) = producer.init_transactions().await {
+        let error = transaction_error(&error);
+        return Err(super::denial::explain_transactions(error, &id, &producer.admin(), &start.control.monitor).await);
+    }
     owner.after_init_transactions().await?;
     Ok(producer)
 }

@@ -20,6 +20,7 @@ mod exactly_once;
 mod host;
 mod inherited_secret;
 mod keys;
+mod missing_topics;
 mod monitor;
 mod observer;
 mod offsets;

@@ -114,7 +114,10 @@ impl Source {
         };
         environment.settings.clients.add(ClientKind::Producer, producer.admin().traffic());
         // The previous producer is fenced by now, so its transaction cannot keep the reader of the offsets waiting.
-        let offsets = environment.open_offsets(&spec.connector, &spec.properties).await?;
+        let offsets = match environment.open_offsets(&spec.connector, &spec.properties).await {
+            Ok(offsets) => offsets,
+            Err(error) => return Err(super::denial::explain_offsets(error, &start, &producer.admin()).await),
+        };
         let loss_id = Box::pin(start.review_loss(&offsets)).await?;
         let offsets = Arc::new(StoredOffsets::new(offsets));
         let errors = ErrorHandler::start(&start, Some(&producer)).await?;

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use vltava_client::{Admin, TopicListing};
 
 use super::control::Control;
+use super::missing_topics::MissingTopics;
 use crate::offsets::topic_ids::{TopicId, TopicIds};
 
 /// The time between checks while a topic is missing, and before the first warning.
@@ -36,6 +37,7 @@ impl Watch {
         };
         let started = Instant::now();
         let mut reported = None;
+        let mut missing_topics = MissingTopics::new(&self.admin, &self.control, pattern.is_some());
         loop {
             let mut is_complete = false;
             if let Ok(mut listed) = self.admin.list_topics().await {
@@ -45,6 +47,7 @@ impl Watch {
                 if pattern.is_some() && listed.is_empty() {
                     missing.push(self.common.text("topics.regex"));
                 }
+                missing_topics.update(&missing).await;
                 is_complete = self.compare_ids(listed).await.is_ok() && missing.is_empty();
                 // A source that was created with the sink needs a moment to create its topics.
                 let is_due = missing.is_empty() || started.elapsed() >= MISSING_INTERVAL;

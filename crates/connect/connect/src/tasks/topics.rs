@@ -7,6 +7,7 @@ use connect_api::{Config, ConfigError, Key, KeyType, Pattern, Properties, Result
 use vltava_client::{Admin, NewTopic};
 
 use super::TaskOwner;
+use super::control::Control;
 use super::host::Start;
 use super::settings::with_prefix;
 use crate::stores::log::{create_topic, partition_count};
@@ -101,6 +102,7 @@ pub(super) struct TopicCreator {
     admin: Admin,
     groups: Vec<Group>,
     known: HashSet<String>,
+    control: Arc<Control>,
 }
 
 impl TopicCreator {
@@ -111,7 +113,8 @@ impl TopicCreator {
         if groups.is_empty() || !settings.topic_creation {
             return Ok(None);
         }
-        Ok(Some(TopicCreator { admin: settings.admin(properties)?, groups, known: HashSet::new() }))
+        let admin = settings.admin(properties)?;
+        Ok(Some(TopicCreator { admin, groups, known: HashSet::new(), control: start.control.clone() }))
     }
 
     pub fn knows(&self, topic: &str) -> bool {
@@ -120,6 +123,17 @@ impl TopicCreator {
 
     /// `has_key` is about the topic's first record.
     pub async fn ensure(&mut self, topic: &str, has_key: bool) -> Result<()> {
+        if let Err(error) = self.create_if_missing(topic, has_key).await {
+            return Err(super::denial::explain_creation(error, topic, &self.admin, &self.control.monitor).await);
+        }
+        if self.known.len() >= MAX_KNOWN_TOPICS {
+            self.known.clear();
+        }
+        self.known.insert(topic.to_owned());
+        Ok(())
+    }
+
+    async fn create_if_missing(&self, topic: &str, has_key: bool) -> Result<()> {
         if partition_count(&self.admin, topic).await?.is_none()
             && let Some(group) = self.groups.iter().find(|group| group.matches(topic)).or(self.groups.last())
         {
@@ -135,10 +149,6 @@ impl TopicCreator {
             }
             create_topic(&self.admin, new, &group.prefix).await?;
         }
-        if self.known.len() >= MAX_KNOWN_TOPICS {
-            self.known.clear();
-        }
-        self.known.insert(topic.to_owned());
         Ok(())
     }
 }

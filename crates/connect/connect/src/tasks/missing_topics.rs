@@ -1,0 +1,138 @@
+//! The condition of a sink that waits for topics.
+//!
+//! A consumer gets an error for a named topic that it may not read. A pattern just matches nothing, because brokers hide
+//! the topics that a client may not describe. So this module finds out whether they could be hiding any.
+
+use std::time::Duration;
+
+use conditions::table::services::{TASK_DEGRADED, TASK_STALLED};
+use conditions::{Condition, Raiser};
+use config::shell_word;
+use tokio::time::Instant;
+use vltava_client::{Admin, ErrorCode};
+
+use super::Target;
+use super::control::Control;
+
+/// A source that was created with the sink needs a moment to create its topics.
+const DENIED_AFTER: Duration = Duration::from_secs(5);
+/// Topics that do not exist yet are routine for longer.
+const MISSING_AFTER: Duration = Duration::from_secs(60);
+/// Brokers log each denial, so the permission is not tested in every round.
+const PROBE_INTERVAL: Duration = Duration::from_secs(20);
+/// It completes a prefix to the name of a topic that no literal ACL names.
+const PROBE_SUFFIX: &str = "vltava-probe";
+
+pub(super) struct MissingTopics<'a> {
+    admin: &'a Admin,
+    control: &'a Control,
+    is_pattern: bool,
+    raiser: Raiser,
+    since: Option<Instant>,
+    probed_at: Option<Instant>,
+    /// The command that the last probe has found necessary.
+    grant: Option<String>,
+}
+
+impl<'a> MissingTopics<'a> {
+    /// `admin` is that of the sink's consumer.
+    pub fn new(admin: &'a Admin, control: &'a Control, is_pattern: bool) -> MissingTopics<'a> {
+        let raiser = control.monitor.conditions.raiser();
+        MissingTopics { admin, control, is_pattern, raiser, since: None, probed_at: None, grant: None }
+    }
+
+    /// `missing` has the names of the topics that were not found, or the pattern if it matches none.
+    pub async fn update(&mut self, missing: &[&str]) {
+        if missing.is_empty() && self.since.is_some() {
+            // The consumer would notice the topics only after `metadata.max.age.ms`. This call refreshes the
+            // metadata that both share, and the client repeats a refresh that fails.
+            let _ = self.admin.nodes().await;
+        }
+        if missing.is_empty() || self.control.target() != Target::Run {
+            self.since = None;
+            return self.raiser.clear();
+        }
+
+        let waited = self.since.get_or_insert_with(Instant::now).elapsed();
+        if self.is_pattern && waited >= DENIED_AFTER && self.probed_at.is_none_or(|at| at.elapsed() >= PROBE_INTERVAL) {
+            self.grant = missing_grant(self.admin, missing[0]).await;
+            self.probed_at = Some(Instant::now());
+        }
+        self.raiser.set(self.condition(missing, waited));
+    }
+
+    fn condition(&self, missing: &[&str], waited: Duration) -> Option<Condition> {
+        let monitor = &self.control.monitor;
+        if let Some(grant) = self.grant.as_ref().filter(|_| waited >= DENIED_AFTER) {
+            let cause = format!(
+                "topics.regex matches no topic that the sink may describe; grant Read on its topics, as with `{grant}`"
+            );
+            return Some(monitor.condition(&TASK_STALLED, &cause));
+        }
+        let cause = format!("no topic exists for {}; create it, or correct the name", missing.join(", "));
+        (waited >= MISSING_AFTER).then(|| monitor.condition(&TASK_DEGRADED, &cause).key("find its topics"))
+    }
+}
+
+/// The command that lets the client read all topics of a pattern, unless it may describe them already.
+async fn missing_grant(admin: &Admin, pattern: &str) -> Option<String> {
+    let prefixes = literal_prefixes(pattern);
+    let described = admin.describe_topics(prefixes.iter().map(|prefix| format!("{prefix}{PROBE_SUFFIX}"))).await;
+    let mut errors = described.into_values().filter_map(Result::err);
+    errors.find(|error| error.code() == Some(ErrorCode::TopicAuthorizationFailed))?;
+
+    let topics = if prefixes.iter().any(String::is_empty) {
+        "--topic '*'".to_owned()
+    } else {
+        // A prefix needs no quotes, but it may start with a hyphen.
+        prefixes.iter().map(|prefix| format!("--topic={prefix} ")).collect::<String>() + "--prefixed"
+    };
+    let principal = activity::principal(admin).await;
+    let principal = shell_word(principal.as_deref().unwrap_or("PRINCIPAL"));
+    Some(format!("vltava acls add --principal {principal} --operation read {topics}"))
+}
+
+/// Each name that the pattern matches starts with one of these. The empty prefix stands for any name.
+fn literal_prefixes(pattern: &str) -> Vec<String> {
+    let mut prefixes = Vec::new();
+    let mut start = 0;
+    let mut depth = 0;
+    let mut is_escaped = false;
+    for (index, character) in pattern.char_indices() {
+        match character {
+            _ if is_escaped => is_escaped = false,
+            '\\' => is_escaped = true,
+            '(' | '[' => depth += 1,
+            ')' | ']' => depth -= 1,
+            '|' if depth == 0 => {
+                prefixes.push(literal_prefix(&pattern[start..index]));
+                start = index + 1;
+            }
+            _ => {}
+        }
+    }
+    prefixes.push(literal_prefix(&pattern[start..]));
+    prefixes
+}
+
+/// The characters of a topic's name with which one alternative of a pattern starts.
+fn literal_prefix(alternative: &str) -> String {
+    let mut prefix = String::new();
+    let mut characters = alternative.trim_start_matches('^').chars();
+    while let Some(character) = characters.next() {
+        match character {
+            'a'..='z' | 'A'..='Z' | '0'..='9' | '_' | '-' => prefix.push(character),
+            '\\' => match characters.next() {
+                Some(escaped @ ('.' | '-' | '_')) => prefix.push(escaped),
+                _ => break,
+            },
+            // These can make the previous character optional.
+            '*' | '?' | '{' => {
+                prefix.pop();
+                break;
+            }
+            _ => break,
+        }
+    }
+    prefix
+}
