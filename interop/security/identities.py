@@ -121,11 +121,14 @@ class Platform:
         return subprocess.run([VLTAVA, *map(str, words)], capture_output=True, text=True, check=False, env=environment,
                               stdin=subprocess.DEVNULL, timeout=TIMEOUT_SECONDS, cwd=self.folder)
 
-    def as_admin(self, *words: object) -> str:
+    def try_as_admin(self, *words: object) -> "subprocess.CompletedProcess[str]":
         file = write_properties(self.folder / "admin.properties", {
             "bootstrap.servers": self.node.address, "security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-512",
             "sasl.username": "admin", "sasl.password": "admin", "ssl.ca.location": self.node_files / "trust.pem"})
-        done = self.run(*words, "--command-config", file)
+        return self.run(*words, "--command-config", file)
+
+    def as_admin(self, *words: object) -> str:
+        done = self.try_as_admin(*words)
         expect(done.returncode == 0, f"vltava {words}: {done.stdout}{done.stderr}")
         return done.stdout
 

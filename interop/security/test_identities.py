@@ -1,6 +1,7 @@
 """Each service has an identity of its own from `vltava.identity.dir`, and none lends it to a caller or a connector."""
 
 import json
+import shlex
 import shutil
 import socket
 import ssl
@@ -254,3 +255,38 @@ def test_the_connectors_certificate_goes_to_no_other_address(platform, worker, k
         wait_for("two connections", lambda: len(other.presented) >= 2)
         succeeds(platform, f"DELETE {worker}/connectors/{name}")
         assert not any(other.presented)
+
+
+def test_services_without_acls_fail_health_until_their_remedies_are_pasted(tmp_path):
+    platform = Platform(tmp_path, Kind.VLTAVA)
+
+    def denied():
+        listed = platform.try_as_admin("cluster", "conditions", "--name", "service-denied", "--json").stdout
+        return {found["subject"]["key"]: found for found in json.loads(listed or "{}").get("conditions", [])}
+
+    def paste_remedies(*services):
+        found = wait_for("the conditions", denied, until=lambda it: set(services) <= set(it))
+        assert platform.try_as_admin("cluster", "health").returncode == 3
+        for condition in found.values():
+            platform.as_admin(*shlex.split(condition["command"])[1:])
+        wait_for("a healthy cluster", lambda: platform.try_as_admin("cluster", "health").returncode == 0)
+
+    with platform.node, platform.separate("connect") as server:
+        paste_remedies("registry", "tables", "connect")
+        platform.grant_services()
+        worker = ready(platform, server)
+        check_all_services(platform, worker)
+        assert not denied()
+
+        for service in ["registry", "tables", "connect"]:
+            platform.as_admin("acls", "remove", "--principal", principal(service), "--execute")
+        paste_remedies("registry", "tables", "connect")
+        succeeds(platform, f"POST {platform.urls['registry']}/subjects/later/versions", {"schema": SCHEMA})
+        succeeds(platform, f"PUT {worker}/connectors/later/config", file_source(platform, "later", topic="lines"))
+
+        # One missing ACL is found too, and a deny ACL has another remedy.
+        denial = ["--principal", principal("connect"), "--operation", "read", "--topic", "connect-configs", "--deny"]
+        platform.as_admin("acls", "add", *denial)
+        condition = wait_for("the denied worker", lambda: denied().get("connect"))
+        explained = platform.try_as_admin(*shlex.split(condition["command"])[1:])
+        assert "connect-configs" in explained.stdout, explained

@@ -1245,7 +1245,7 @@ groups:
         labels: {condition: task-degraded, severity: warning}
         annotations:
           summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''task-degraded''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}task-degraded on {{ $labels.instance }}{{ end }}'
-          description: 'A task runs, but a side job of it keeps failing, such as reading signals or copying topic configurations. Remove the cause, and the task continues. `vltava cluster conditions --name task-degraded` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'A task runs, but a side job of it keeps failing, such as reading signals or copying topic configurations, or a sink''s topic does not exist. Remove the cause, and the task continues. `vltava cluster conditions --name task-degraded` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name task-degraded` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#task-degraded'
 
@@ -1345,6 +1345,18 @@ groups:
           description: 'The cluster has authentication or ACLs, but a service lets anyone on the network use its own permissions. Make the service authenticate its callers, or accept the risk by setting its key http.authentication=none; restart it, and run `vltava cluster conditions --name service-open`; if it runs in a node, stopping that can take partitions offline. `vltava cluster conditions --name service-open` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name service-open` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#service-open'
+
+      - alert: VltavaServiceDenied
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="service-denied",problem!=""})
+          or instance:vltava_problem:unexplained{name="service-denied",problem=""}
+        for: 2m
+        labels: {condition: service-denied, severity: error}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''service-denied''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}service-denied on {{ $labels.instance }}{{ end }}'
+          description: 'A service with an identity lacks an ACL that it needs. A broker raises this, because the service may be unable to report its own conditions. `vltava cluster conditions --name service-denied` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name service-denied` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#service-denied'
 
       - alert: VltavaServiceStopped
         expr: |

@@ -53,7 +53,8 @@ kinds! {
              and `vltava connect restart {connector} --task {task} --url {url}` ends a call that hangs",
         );
 
-    /// A task runs, but a side job of it keeps failing, such as reading signals or copying topic configurations.
+    /// A task runs, but a side job of it keeps failing, such as reading signals or copying topic configurations, or a
+    /// sink's topic does not exist.
     TASK_DEGRADED = Kind::warning("task-degraded")
         .source(Service)
         .problem("a task of connector {connector} cannot {key}")
@@ -137,6 +138,17 @@ kinds! {
              take partitions offline",
         )
         .private_cause();
+
+    /// A service with an [identity](http-services.md#identities) lacks an ACL that it needs. A broker raises this, because
+    /// the service may be unable to report its own conditions.
+    SERVICE_DENIED = Kind::error("service-denied")
+        .affects_clients_if(USES_SERVICE)
+        .problem("the {key} service lacks permissions")
+        .remedy(
+            "run `vltava acls add --service {service}`, and the service continues; if its topics or its group do not have \
+             the default names, also run `vltava acls add --service {service} {grant...}`",
+        )
+        .after_seconds(5);
 
     /// A service is configured in a node, but could not start or has ended.
     SERVICE_STOPPED = Kind::error("service-stopped")

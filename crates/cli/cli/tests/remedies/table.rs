@@ -16,6 +16,7 @@ async fn every_remedy_uses_subcommands_and_flags_that_exist() {
                 "file" => "",
                 "id" => "AAAAAAAAAAAAAAAAAAAAAg",
                 "principal" => "User:a",
+                "service" => "registry",
                 "verb" => "resume",
                 "setting" => "key=value",
                 _ if part.ends_with("...") => "",

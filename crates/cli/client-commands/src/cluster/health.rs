@@ -62,6 +62,7 @@ fn service_checks() -> impl Iterator<Item = &'static str> {
     let raised = conditions::table::all().filter(|kind| kind.source == conditions::Source::Service);
     let of_nodes = [
         &conditions::table::services::SERVICE_STOPPED,
+        &conditions::table::services::SERVICE_DENIED,
         &conditions::table::services::CONNECTOR_UNSERVED,
         &conditions::table::tables::TABLE_UNSERVED,
     ];

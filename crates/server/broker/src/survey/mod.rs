@@ -1,6 +1,7 @@
 //! Raises the conditions that follow from the node's state rather than from a failed operation: its logs, its limits
 //! and its certificates, and the growth of its disks.
 
+mod denied_services;
 mod disks;
 mod internal_topics;
 mod limits;
@@ -70,7 +71,7 @@ impl Survey {
         let found = limits::conditions(node).into_iter().chain(certificates(node)).chain(token_keys(node));
         let found = found.chain(ignored_group_denials(node)).chain(self.disks.conditions(node));
         let found = found.chain(self.passwords.conditions(node));
-        let found = found.chain(self.unserved.conditions(node));
+        let found = found.chain(self.unserved.conditions(node)).chain(denied_services::conditions(node));
         // A rejection comes last, so its cause replaces that of a limit which is only near.
         self.raiser.set(found.chain(self.transactions.conditions(node)).chain(self.rejections.conditions(node, now)));
         if node.broker.is_some() {
@@ -85,6 +86,11 @@ impl Survey {
             self.strays_added = strays(node).is_some().then_some(added);
         }
     }
+}
+
+/// Whether the node has an identity, so that only the cluster's own certificates can have the services' names.
+fn has_identity(node: &Node) -> bool {
+    node.listener_security.iter().any(|security| security.reserved_names().is_some())
 }
 
 /// A broker reports a claim that its tokens lack, and that no broker has one. Apache Kafka and older versions cannot

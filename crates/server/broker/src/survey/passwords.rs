@@ -31,7 +31,7 @@ impl Passwords {
         let mut found = self.old_passwords_in_use(node);
 
         // Names are reserved only in a cluster whose nodes have identities.
-        if node.listener_security.iter().any(|security| security.reserved_names().is_some()) {
+        if super::has_identity(node) {
             let users: BTreeSet<&Str> = self.reserved.iter().map(|key| &key.user).collect();
             let cause = "Apache Kafka and a node without an identity would accept its password";
             found.extend(users.into_iter().map(|user| RESERVED_USER_NAME.because(cause).key(shortened(user))));

@@ -36,6 +36,10 @@ const FOLLOWER_FETCH_TIMEOUT: Duration = Duration::from_secs(420);
 const MIRROR_CLIENT_PREFIX: &str = "vltava-mirror-";
 /// The most conditions of each kind on one broker.
 const MAX_CONDITIONS: usize = 100;
+/// The nodes of such a cluster run the table service themselves, and its principal is known.
+const TABLE_REMEDY_WITH_IDENTITY: &str = "if the table service runs, let it read the topic with \
+    `vltava acls add --service tables --role tables --topic {topic}`; otherwise set vltava.tables.listener on the nodes; \
+    or do without the table: `vltava configs alter --topic {topic} --set vltava.table.enable=false`";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Work {
@@ -92,7 +96,9 @@ impl Unserved {
         }
 
         let cause = "no table service runs, or none may describe the topic";
-        let tables = tables.iter().map(|partition| TABLE_UNSERVED.because(cause).topic(partition.topic_name()));
+        let remedy = if super::has_identity(node) { TABLE_REMEDY_WITH_IDENTITY } else { TABLE_UNSERVED.remedy };
+        let tables =
+            tables.iter().map(|partition| TABLE_UNSERVED.because(cause).topic(partition.topic_name()).remedy(remedy));
         let mut found = Vec::from_iter(tables.take(MAX_CONDITIONS));
         found.extend(self.connector_conditions(node, &image, &unfetched));
         found.extend(omitted_backup(&image, &node.settings));
