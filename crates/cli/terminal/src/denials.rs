@@ -59,6 +59,10 @@ pub fn add(denial: Denial) {
 
 /// Records the denial in a printed error, if it has one.
 pub(crate) fn notice(error: &str) {
+    // A connector's error has the grant for its own principal, which is not the caller's.
+    if error.contains("`vltava acls add --principal ") {
+        return;
+    }
     if let Some(denial) = Denial::in_error(error) {
         return add(denial);
     }

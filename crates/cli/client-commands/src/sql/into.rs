@@ -75,9 +75,23 @@ fn explain_denial(problem: Problem) -> Failure {
         return Failure::new(problem);
     }
     Failure::new(format!(
-        "--into needs ALTER on the cluster, because a connector acts with the worker's credentials ({problem}); ask an \
+        "--into needs ALTER on the cluster, because a connector does not act with your credentials ({problem}); ask an \
          administrator to run the command, or run the query without --into"
     ))
+}
+
+/// A connector has neither the caller's principal nor, on a worker with an identity, the worker's.
+fn needed_grants(inputs: &[String], topic: &str) -> String {
+    let grant = |role: &str, topics: &[String]| {
+        let flags: String = topics.iter().map(|topic| format!(" --topic={topic}")).collect();
+        format!("`vltava acls add --service connectors --role {role}{flags}`")
+    };
+    let (mut needs, mut grants) = (format!("Write on {topic}"), grant("producer", &[topic.to_owned()]));
+    if !inputs.is_empty() {
+        needs = format!("Read on {}, and {needs}", inputs.join(", "));
+        grants = format!("{} and {grants}", grant("consumer", inputs));
+    }
+    format!("With ACLs, the connectors' principal needs {needs}. If the worker has an identity, run {grants}.")
 }
 
 impl Sql {
@@ -135,8 +149,7 @@ impl Sql {
         let verb = if existing.is_some() { "Updated" } else { "Created" };
         report.line(format!("{verb} connector {name}, which writes to {topic}."));
         report.line(format!("`vltava connect status {name}` shows how far it is."));
-        let reads = if inputs.is_empty() { String::new() } else { format!("Read on {}, and ", inputs.join(", ")) };
-        report.line(format!("With ACLs, the worker's principal needs {reads}Write on {topic}."));
+        report.line(needed_grants(&inputs, topic));
         if schedule.from_ms.is_some() {
             report.line(format!(
                 "If a connector {name} has run before, --from has no effect until you stop it and run \
@@ -224,7 +237,7 @@ impl Sql {
         let outcomes = admin.create_topics([NewTopic::with_defaults(topic)], Execution::Apply).await;
         for error in outcomes.into_values().filter_map(Result::err) {
             if error.code() != Some(ErrorCode::TopicAlreadyExists) {
-                terminal::warn(&format!("cannot create {topic}: {error}; create it, unless the worker may"));
+                terminal::warn(&format!("cannot create {topic}: {error}; create it, unless the connector may"));
             }
         }
         Ok(())
@@ -263,6 +276,15 @@ mod tests {
             "consumer.override.sasl.jaas.config": "[hidden]", "value.converter": "avro",
         });
         assert_eq!(json!(replaced), expected);
+    }
+
+    #[test]
+    fn the_grants_are_for_the_connectors() {
+        let text = needed_grants(&["a".to_owned(), "b".to_owned()], "out");
+        let commands: Vec<&str> = text.split('`').skip(1).step_by(2).collect();
+        let expected = ["consumer --topic=a --topic=b", "producer --topic=out"];
+        assert_eq!(commands, expected.map(|role| format!("vltava acls add --service connectors --role {role}")));
+        assert!(!needed_grants(&[], "out").contains("consumer"));
     }
 
     #[test]
