@@ -224,17 +224,24 @@ impl Owners {
     /// Reads the log to show owners. It is empty for a caller that may not read it, and if it is unavailable. A
     /// recording client then gets a note.
     pub async fn visible(admin: &Admin) -> Owners {
+        Owners::unless_denied(admin).await.unwrap_or_else(|sentence| {
+            admin.unknowns().note(sentence);
+            Owners::default()
+        })
+    }
+
+    /// The same, but a caller that may not read the log gets the note's sentence, to show it in its own way.
+    pub async fn unless_denied(admin: &Admin) -> Result<Owners, String> {
         let mut owners = Owners::default();
-        let result = Box::pin(owners.refresh(&admin.unrecorded().within(LOOKUP_TIMEOUT))).await;
-        match result {
-            Ok(()) => owners,
-            Err(error) => {
-                admin
-                    .unknowns()
-                    .note(format!("the owners are unknown, because {OWNERS_TOPIC} cannot be read ({error})"));
-                Owners::default()
-            }
+        let Err(error) = Box::pin(owners.refresh(&admin.unrecorded().within(LOOKUP_TIMEOUT))).await else {
+            return Ok(owners);
+        };
+        let sentence = format!("the owners are unknown, because {OWNERS_TOPIC} cannot be read ({error})");
+        if error.code() == Some(ErrorCode::TopicAuthorizationFailed) {
+            return Err(sentence);
         }
+        admin.unknowns().note(sentence);
+        Ok(Owners::default())
     }
 
     /// The claim that counts on each object, with the object's kind and name.

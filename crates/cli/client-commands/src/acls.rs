@@ -3,6 +3,7 @@
 mod explain;
 mod remove;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
@@ -12,7 +13,8 @@ use terminal::exit::Failure;
 use terminal::output::{Report, Table};
 use terminal::roles::{self, Role, Scope, Service};
 use vltava_client::{
-    Acl, AclFilter, AclOperation, AclPermission, AclResourceType, Admin, Granted, PatternFilter, PatternType,
+    Acl, AclFilter, AclOperation, AclPermission, AclResourceType, Admin, AdminError, Granted, PatternFilter,
+    PatternType,
 };
 
 /// The name of the one cluster.
@@ -111,6 +113,9 @@ struct Entry {
     /// Treat the resource names as prefixes.
     #[arg(long)]
     prefixed: bool,
+    /// Let `*` or a prefix in a role include the services' own topics and groups, which contain passwords.
+    #[arg(long, requires = "role")]
+    include_internal: bool,
     /// Deny the operations. A deny ACL overrides any allow ACL.
     #[arg(long)]
     deny: bool,
@@ -227,6 +232,7 @@ impl Add {
             groups: resources.group.clone(),
             transactional_ids: resources.transactional_id.clone(),
             is_prefixed: entry.prefixed,
+            includes_internal: entry.include_internal,
         };
         let services = entry.service.iter().map(|service| service.principal());
         let principals: Vec<String> = entry.principal.iter().cloned().chain(services).collect();
@@ -252,12 +258,16 @@ impl Add {
     }
 
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {
+        let mut for_any_host = self.acls()?;
+        if !self.entry.role.is_empty() {
+            reconcile_roles(admin, &mut for_any_host).await?;
+        }
         let mut acls = Vec::new();
-        for acl in self.acls()? {
+        for acl in for_any_host {
             acls.extend(self.entry.host.iter().map(|host| Acl { host: host.into(), ..acl.clone() }));
         }
         let (mut report, mut added) = (Report::new(), Vec::new());
-        for (acl, outcome) in admin.create_acls(acls).await {
+        for (acl, outcome) in create_denials_first(admin, acls).await {
             match outcome {
                 Ok(()) => added.push(acl),
                 Err(error) => report.fail("entry", words(&acl), &error),
@@ -277,6 +287,31 @@ impl Add {
         }
         Ok(report)
     }
+}
+
+/// Fits the ACLs of roles to those that their principals have already.
+pub(crate) async fn reconcile_roles(admin: &Admin, acls: &mut Vec<Acl>) -> Result<(), Failure> {
+    let mut existing = Vec::new();
+    for principal in BTreeSet::from_iter(acls.iter().map(|acl| acl.principal.to_string())) {
+        existing.extend(admin.describe_acls(&AclFilter { principal: Some(principal), ..AclFilter::default() }).await?);
+    }
+    for warning in roles::reconcile(acls, &existing) {
+        terminal::warn(&terminal::visible(&warning));
+    }
+    Ok(())
+}
+
+/// Creates no allow ACL unless all deny ACLs exist, because these may be what limits it.
+pub(crate) async fn create_denials_first(admin: &Admin, acls: Vec<Acl>) -> BTreeMap<Acl, Result<(), AdminError>> {
+    let (denials, allows): (Vec<Acl>, Vec<Acl>) =
+        acls.into_iter().partition(|acl| acl.permission == AclPermission::Deny);
+    let mut outcomes = BTreeMap::new();
+    for part in [denials, allows] {
+        if !part.is_empty() && outcomes.values().all(Result::is_ok) {
+            outcomes.extend(admin.create_acls(part).await);
+        }
+    }
+    outcomes
 }
 
 async fn warn_of_owners(admin: &Admin, changed: &[Acl]) {

@@ -18,6 +18,7 @@ mod csv;
 pub mod demo;
 pub mod features;
 pub mod groups;
+mod hidden;
 mod load;
 pub mod logdirs;
 pub mod manifests;

@@ -143,6 +143,7 @@ impl List {
         };
         let listed = admin.list_transactions(&filter).await?;
         activity::stopped::note_coordinators(admin, types::TRANSACTION_STATE, "transactions").await;
+        crate::hidden::note(admin, security::ResourceType::TransactionalId).await;
         let mut report = Report::new();
         let mut table = Table::new(&["TRANSACTIONAL ID", "PRODUCER", "STATE"]);
         let mut rows = Vec::new();

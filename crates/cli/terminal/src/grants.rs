@@ -68,6 +68,9 @@ const NEEDS: &[Need] = &[
     ("cluster", Cluster, &[Describe, DescribeConfigs], &[]),
 ];
 
+/// These commands read the cluster and all its topics, but stop at the first denial. So one grant is not enough.
+const MONITORING: [&str; 2] = ["cluster health", "cluster safe-to-stop"];
+
 /// Prints the grants for the recorded denials to standard error. Must not be called within a runtime.
 pub fn advise(matches: &ArgMatches) {
     let Noticed { known: mut denials, of_services, others } = crate::denials::take();
@@ -76,6 +79,9 @@ pub fn advise(matches: &ArgMatches) {
     }
 
     let (command, arguments) = subcommand(matches);
+    if MONITORING.contains(&command.as_str()) && !others.is_empty() {
+        return print_monitor(crate::denials::connection().and_then(principal).as_deref());
+    }
     for (kind, error) in others {
         denials.extend(needed(&command, arguments, kind, &error));
     }
@@ -96,6 +102,13 @@ fn print(principal: Option<&str>, denial: &Denial) {
              run the denied command instead",
         );
     }
+}
+
+fn print_monitor(principal: Option<&str>) {
+    let subject = principal.unwrap_or("the principal");
+    let grant =
+        format!("vltava acls add --principal {} --role monitor", config::shell_word(principal.unwrap_or("PRINCIPAL")));
+    screen::note(&screen::visible(&format!("{subject} needs the role monitor; an administrator can run `{grant}`")));
 }
 
 /// The words of the subcommand, and its arguments.

@@ -82,3 +82,61 @@ async fn each_denied_command_prints_a_grant_that_lets_it_succeed() {
         assert_eq!(site.grant_until_allowed(&format!("as shop vltava {command}")), [expected], "{command}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wide_roles_reach_the_services_topics_only_on_purpose() {
+    let site = Site::start().await;
+    site.run("vltava topics create orders connect-configs && echo secret | vltava produce connect-configs");
+    site.run("vltava acls add --principal User:shop --role consumer --topic '*'");
+    site.run("as shop vltava consume orders");
+    site.fail("as shop vltava consume connect-configs");
+    let errors = site.fail("vltava acls add --principal User:shop --role streams --group connect");
+    assert!(errors.contains("--include-internal"), "{errors}");
+
+    // Without the flag, a repetition does not lock a mirror out.
+    for flag in ["--include-internal", ""] {
+        site.run(&format!("vltava acls add --principal User:watcher --role monitor,consumer --topic '*' {flag}"));
+        assert_eq!(site.run("as watcher vltava consume connect-configs"), "secret\n");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn denied_checks_print_a_role_that_suffices() {
+    let site = Site::start().await;
+    site.run("vltava topics create orders");
+    for (user, check) in [("shop", "health"), ("watcher", "safe-to-stop 1")] {
+        let line = format!("as {user} vltava cluster {check}");
+        let grant = format!("vltava acls add --principal User:{user} --role monitor");
+        let errors = site.fail(&line);
+        assert!(errors.contains(&format!("`{grant}`")), "{errors}");
+        site.run(&grant);
+        let printed = site.run(&format!("{line} 2>&1 || true"));
+        assert!(!printed.contains("AUTHORIZ") && !printed.contains("ACLs hide"), "{printed}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_restricted_user_is_told_that_lists_may_be_partial() {
+    let site = Site::start().await;
+    site.run("vltava topics create orders payroll");
+    site.run("vltava acls add --principal User:shop --operation describe,describe-configs --topic orders");
+    site.run("vltava acls add --principal User:watcher --role monitor");
+    site.run("vltava acls add --principal User:proxy --role proxy");
+    let errors = |user: &str, command: &str| site.run(&format!("as {user} vltava {command} 2>&1 >/dev/null"));
+
+    for command in ["topics list", "topics describe", "groups list", "groups describe", "transactions list"] {
+        for (user, is_told) in [("shop", true), ("watcher", false), ("admin", false)] {
+            assert_eq!(errors(user, command).contains("ACLs may hide others"), is_told, "{user}: {command}");
+        }
+    }
+    assert!(errors("proxy", "topics list").contains("ACLs may hide others"));
+    assert_eq!(site.run("as shop vltava topics list"), "orders\n");
+
+    // The owner is named as unknown, without a warning.
+    assert_eq!(errors("shop", "topics describe orders"), "");
+    assert!(
+        site.run("as shop vltava topics describe orders").contains("owner: unknown without Read on _vltava_owners")
+    );
+    assert!(site.run("as shop vltava topics describe orders --json").contains("the owners are unknown"));
+    assert!(!site.run("as watcher vltava topics describe orders").contains("owner"));
+}

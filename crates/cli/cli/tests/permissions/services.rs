@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
+use serde_json::{Value, json};
 use testkit::{ClosedPort, free_port, wait_until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -184,4 +184,40 @@ async fn proxy_joins_its_group_with_its_role() {
     };
     wait_until("an instance is created", create, |response| response.starts_with("HTTP/1.1 200")).await;
     site.wait_for("vltava groups describe vltava-proxy", "Stable").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn snapshot_says_that_it_could_not_look_for_sinks() {
+    // This worker completes the snapshot, and denies every other request.
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let worker = tokio::spawn(async move {
+        loop {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            let mut request = [0; 4096];
+            let length = socket.read(&mut request).await.unwrap();
+            let queue = r#"{"outcomes": [{"signal": "s", "rows": 1, "topics": ["t"]}]}"#;
+            let (status, body) = match String::from_utf8_lossy(&request[..length]).split(' ').nth(1) {
+                Some("/connectors/c/signals") => (200, json!({"id": "s"})),
+                Some("/connectors/c/offsets") => {
+                    (200, json!({"offsets": [{"offset": {"vltava_incremental_snapshot": queue}}]}))
+                }
+                _ => (403, json!({"message": "not for you"})),
+            };
+            let body = body.to_string();
+            let head = format!("HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", body.len());
+            socket.write_all((head + &body).as_bytes()).await.unwrap();
+            // Closing with a part of the request unread would reset the connection.
+            let _ = socket.read_to_end(&mut Vec::new()).await;
+        }
+    });
+
+    let site = Site::start().await;
+    site.run(&format!("vltava profile set site --connect-url {url} --tables-url {url}"));
+    let line = "vltava connect snapshot c a.t --replace --wait";
+    let sentence = "cannot check any SQL sink, because the connectors cannot be listed: not for you";
+    assert!(site.run(&format!("{line} 2>&1")).contains(&format!("warning: {sentence}")));
+    let report: Value = serde_json::from_str(&site.run(&format!("{line} --json"))).unwrap();
+    assert!(report["unknown"].as_array().unwrap().contains(&json!(sentence)), "{report}");
+    worker.abort();
 }

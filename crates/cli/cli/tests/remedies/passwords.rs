@@ -137,6 +137,28 @@ async fn generated_files_work_through_a_rotation_and_keep_their_edits() {
     assert!(site.read(FILES[0]) == before && site.works(FILES[0]));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn files_name_the_registry_that_takes_the_kafka_password() {
+    let site = Site::start().await;
+    let url = "schema.registry.url=https://localhost:1\n";
+    std::fs::write(site.path("admin.properties"), site.read("admin.properties") + url).unwrap();
+    site.run("users add plain");
+    assert!(!site.read("plain/client.properties").contains("registry"));
+
+    let inherit = "basic.auth.credentials.source=SASL_INHERIT\n";
+    std::fs::write(site.path("admin.properties"), site.read("admin.properties") + inherit).unwrap();
+    assert!(site.run(ADD).contains("shop/registry-client.properties"));
+    site.run(ROTATE);
+    let trust = site.path("shop/trust.pem").canonicalize().unwrap().display().to_string();
+    let store = format!("schema.registry.ssl.truststore.type=PEM\nschema.registry.ssl.truststore.location={trust}\n");
+    assert!(site.read(FILES[0]).ends_with(&format!("{url}{inherit}{store}")), "{}", site.read(FILES[0]));
+    let login = format!("basic.auth.user.info=shop:{}", site.password());
+    let expected = format!("\nurl=https://localhost:1\n{login}\nssl.ca.location={trust}\n");
+    assert!(site.read("shop/registry-client.properties").ends_with(&expected));
+    // librdkafka rejects a key that it does not know.
+    assert!(!site.read(FILES[1]).contains("registry") && site.works(FILES[0]));
+}
+
 /// The rule: whenever a rotation stops, both files still work, and repeating it ends with a new password in both.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interrupted_rotation_locks_nobody_out_and_can_be_repeated() {

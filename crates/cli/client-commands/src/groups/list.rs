@@ -82,6 +82,7 @@ impl List {
         };
         let listed = admin.list_groups(&filter).await?;
         activity::stopped::note_coordinators(admin, types::CONSUMER_OFFSETS, "groups").await;
+        crate::hidden::note(admin, security::ResourceType::Group).await;
         let mut report = Report::new();
         let timeout = self.detail.timeout(admin, as_json);
         let mut header = vec!["GROUP", "KIND", "PROTOCOL", "STATE"];

@@ -16,6 +16,8 @@ const KEY_PASSWORD: &str = "ssl.key.password";
 
 pub(super) fn read(file: &Path) -> Result<Pairs, Failure> {
     let mut pairs = vltava_client::config::with_java_names(pairs::resolved(pairs::properties(file)?)?);
+    // An application's file may also name a registry, which a mirror does not call.
+    pairs.retain(|(key, _)| !terminal::connect::settings::is_registry_key(key));
     if value(&pairs, "bootstrap.servers").is_none() {
         return Err(Failure::usage(format!("{} does not set the source's bootstrap.servers", file.display())));
     }

@@ -181,6 +181,9 @@ impl Describe {
             at_min_isr: self.at_min_isr,
         };
         let names = named_or_all(admin, &self.topics, self.internal).await?;
+        if self.topics.is_empty() {
+            crate::hidden::note(admin, security::ResourceType::Topic).await;
+        }
         let (mut report, mut topics) = (Report::new(), Vec::new());
         let gathered = gather(admin, &names).await?;
         let found: Vec<&TopicDescription> = gathered.values().flatten().map(|it| &it.topic).collect();
@@ -194,7 +197,8 @@ impl Describe {
             None => (None, None),
         };
         // The filters are for an incident, in which the owners' log may be unavailable too.
-        let owners = if unwell.asked() || found.is_empty() { Owners::default() } else { Owners::visible(admin).await };
+        let owners =
+            if unwell.asked() || found.is_empty() { Ok(Owners::default()) } else { Owners::unless_denied(admin).await };
         for (name, outcome) in gathered {
             match outcome {
                 Ok(described) if !described.has_configs() && (unwell.under_min_isr || unwell.at_min_isr) => {
@@ -210,8 +214,12 @@ impl Describe {
                         report.line("");
                     }
                     let tiers = read_tiers(admin, &described, &chosen).await;
-                    let claim = owners.claim_on(owners::TOPIC, &name);
-                    add_to_report(&mut report, &described, claim, &chosen, &tiers, extents.as_ref());
+                    let claim = owners.as_ref().ok().and_then(|owners| owners.claim_on(owners::TOPIC, &name));
+                    let owner = match owners {
+                        Ok(_) => claim.map(Claim::summary),
+                        Err(_) => Some(format!("unknown without Read on {}", owners::OWNERS_TOPIC)),
+                    };
+                    add_to_report(&mut report, &described, owner, &chosen, &tiers, extents.as_ref());
                     let mut document = document(&described, &chosen, &tiers, extents.as_ref());
                     if let Some(claim) = claim {
                         document["owner"] = claim.owner.as_str().into();
@@ -229,8 +237,15 @@ impl Describe {
             report.line("no matching partitions");
         }
         report.set("topics", Value::Array(topics));
-        if let Some(usage) = usage {
-            crate::usage::print_unknown(&mut report, usage.notes);
+        let mut unknown = usage.map(|usage| usage.notes);
+        if let Some(notes) = &unknown {
+            crate::usage::print_unknown(&mut report, notes.clone());
+        }
+        // No application may read the owners, so that is no cause for a warning.
+        if let Err(sentence) = owners {
+            let notes = unknown.get_or_insert_default();
+            notes.push(sentence);
+            report.set("unknown", notes.clone());
         }
         let subjects: Vec<_> =
             names.into_iter().map(|name| Subject { topic: Some(name), ..Subject::default() }).collect();
@@ -252,7 +267,7 @@ async fn read_tiers(admin: &Admin, described: &DescribedTopic, chosen: &[&Partit
 fn add_to_report(
     report: &mut Report,
     described: &DescribedTopic,
-    claim: Option<&Claim>,
+    owner: Option<String>,
     chosen: &[&PartitionDescription],
     tiers: &[Tiers],
     extents: Option<&Extents>,
@@ -265,8 +280,8 @@ fn add_to_report(
         terminal::output::counted(topic.partitions.len(), "partition"),
         described.replication_factor()
     ));
-    if let Some(claim) = claim {
-        report.line(format!("  owner: {}", claim.summary()));
+    if let Some(owner) = owner {
+        report.line(format!("  owner: {owner}"));
     }
     if !described.has_configs() {
         report.line("  (settings unknown)");

@@ -78,6 +78,8 @@ impl List {
         let (topics, usage) = tokio::join!(self.topics(admin), usage);
         let (mut topics, mut usage) = (topics?, usage?.unwrap_or_default());
 
+        crate::hidden::note(admin, security::ResourceType::Topic).await;
+
         let mut notes = std::mem::take(&mut usage.notes);
         if let Some(duration_ms) = self.unused {
             notes.extend(keep_unused(&mut topics, &usage, duration_ms, long_timeout.is_some()));

@@ -44,6 +44,9 @@ impl Offsets {
     async fn partitions(&self, admin: &Admin, report: &mut Report) -> Result<Vec<TopicPartition>, Failure> {
         let names: Vec<String> = self.topics.iter().map(|(name, _)| name.clone()).collect();
         let names = named_or_all(admin, &names, false).await?;
+        if self.topics.is_empty() {
+            crate::hidden::note(admin, security::ResourceType::Topic).await;
+        }
         let mut selections: BTreeMap<&str, Vec<&Option<Vec<i32>>>> = BTreeMap::new();
         self.topics.iter().for_each(|(topic, numbers)| selections.entry(topic).or_default().push(numbers));
         let mut partitions = Vec::new();

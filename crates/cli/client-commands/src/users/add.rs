@@ -42,6 +42,9 @@ pub(super) struct Add {
     /// Treat these names as prefixes.
     #[arg(long, requires = "role")]
     prefixed: bool,
+    /// Let `*` or a prefix in a role include the services' own topics and groups, which contain passwords.
+    #[arg(long, requires = "role")]
+    include_internal: bool,
     /// The directory for the files [default: the user's name].
     #[arg(long, value_name = "DIRECTORY")]
     dir: Option<PathBuf>,
@@ -49,18 +52,24 @@ pub(super) struct Add {
 
 impl Add {
     pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
-        let Add { user, role, topic, group, transactional_id, prefixed, dir } = self;
+        let Add { user, role, topic, group, transactional_id, prefixed, include_internal, dir } = self;
         if user.starts_with("User:") {
             return Err(Failure::usage("give the name without User:, which only ACLs use"));
         }
         let principal = format!("User:{user}");
-        let scope = Scope { topics: topic, groups: group, transactional_ids: transactional_id, is_prefixed: prefixed };
-        let acls = if role.is_empty() { Vec::new() } else { roles::acls(&role, &principal, &scope)? };
+        let scope = Scope {
+            topics: topic,
+            groups: group,
+            transactional_ids: transactional_id,
+            is_prefixed: prefixed,
+            includes_internal: include_internal,
+        };
+        let mut acls = if role.is_empty() { Vec::new() } else { roles::acls(&role, &principal, &scope)? };
 
-        let (admin, pairs) = connection::open(connect)?;
+        let (admin, settings) = connection::open(connect)?;
         let existing: Vec<ScramMechanism> = credentials_of(&admin, &user).await?.into_keys().collect();
         let connection =
-            Connection::of(&pairs, if existing.is_empty() { &ScramMechanism::ALL[..] } else { &existing[..] })?;
+            Connection::of(&settings, if existing.is_empty() { &ScramMechanism::ALL[..] } else { &existing[..] })?;
         let directory = Directory::open(dir, &user, &admin.describe_cluster(false).await?.cluster_id)?;
         let password = if existing.is_empty() {
             directory.unpublished().map_or_else(generate_password, str::to_owned)
@@ -70,7 +79,8 @@ impl Add {
 
         // The ACLs come first, so a broker that has the password also has them.
         if !acls.is_empty() {
-            for outcome in admin.create_acls(acls).await.into_values() {
+            crate::acls::reconcile_roles(&admin, &mut acls).await?;
+            for outcome in crate::acls::create_denials_first(&admin, acls).await.into_values() {
                 outcome.map_err(|error| Failure::from(error).about("cannot grant the roles"))?;
             }
         }

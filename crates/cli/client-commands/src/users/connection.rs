@@ -6,8 +6,10 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use terminal::connect::Connect;
+use terminal::connect::settings::{Settings, URL_KEY};
 use terminal::exit::Failure;
-use terminal::pairs::{Pairs, value};
+use terminal::http::Inherited;
+use terminal::pairs::value;
 use tls::{Roots, StoreKind, store};
 use vltava_client::{Admin, AdminConfig, ScramMechanism};
 
@@ -15,7 +17,7 @@ use vltava_client::{Admin, AdminConfig, ScramMechanism};
 const PEM_LINE_BYTES: usize = 48;
 
 /// Connects, and also returns the settings. They are read once, because their file may be a pipe.
-pub(super) fn open(connect: &Connect) -> Result<(Admin, Pairs), Failure> {
+pub(super) fn open(connect: &Connect) -> Result<(Admin, Settings), Failure> {
     let settings = connect.settings(&[])?;
     let (config, warnings) =
         AdminConfig::from_properties(settings.pairs.clone()).map_err(|error| connect.explain(&error))?;
@@ -24,7 +26,7 @@ pub(super) fn open(connect: &Connect) -> Result<(Admin, Pairs), Failure> {
     }
     settings.warn(&warnings);
     let admin = settings.admin(config.client)?;
-    Ok((admin, settings.pairs))
+    Ok((admin, settings))
 }
 
 /// What the configuration of a client needs besides its user and password.
@@ -34,11 +36,14 @@ pub(super) struct Connection {
     pub(super) mechanism: ScramMechanism,
     /// The trusted CAs in PEM. `None` without TLS, or if the system's CAs are trusted.
     pub(super) trust: Option<String>,
+    /// The URLs of a Schema Registry that takes the Kafka password.
+    pub(super) registry: Option<String>,
 }
 
 impl Connection {
     /// `mechanisms` are those that the user has or can get.
-    pub(super) fn of(pairs: &[(String, String)], mechanisms: &[ScramMechanism]) -> Result<Connection, Failure> {
+    pub(super) fn of(settings: &Settings, mechanisms: &[ScramMechanism]) -> Result<Connection, Failure> {
+        let pairs = &settings.pairs;
         let protocol = value(pairs, "security.protocol").unwrap_or("PLAINTEXT").to_ascii_uppercase();
         if !protocol.starts_with("SASL_") {
             return Err(Failure::new(format!(
@@ -60,8 +65,23 @@ impl Connection {
 
         let roots = if has_tls { roots(pairs)? } else { None };
         let servers = value(pairs, "bootstrap.servers").unwrap_or_default().to_owned();
-        Ok(Connection { servers, has_tls, mechanism, trust: roots.as_ref().map(pem) })
+        Ok(Connection { servers, has_tls, mechanism, trust: roots.as_ref().map(pem), registry: registry(settings) })
     }
+}
+
+/// The user's password goes only to a registry that may get the command's own.
+fn registry(settings: &Settings) -> Option<String> {
+    let urls: Vec<&str> = value(&settings.registry, URL_KEY)?.split(',').map(str::trim).collect();
+    let has_own_trust = settings.registry.iter().any(|(key, _)| key.starts_with("schema.registry.ssl."));
+    // A URL with `@` has the caller's password.
+    if Inherited::of(settings, URL_KEY, &urls).is_none() || has_own_trust || urls.iter().any(|url| url.contains('@')) {
+        terminal::note(
+            "new files do not name the Schema Registry, because this command does not reach it with the login and the \
+             CAs of its Kafka connection",
+        );
+        return None;
+    }
+    Some(urls.join(","))
 }
 
 /// Only the certificates are taken, because the same file can have the caller's private key.

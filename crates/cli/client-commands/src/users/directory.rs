@@ -1,10 +1,11 @@
 //! The directory with the configuration of one user's clients.
 //!
 //! ```text
-//! shop/client.properties       for Java and `--command-config`
-//! shop/librdkafka.properties   for librdkafka and `kcat -F`
-//! shop/trust.pem               the CAs, if the connection has any of its own
-//! shop/.new-password           only while a command is unfinished
+//! shop/client.properties            for Java and `--command-config`
+//! shop/librdkafka.properties        for librdkafka and `kcat -F`
+//! shop/registry-client.properties   for the registry's client in Python, if the connection has a registry
+//! shop/trust.pem                    the CAs, if the connection has any of its own
+//! shop/.new-password                only while a command is unfinished
 //! ```
 //!
 //! A generated password is flushed to `.new-password` before the cluster gets it, and moves into the properties once
@@ -23,11 +24,14 @@ use std::path::{Path, PathBuf};
 use config::Properties;
 use runtime::Disk;
 use security::jaas::SCRAM_LOGIN_MODULE;
+use terminal::connect::settings::URL_KEY;
 use terminal::exit::Failure;
+use terminal::http::{CREDENTIALS_SOURCE_KEY, SASL_INHERIT};
 
 use super::connection::Connection;
 
 const TRUST: &str = "trust.pem";
+const USER_INFO: &str = "basic.auth.user.info";
 const PENDING: &str = ".new-password";
 /// A password has two hexadecimal digits for each, so it needs no escapes in any syntax.
 const PASSWORD_BYTES: usize = 20;
@@ -40,19 +44,22 @@ pub(super) fn generate_password() -> String {
 }
 
 /// The syntax of a properties file.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum Library {
     Java,
     Librdkafka,
+    /// Confluent's `SchemaRegistryClient` for Python. It and librdkafka reject each other's keys.
+    Registry,
 }
 
 impl Library {
-    const ALL: [Library; 2] = [Library::Java, Library::Librdkafka];
+    const ALL: [Library; 3] = [Library::Java, Library::Librdkafka, Library::Registry];
 
     fn file_name(self) -> &'static str {
         match self {
             Library::Java => "client.properties",
             Library::Librdkafka => "librdkafka.properties",
+            Library::Registry => "registry-client.properties",
         }
     }
 
@@ -63,7 +70,7 @@ impl Library {
             Library::Java => {
                 Properties::write(&[(key.to_owned(), value.to_owned())]).replace("\\:", ":").replace("\\=", "=")
             }
-            Library::Librdkafka => format!("{key}={value}\n"),
+            Library::Librdkafka | Library::Registry => format!("{key}={value}\n"),
         }
     }
 
@@ -75,6 +82,7 @@ impl Library {
                 self.line("sasl.jaas.config", &module)
             }
             Library::Librdkafka => self.line("sasl.username", user) + &self.line("sasl.password", password),
+            Library::Registry => self.line(USER_INFO, &format!("{user}:{password}")),
         }
     }
 
@@ -86,9 +94,11 @@ impl Library {
         let start = text.find(&format!("\n{before}"))? + 1 + before.len();
         let length = text[start..].find(after)?;
 
-        let is_login = |line: &&str| {
-            ["sasl.jaas.config", "sasl.username", "sasl.password"].iter().any(|key| line.trim_start().starts_with(key))
+        let login_keys: &[&str] = match self {
+            Library::Java | Library::Librdkafka => &["sasl.jaas.config", "sasl.username", "sasl.password"],
+            Library::Registry => &[USER_INFO],
         };
+        let is_login = |line: &&str| login_keys.iter().any(|key| line.trim_start().starts_with(key));
         let is_only_login = text.lines().filter(is_login).count() == template.lines().count();
         // Anything else may be a config provider's variable, or a further option.
         let is_plain = text[start..start + length].bytes().all(|byte| byte.is_ascii_alphanumeric());
@@ -213,7 +223,7 @@ impl Directory {
 
     /// Whether [`Directory::publish`] needs a connection.
     pub(super) fn lacks_properties(&self) -> bool {
-        self.files.iter().any(Option::is_none)
+        Library::ALL.into_iter().zip(&self.files).any(|(library, file)| library != Library::Registry && file.is_none())
     }
 
     /// Stores a password that the cluster is about to get.
@@ -246,6 +256,9 @@ impl Directory {
                     text.replace_range(file.password.clone(), password);
                     text
                 }
+                (None, _) if library == Library::Registry && connection.and_then(|it| self.registry(it)).is_none() => {
+                    continue;
+                }
                 (None, Some(connection)) => self.properties(library, connection, password)?,
                 (None, None) => unreachable!("the caller has checked `lacks_properties`"),
             };
@@ -274,26 +287,42 @@ impl Directory {
         failure
     }
 
+    /// HTTP's basic authentication has no user name with a colon.
+    fn registry<'a>(&self, connection: &'a Connection) -> Option<&'a str> {
+        connection.registry.as_deref().filter(|_| !self.user.contains(':'))
+    }
+
     fn properties(&self, library: Library, connection: &Connection, password: &str) -> Result<String, Failure> {
         let mut text = self.header.clone();
         text.push_str("# `vltava users rotate` needs the line above, and changes only the password.\n");
-        text += &library.line("bootstrap.servers", &connection.servers);
-        text += &library.line("security.protocol", if connection.has_tls { "SASL_SSL" } else { "SASL_PLAINTEXT" });
-        text += &library.line("sasl.mechanism", connection.mechanism.name());
-        text += &library.login(&self.user, password);
-        if connection.trust.is_none() {
-            return Ok(text);
+        let registry = self.registry(connection);
+        if library == Library::Registry {
+            text += &library.line("url", registry.expect("only a connection with a registry gets this file"));
+        } else {
+            text += &library.line("bootstrap.servers", &connection.servers);
+            text += &library.line("security.protocol", if connection.has_tls { "SASL_SSL" } else { "SASL_PLAINTEXT" });
+            text += &library.line("sasl.mechanism", connection.mechanism.name());
         }
+        text += &library.login(&self.user, password);
 
         // Clients resolve a relative path against their working directory, and not against this file.
         let trust = std::path::absolute(self.path.join(TRUST)).map_err(|error| failed(&self.path, &error))?;
-        let trust = trust.display().to_string();
-        text += &match library {
+        let trust_lines = |prefix: &str| match library {
+            _ if connection.trust.is_none() => String::new(),
             Library::Java => {
-                library.line("ssl.truststore.type", "PEM") + &library.line("ssl.truststore.location", &trust)
+                library.line(&format!("{prefix}ssl.truststore.type"), "PEM")
+                    + &library.line(&format!("{prefix}ssl.truststore.location"), &trust.display().to_string())
             }
-            Library::Librdkafka => library.line("ssl.ca.location", &trust),
+            Library::Librdkafka | Library::Registry => library.line("ssl.ca.location", &trust.display().to_string()),
         };
+        text += &trust_lines("");
+
+        // Confluent's serializers read the same file as the client, but not its trust store.
+        if let Some(urls) = registry.filter(|_| library == Library::Java) {
+            text += &library.line(URL_KEY, urls);
+            text += &library.line(CREDENTIALS_SOURCE_KEY, SASL_INHERIT);
+            text += &trust_lines("schema.registry.");
+        }
         Ok(text)
     }
 

@@ -57,7 +57,7 @@ impl Rotate {
 
     pub(super) async fn run(self, connect: &Connect) -> Result<Report, Failure> {
         let user = self.user.as_str();
-        let (admin, pairs) = connection::open(connect)?;
+        let (admin, settings) = connection::open(connect)?;
         let credentials = credentials_of(&admin, user).await?;
         if credentials.is_empty() {
             return Err(failure(user, PasswordError::NoPassword));
@@ -65,7 +65,7 @@ impl Rotate {
         reject_owned_user(&admin, user, &credentials).await?;
 
         // The command's own profile does not get the new password, and would stop working days later.
-        let is_own_login = terminal::pairs::value(&pairs, "sasl.username") == Some(user);
+        let is_own_login = terminal::pairs::value(&settings.pairs, "sasl.username") == Some(user);
         if is_own_login && self.password_file.is_none() {
             return Err(Failure::new(terminal::visible(&format!(
                 "this command authenticates as {user}; write a new password to a file, pass it as --password-file, and \
@@ -85,7 +85,7 @@ impl Rotate {
 
         let directory = Directory::open(self.dir.clone(), user, &admin.describe_cluster(false).await?.cluster_id)?;
         let mechanisms: Vec<ScramMechanism> = credentials.keys().copied().collect();
-        let connection = directory.lacks_properties().then(|| Connection::of(&pairs, &mechanisms)).transpose()?;
+        let connection = directory.lacks_properties().then(|| Connection::of(&settings, &mechanisms)).transpose()?;
         let password = self.choose_password(&admin, &directory).await?;
         let stored = self.check(&admin, &password).await?;
 

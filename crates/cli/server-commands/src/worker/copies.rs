@@ -23,15 +23,23 @@ enum Copy {
 
 impl Copy {
     /// The result of its last read, if that is the signal's.
-    async fn result(&self, rest: &Rest, signal: &Value) -> Option<Value> {
-        let results = match self {
-            Copy::Table(topic) => vec![describe_table(&rest.settings, topic).await.ok()??["last_read"].take()],
+    async fn result(&self, rest: &Rest, signal: &Value) -> Result<Option<Value>, Failure> {
+        let results: Vec<Value> = match self {
+            Copy::Table(topic) => {
+                let table = describe_table(&rest.settings, topic).await?;
+                table.iter().map(|table| table["last_read"].clone()).collect()
+            }
             Copy::Sink(name, topic) => {
-                let status = rest.get(&["connectors", name, "status"], "").await.ok()?;
-                status["tasks"].as_array()?.iter().map(|task| task["details"]["last_reads"][topic].clone()).collect()
+                let status = rest.get(&["connectors", name, "status"], "").await?;
+                status["tasks"]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .map(|task| task["details"]["last_reads"][topic].clone())
+                    .collect()
             }
         };
-        results.into_iter().find(|result| result["signal"] == *signal)
+        Ok(results.into_iter().find(|result| result["signal"] == *signal))
     }
 
     /// The sink's name, if it has a failed task.
@@ -41,16 +49,17 @@ impl Copy {
         status["tasks"].as_array()?.iter().any(|task| task["state"] == "FAILED").then_some(name)
     }
 
-    fn line(&self, result: Option<&Value>) -> String {
+    fn line(&self, result: &Result<Option<Value>, Failure>) -> String {
         let (name, command) = match self {
             Copy::Table(topic) => (format!("The Iceberg table of {topic}"), format!("tables describe {topic}")),
             Copy::Sink(name, topic) => (format!("The sink {name} for {topic}"), format!("connect status {name}")),
         };
         match result {
-            Some(result) => {
+            Ok(Some(result)) => {
                 format!("{name}: {} corrected, {} removed.", cell(&result["corrected"]), cell(&result["removed"]))
             }
-            None => format!("{name} has no result yet. `vltava {command}` will show it."),
+            Ok(None) => format!("{name} has no result yet. `vltava {command}` will show it."),
+            Err(failure) => terminal::visible(&format!("{name} could not be checked: {failure}")),
         }
     }
 }
@@ -63,19 +72,22 @@ async fn describe_table(_: &terminal::connect::settings::Settings, _: &str) -> R
     Ok(None)
 }
 
-/// The copies that the caller can see. A failure only leaves some out, because the snapshot itself has succeeded.
-async fn find(rest: &Rest, topics: &[String]) -> Vec<Copy> {
+/// The copies that the caller can see. A failure only adds to `unknown`, because the snapshot itself has succeeded.
+async fn find(rest: &Rest, topics: &[String], unknown: &mut Vec<String>) -> Vec<Copy> {
     let mut copies = Vec::new();
     for topic in topics {
         let table = describe_table(&rest.settings, topic).await.unwrap_or_else(|failure| {
-            terminal::warn(&terminal::visible(&format!("cannot check an Iceberg table of {topic}: {failure}")));
+            unknown.push(format!("cannot check an Iceberg table of {topic}: {failure}"));
             None
         });
         let is_upsert = table.is_some_and(|table| table["mode"] == "upsert" && table["state"] == "running");
         copies.extend(is_upsert.then(|| Copy::Table(topic.clone())));
     }
 
-    let connectors = rest.get(&["connectors"], "expand=info&expand=status").await.unwrap_or_default();
+    let connectors = rest.get(&["connectors"], "expand=info&expand=status").await.unwrap_or_else(|failure| {
+        unknown.push(format!("cannot check any SQL sink, because the connectors cannot be listed: {failure}"));
+        Value::Null
+    });
     for (name, connector) in connectors.as_object().into_iter().flatten() {
         let config =
             |keys: &[&str]| keys.iter().find_map(|key| connector["info"]["config"][key].as_str()).unwrap_or_default();
@@ -86,7 +98,10 @@ async fn find(rest: &Rest, topics: &[String]) -> Vec<Copy> {
             && may_remove
             && connector["status"]["connector"]["state"] == "RUNNING"
         {
-            let active = rest.get(&["connectors", name, "topics"], "").await.unwrap_or_default();
+            let active = rest.get(&["connectors", name, "topics"], "").await.unwrap_or_else(|failure| {
+                unknown.push(format!("cannot check the sink {name}, because its topics cannot be listed: {failure}"));
+                Value::Null
+            });
             let is_read =
                 |topic: &&String| active[name]["topics"].as_array().is_some_and(|it| it.contains(&json!(topic)));
             copies.extend(topics.iter().filter(is_read).map(|topic| Copy::Sink(name.clone(), topic.clone())));
@@ -97,7 +112,9 @@ async fn find(rest: &Rest, topics: &[String]) -> Vec<Copy> {
 
 /// Waits for the copies of these topics, and adds their results to the report.
 pub(super) async fn report(rest: &Rest, topics: &[String], signal: &Value, report: &mut Report) -> Result<(), Failure> {
-    let copies = find(rest, topics).await;
+    let mut unknown = Vec::new();
+    let copies = find(rest, topics, &mut unknown).await;
+    unknown.iter().for_each(|sentence| terminal::warn(&terminal::visible(sentence)));
     if !copies.is_empty() {
         terminal::note("waiting for the copies");
     }
@@ -106,7 +123,7 @@ pub(super) async fn report(rest: &Rest, topics: &[String], signal: &Value, repor
     let mut entries = Vec::new();
     for copy in copies {
         let mut result = copy.result(rest, signal).await;
-        while result.is_none() && Instant::now() < deadline {
+        while !matches!(result, Ok(Some(_))) && Instant::now() < deadline {
             if let Some(name) = copy.failed_sink(rest).await {
                 return Err(Failure::new(format!(
                     "the snapshot is complete, but the sink {name} has failed and has not applied it; `vltava connect \
@@ -116,9 +133,12 @@ pub(super) async fn report(rest: &Rest, topics: &[String], signal: &Value, repor
             tokio::time::sleep(POLL_INTERVAL).await;
             result = copy.result(rest, signal).await;
         }
-        report.line(format_args!("{}", copy.line(result.as_ref())));
+        report.line(copy.line(&result));
+        if result.is_err() {
+            unknown.push(copy.line(&result));
+        }
 
-        let result = result.unwrap_or_default();
+        let result = result.ok().flatten().unwrap_or_default();
         let (topic, sink) = match &copy {
             Copy::Table(topic) => (topic, None),
             Copy::Sink(name, topic) => (topic, Some(name)),
@@ -128,5 +148,6 @@ pub(super) async fn report(rest: &Rest, topics: &[String], signal: &Value, repor
         );
     }
     report.set("copies", entries);
+    report.set("unknown", unknown);
     Ok(())
 }

@@ -1,6 +1,8 @@
 //! Roles: one table expands the name of a job into the ordinary ACLs that the job needs. No role is stored, so the
 //! result is the same on Apache Kafka, and `vltava acls remove` undoes it.
 
+mod internal;
+
 use std::collections::BTreeSet;
 
 use activity::owners::OWNERS_TOPIC;
@@ -9,6 +11,7 @@ use security::Operation::{Alter, AlterConfigs, Create, Delete, Describe, Describ
 use security::ResourceType::{Cluster, Group, Topic, TransactionalId};
 use security::{Acl, CLUSTER_NAME, Granted, Operation, PatternType, Permission, ResourceType};
 
+pub use self::internal::reconcile;
 use crate::exit::Failure;
 
 /// A job that needs ACLs.
@@ -26,7 +29,7 @@ pub enum Role {
     Monitor,
     /// A Schema Registry that keeps its state in --topic.
     Registry,
-    /// A table service in --group that reads each --topic; `*` leaves out the internal topics.
+    /// A table service in --group that reads each --topic.
     Tables,
     /// A REST proxy that finds its peers in --group.
     Proxy,
@@ -64,6 +67,8 @@ pub struct Scope {
     pub transactional_ids: Vec<String>,
     /// Whether the names are prefixes.
     pub is_prefixed: bool,
+    /// Whether `*` and prefixes also stand for the state of the cluster and its services.
+    pub includes_internal: bool,
 }
 
 /// Operations on the resources of a pattern. A placeholder stands for each name in the [`Scope`], and a final `*` for
@@ -92,10 +97,6 @@ const WILDCARD: &str = "*";
 const AUTHORIZES: Grant = (Cluster, CLUSTER_NAME, &[Describe, DescribeConfigs]);
 const REPORTS_CHANGES: Grant = (Topic, types::CHANGE_HISTORY, &[Write]);
 const KEEPS_STATE: Grant = (Topic, TOPIC, &[Create, Read, Write, DescribeConfigs]);
-
-/// The topics with the state of the cluster and its services, which can contain secrets.
-const INTERNAL_TOPICS: [&str; 7] =
-    ["__*", "_confluent*", "_schemas", "_vltava_*", "connect-configs", "connect-offsets", "connect-status"];
 
 /// What the connectors' own identity may not do even after a grant on `*`. These denials are no part of the role,
 /// because a worker with a password shares its principal with its connectors.
@@ -260,7 +261,8 @@ impl Scope {
     }
 }
 
-/// The sorted ACLs of some roles, for any host. It fails if a role lacks a name, or if no role uses one.
+/// The sorted ACLs of some roles, for any host. It fails if a role lacks a name, if no role uses one, or if a
+/// prefix overlaps an internal name.
 pub fn acls(roles: &[Role], principal: &str, scope: &Scope) -> Result<Vec<Acl>, Failure> {
     check(roles, scope)?;
 
@@ -268,20 +270,23 @@ pub fn acls(roles: &[Role], principal: &str, scope: &Scope) -> Result<Vec<Acl>, 
     for &role in roles {
         let definition = role.definition();
         for &(kind, template, operations) in definition.grants {
+            // The table's own patterns are meant, and so are the transactional ids that a worker gives its connectors.
+            let is_given = PLACEHOLDERS.iter().any(|placeholder| template.contains(placeholder));
+            let is_own = (role, kind) == (Role::Connectors, TransactionalId);
+            let excludes_internal = is_given && !is_own && !scope.includes_internal;
+
             for resource in resources(template, &definition, scope) {
                 if resource.1.is_empty() {
                     let role = role.name();
                     return Err(Failure::usage(format!("the role {role} needs a name or a prefix in place of `*`")));
                 }
                 for &operation in operations {
-                    acls.insert(acl(principal, kind, resource.clone(), Granted::One(operation), Permission::Allow));
+                    let allow = acl(principal, kind, resource.clone(), Granted::One(operation), Permission::Allow);
+                    if excludes_internal {
+                        acls.extend(internal::denials(role, &allow)?);
+                    }
+                    acls.insert(allow);
                 }
-            }
-        }
-        // A reader of a table's files bypasses the ACLs of its topic.
-        if role == Role::Tables && scope.topics.iter().any(|topic| topic == WILDCARD) {
-            for topic in INTERNAL_TOPICS {
-                acls.insert(acl(principal, Topic, pattern_of(topic), Granted::One(Read), Permission::Deny));
             }
         }
     }

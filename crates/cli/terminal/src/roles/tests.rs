@@ -121,3 +121,71 @@ fn list_or_pattern_of_topics_is_rejected() {
         assert!(error.contains("repeat --topic, or use --prefixed"), "{topic}: {error}");
     }
 }
+
+/// The rule: whatever a wildcard or a prefix is, a role that accepts it allows nothing on the services' state.
+#[test]
+fn no_wildcard_or_prefix_reaches_internal_state() {
+    let internal = ["__consumer_offsets", "_schemas", "connect-configs", "vltava-connect", "connect-sink"];
+    let internal = [&internal[..], &["connect-cluster-vltava-connect"]].concat();
+    let prefixes = internal.iter().flat_map(|name| (1..name.len()).map(|length| &name[..length]));
+
+    let mut accepted = 0;
+    for name in prefixes.chain(["*"]) {
+        for role in [Role::Producer, Role::Consumer, Role::Queue, Role::Streams, Role::Tables] {
+            for (topic, other, is_prefixed) in [(name, "shop", true), ("orders", name, true), ("orders", name, false)] {
+                let mut scope = Scope { is_prefixed, ..scope(&[topic], &[other]) };
+                if role == Role::Producer {
+                    scope.transactional_ids = std::mem::take(&mut scope.groups);
+                }
+                let Ok(mut granted) = acls(&[role], "User:shop", &scope) else { continue };
+                reconcile(&mut granted, &[]);
+                accepted += 1;
+                for entry in allowed(granted) {
+                    let (_, resource) = entry.split_once(' ').unwrap();
+                    assert!(!internal.contains(&resource), "{role:?} {scope:?}: {entry}");
+                }
+            }
+        }
+    }
+    assert!(accepted > 100, "{accepted}");
+}
+
+#[test]
+fn internal_state_is_granted_only_on_purpose() {
+    let everything = scope(&["*"], &[]);
+    let reads = |scope: &Scope, topic: &str| {
+        allowed(acls(&[Role::Consumer], "User:shop", scope).unwrap()).contains(&format!("READ {topic}"))
+    };
+    assert!(reads(&everything, "payroll") && !reads(&everything, "connect-configs"));
+    assert!(reads(&Scope { includes_internal: true, ..everything.clone() }, "connect-configs"));
+    assert!(reads(&scope(&["connect-configs"], &[]), "connect-configs"));
+
+    // A denial for all users, or for a service, would stop that service.
+    for (role, principal, scope) in [
+        (Role::Streams, "User:shop", &scope(&[], &["connect"])),
+        (Role::Consumer, "User:*", &everything),
+        (Role::Connectors, "User:connectors", &everything),
+    ] {
+        let error = acls(&[role], principal, scope).unwrap_err().to_string();
+        assert!(error.contains("connect-configs") && error.contains("--include-internal"), "{error}");
+    }
+}
+
+#[test]
+fn wildcard_takes_no_permission_away() {
+    let everything = scope(&["*"], &["*"]);
+    let wide = |principal: &str| acls(&[Role::Consumer], principal, &everything).unwrap();
+    for service in Service::ALL {
+        let mut added = wide(&service.principal());
+        reconcile(&mut added, &service.acls());
+        assert!(allowed([service.acls(), added].concat()).is_superset(&allowed(service.acls())), "{service:?}");
+    }
+
+    let mirror = acls(&[Role::Consumer], "User:m", &Scope { includes_internal: true, ..everything.clone() }).unwrap();
+    let mut repeated = wide("User:m");
+    assert!(reconcile(&mut repeated, &mirror)[0].contains("also on the internal ones"));
+    assert_eq!(repeated, mirror);
+
+    assert_eq!(reconcile(&mut wide("User:m"), &wide("User:m")), Vec::<String>::new());
+    assert!(reconcile(&mut mirror.clone(), &wide("User:m"))[0].contains("still denies"));
+}

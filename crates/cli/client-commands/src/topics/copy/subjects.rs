@@ -38,7 +38,7 @@ impl Subjects {
         };
 
         let mut has_warned = false;
-        for suffix in waiting::explained(connection::WAITING, suffixes(client, source)).await {
+        for suffix in waiting::explained(connection::WAITING, suffixes(client, source, has_schema)).await {
             let from = format!("{source}-{suffix}");
             let to = format!("{target}-{suffix}");
             let is_expected = has_schemas[usize::from(suffix != "key")];
@@ -77,9 +77,17 @@ fn remedy(source: &str, target: &str, suffix: &str) -> String {
 }
 
 /// What follows the topic's name in its subjects. TopicRecordNameStrategy appends a record's name, which has no hyphen.
-async fn suffixes(client: &Client, topic: &str) -> Vec<String> {
+async fn suffixes(client: &Client, topic: &str, has_schema: bool) -> Vec<String> {
     let prefix = format!("{topic}-");
-    let subjects = client.subjects(Some(&prefix), false).await.unwrap_or_default();
+    let subjects = client.subjects(Some(&prefix), false).await.unwrap_or_else(|error| {
+        // Many clusters have no registry.
+        if has_schema {
+            terminal::warn(&terminal::visible(&format!(
+                "the subjects cannot be listed, so only {topic}-key and {topic}-value can be copied: {error}"
+            )));
+        }
+        Vec::new()
+    });
     let records = subjects.iter().filter_map(|it| it.strip_prefix(&prefix)).filter(|it| !it.contains('-'));
     let usual = ["key", "value"];
     usual.into_iter().chain(records.filter(|it| !usual.contains(it))).map(str::to_owned).collect()
