@@ -2,6 +2,7 @@
 
 import fcntl
 import hashlib
+import os
 import sys
 from collections.abc import Iterable
 from pathlib import Path
@@ -21,8 +22,10 @@ def commands(setup: Setup) -> list[list[str]]:
     if setup.venv:
         venv = CACHE / setup.name
         pip = [str(venv / "bin/pip"), "install", "--quiet", "--disable-pip-version-check", "--only-binary", ":all:"]
+        # The fingerprint has the commands, and must be the same for all checkouts that share a cache.
+        pytest_lock = os.path.relpath(PYTEST_LOCK, INTEROP / setup.folder)
         return [[sys.executable, "-m", "venv", "--clear", str(venv)],
-                [*pip, "--require-hashes", "-r", "requirements.lock", "-r", str(PYTEST_LOCK)]]
+                [*pip, "--require-hashes", "-r", "requirements.lock", "-r", pytest_lock]]
     if setup.jars:
         maven = ["mvn", "-B", "-q", COPY_JARS, f"-DoutputDirectory={setup.jars}", *setup.jar_options]
         return [maven, *setup.commands]
