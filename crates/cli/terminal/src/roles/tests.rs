@@ -91,9 +91,11 @@ fn a_grant_on_everything_does_not_make_connectors_the_worker() {
 fn derived_names_follow_prefixes_and_wildcards() {
     let groups = |scope: &Scope| {
         let all = acls(&[Role::Queue], "User:shop", scope).unwrap().into_iter();
-        all.filter(|acl| acl.kind == Group && acl.operation == Granted::One(Read))
-            .map(|acl| format!("{:?} {}", acl.pattern, acl.name))
-            .collect::<BTreeSet<_>>()
+        all.filter(|acl| {
+            acl.kind == Group && acl.operation == Granted::One(Read) && acl.permission == Permission::Allow
+        })
+        .map(|acl| format!("{:?} {}", acl.pattern, acl.name))
+        .collect::<BTreeSet<_>>()
     };
     let prefixed = Scope { is_prefixed: true, ..scope(&["t"], &["shop."]) };
     assert_eq!(groups(&prefixed), set("Prefixed shop., Prefixed vltava-redrive.shop."));
