@@ -291,8 +291,8 @@ impl Cluster {
         self.shared().last_failure.borrow().as_ref().filter(|it| it.is_persistent)?.authentication_failure().cloned()
     }
 
-    /// Calls `notify` whenever authentication has failed at all bootstrap addresses. Only a new metadata request starts
-    /// the next attempt, so this function does not wait for the failure to persist.
+    /// Calls `notify` whenever authentication has failed at all bootstrap addresses. It does not wait for the failure
+    /// to persist, so that the caller can request the next attempt at once.
     pub(crate) fn on_authentication_failure<F: Fn()>(&self, notify: F) -> impl Future<Output = ()> + use<F> {
         let mut last_failure = self.shared().last_failure.subscribe();
         async move {

@@ -3,6 +3,9 @@
 //! A failed request is retried on another node after a backoff. The client returns to its bootstrap addresses when all
 //! known nodes have failed, when no response arrived for `metadata.recovery.rebootstrap.trigger.ms`, or when a broker
 //! returns REBOOTSTRAP_REQUIRED (KIP-899, KIP-1102).
+//!
+//! An error that a retry is unlikely to cure, such as a rejected certificate, fails the callers that wait for metadata.
+//! A consumer is not among them, so the task still repeats the request for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,6 +31,9 @@ const CONTROLLERS: i8 = 2;
 /// The initial delay between two refreshes.
 const MIN_REFRESH_DELAY: Duration = Duration::from_millis(10);
 
+/// The delay before a request is repeated for a consumer after a non-retriable error.
+const REJECTION_RETRY_DELAY: Duration = Duration::from_secs(1);
+
 /// Runs until it is aborted.
 pub(super) async fn refresh_loop(shared: Arc<Shared>) {
     let config = shared.dialer.config.clone();
@@ -39,12 +45,13 @@ pub(super) async fn refresh_loop(shared: Arc<Shared>) {
     let mut wait = LongWait::default();
 
     loop {
-        let age = tokio::time::sleep(config.metadata_max_age);
+        let is_owed = shared.last_failure.borrow().is_some() && shared.has_lasting_interest();
+        let age = tokio::time::sleep(if is_owed { REJECTION_RETRY_DELAY } else { config.metadata_max_age });
         let idle_since = Instant::now();
         tokio::select! {
             biased;
             () = shared.wanted.notified() => {}
-            () = age, if progress.has_responded => {}
+            () = age, if progress.has_responded || is_owed => {}
         }
 
         let idle = idle_since.elapsed();
@@ -277,6 +284,14 @@ impl Shared {
                 topics.retain(|_, until| until.is_none_or(|until| until > now));
                 Some(topics.keys().cloned().collect())
             }
+        }
+    }
+
+    /// Whether a consumer has a subscription or an assignment. The topics of other callers expire.
+    fn has_lasting_interest(&self) -> bool {
+        match &*self.interest.lock() {
+            Interest::All => true,
+            Interest::Topics(topics) => topics.values().any(Option::is_none),
         }
     }
 

@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
-use testkit::{Authority, Socket, TestBroker};
+use testkit::{Authority, Proxy, Socket, TestBroker, in_time};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use vltava_client::{Admin, AdminConfig, AdminError, ConnectFailure, RequestError, Secret};
+use types::TopicPartition;
+use vltava_client::{
+    Admin, AdminConfig, AdminError, ConnectFailure, Consumer, ConsumerConfig, Execution, NewTopic, Producer,
+    ProducerConfig, ProducerRecord, RequestError, Secret,
+};
 
 /// Makes a call fail as soon as the server closes the connection, instead of retrying until the API timeout.
 const FAIL_FAST: (&str, &str) = ("bootstrap.connect.timeout.ms", "1");
@@ -139,6 +143,48 @@ async fn expired_certificates_are_rejected() {
     let rejection = failure(&admin(&valid_broker, "SSL", &[&keystore[..], &[FAIL_FAST]].concat())).await;
     // The TLS alert may be lost if the server closes the connection before the client reads it.
     assert!(matches!(rejection, ConnectFailure::TlsHandshake(_) | ConnectFailure::ClosedAtOnce), "{rejection:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiting_consumer_continues_after_a_short_tls_rejection() {
+    let authority = Authority::default();
+    let trusted = broker(&authority, &[]).await;
+    let untrusted = broker(&Authority::default(), &[]).await;
+    let proxy = Proxy::start().await;
+    let roots = authority.certificate();
+    let (key, chain) = authority.issue("admin");
+    let properties = |server: std::net::SocketAddr| {
+        [
+            ("bootstrap.servers", server.to_string()),
+            ("security.protocol", "SSL".to_owned()),
+            ("ssl.truststore.certificates", roots.clone()),
+            ("ssl.keystore.key", key.clone()),
+            ("ssl.keystore.certificate.chain", chain.clone()),
+            ("metadata.max.age.ms", "86400000".to_owned()),
+            ("auto.offset.reset", "earliest".to_owned()),
+        ]
+    };
+    let config = ProducerConfig::from_properties(properties(trusted.address_of("SSL"))).expect("valid").0;
+    let producer = Producer::new(config).expect("valid");
+    let created = producer.admin().create_topics([NewTopic::new("orders", 1, 1)], Execution::Apply).await;
+    created["orders"].as_ref().expect("created");
+    producer.send(ProducerRecord::to("orders").value("one")).await.expect("accepted").await.expect("delivered");
+
+    proxy.pass_to(untrusted.address_of("SSL"));
+    let config = ConsumerConfig::from_properties(properties(proxy.address())).expect("valid").0;
+    let mut consumer = Consumer::new(config).expect("valid");
+    consumer.assign([TopicPartition::new("orders", 0)]).expect("assigned");
+    let admin = consumer.admin().clone();
+    let fault = async {
+        assert!(matches!(failure(&admin).await, ConnectFailure::TlsHandshake(_)));
+        // The fault outlasts the refreshes that have been requested so far.
+        tokio::time::sleep(Duration::from_millis(1500)).await;
+        proxy.pass_to(trusted.address_of("SSL"));
+    };
+
+    // A further poll would request a refresh, so there is only one.
+    let polling = async { tokio::join!(consumer.poll(Duration::from_secs(86_400)), fault).0 };
+    assert_eq!(in_time("the consumer reads", polling).await.expect("polled").len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
