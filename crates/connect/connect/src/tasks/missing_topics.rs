@@ -136,3 +136,40 @@ fn literal_prefix(alternative: &str) -> String {
     }
     prefix
 }
+
+#[cfg(test)]
+mod tests {
+    use connect_api::Pattern;
+    use runtime::Random;
+
+    use super::*;
+
+    #[test]
+    fn prefixes_are_as_long_as_the_pattern_allows() {
+        assert_eq!(literal_prefixes(r"^db\.public\..*"), ["db.public."]);
+        assert_eq!(literal_prefixes("orders?|pay-(eu|us)"), ["order", "pay-"]);
+        assert_eq!(literal_prefixes(".*-events"), [""]);
+    }
+
+    #[test]
+    fn every_matching_name_starts_with_a_prefix() {
+        const PARTS: [&str; 14] = ["a", "b", "a", ".", r"\.", "*", "?", "+", "{0,1}", "|", "(", ")", "[a|]", r"\w"];
+        let random = Random::seeded(1);
+        let text = |parts: &[&str], most: u64| -> String {
+            let length = 1 + random.next_u64() % most;
+            (0..length).map(|_| parts[random.next_u64() as usize % parts.len()]).collect()
+        };
+
+        let mut matches = 0;
+        for _ in 0..500 {
+            let source = text(&PARTS, 6);
+            let Ok(pattern) = Pattern::new(&source) else { continue };
+            let prefixes = literal_prefixes(&source);
+            for name in (0..30).map(|_| text(&["a", "b", "."], 4)).filter(|name| pattern.matches(name) == Ok(true)) {
+                assert!(prefixes.iter().any(|prefix| name.starts_with(prefix)), "{source} matches {name}");
+                matches += 1;
+            }
+        }
+        assert!(matches > 100, "{matches}");
+    }
+}

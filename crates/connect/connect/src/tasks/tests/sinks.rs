@@ -336,3 +336,18 @@ async fn metrics_show_the_uncommitted_records_and_the_time_of_a_commit() {
     tokio::time::sleep(std::time::Duration::from_secs(61)).await;
     assert_eq!(value("connector_task_batch_size_max"), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn sink_without_its_topics_is_degraded_after_a_minute_and_reads_them_once_they_exist() {
+    testkit::simulate();
+    let rig = Rig::new(&[("consumer.metadata.max.age.ms", "86400000")]).await;
+    let names = || Vec::from_iter(rig.environment.conditions.list().conditions.into_iter().map(|active| active.name));
+    let _task = rig.spawn(0, &sink(&[("topics", ""), ("topics.regex", "i.")]));
+    tokio::time::sleep(std::time::Duration::from_secs(50)).await;
+    assert!(names().is_empty(), "{:?}", names());
+    eventually_eq("the sink is degraded", async || names(), ["task-degraded"]).await;
+
+    rig.produce(1, &["a"]).await;
+    assert_eq!(rig.world.has_output(1).await, ["a"]);
+    eventually("the condition ends", async || names().is_empty()).await;
+}
