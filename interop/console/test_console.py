@@ -5,7 +5,8 @@ import re
 import subprocess
 from datetime import datetime, timedelta
 from pathlib import Path
-from urllib.parse import parse_qsl, urlsplit
+from urllib.parse import parse_qsl, urlencode, urlsplit
+from urllib.request import urlopen
 
 from playwright.sync_api import Page, Route, expect
 
@@ -102,6 +103,9 @@ class ConsoleTest(BrowserTest):
 
     def test_3_sql(self) -> None:
         self.open("sql")
+        self.see("Examples for")
+        self.press("customers")
+        self.see("Libuše")
         self.press("orders")
         expect(self.page.locator("aside dt").first).to_have_text("id")
         expect(self.page.locator("#result tbody tr")).to_have_count(10)
@@ -123,6 +127,67 @@ class ConsoleTest(BrowserTest):
         self.page.reload()
         expect(self.page.locator("#result progress")).to_have_count(17)
         self.save("sql-chart")
+
+    def test_3_sql_examples_and_functions(self) -> None:
+        self.open("sql")
+        self.press("orders")
+        self.follow("Percentiles of total")
+        expect(self.page.locator("#result th")).to_have_text(["min", "median", "p99", "max"])
+        self.press("Columns of customers")
+        expect(self.page.locator("aside h2").first).to_have_text("customers")
+        expect(self.page.locator("[name=q]")).to_have_value(re.compile("percentile_cont"))
+        self.page.locator(".functions summary").click()
+        expect(self.page.get_by_text("split_part", exact=True)).to_be_visible()
+        self.save("sql-functions")
+
+        self.fill({"q": "SELECT time_bucket('1m', 1767225600000 + id * 60000), total FROM orders\n"
+                        "WHERE id < 10 OR id = 20 OR id BETWEEN 30 AND 40"})
+        self.press("Run")
+        self.follow("Chart")
+        expect(self.page.locator("#result .line").first).to_have_attribute("d", re.compile("^(M[^M]+){3}$"))
+        self.save("sql-gaps")
+
+    def test_3_sql_standing_query(self) -> None:
+        self.context.add_init_script(FAST_TIMERS)
+        text = "SELECT currency, count(*) AS orders FROM orders GROUP BY 1"
+        self.open("sql")
+        self.fill({"q": text})
+        self.press("Make it a standing query")
+        self.fill({"topic": "orders", "every": "1s", "start": "earliest"})
+        self.press("Create the standing query")
+        self.see("The query reads orders, so it cannot write to it.")
+        self.save("sql-standing")
+        self.fill({"topic": "order-counts"})
+        self.press("Create the standing query")
+        self.addCleanup(self.cluster.vltava, "topics", "delete", "order-counts", "--yes")
+        self.addCleanup(self.delete_connector, "order-counts")
+        self.see("Created the standing query order-counts")
+        self.assertIn('"currency":"EUR"', self.cluster.vltava("consume", "order-counts", "--from=earliest", "--follow",
+                                                              "--count=1", "--raw"))
+
+        self.resize(WIDE)
+        self.open("flow")
+        box = self.page.locator(".flow a", has_text="Query order-counts")
+        expect(box).to_contain_text("writes to order-counts")
+        expect(box).to_have_count(1)
+        self.save("flow-of-a-query")
+        self.resize(WIDE)
+        box.click()
+        expect(self.page.locator("[name=q]")).to_have_value(text)
+        self.save("sql-of-a-connector")
+
+    def delete_connector(self, name: str) -> None:
+        self.open(f"connect/{name}/delete")
+        self.fill({"confirm": name})
+        self.page.locator("button.danger").click()
+        self.see(f"Deleted the connector {name}.")
+
+    def test_3_sql_log_names_a_long_statement(self) -> None:
+        endless = "WITH RECURSIVE r(n) AS (SELECT 4711 UNION ALL SELECT n FROM r) SELECT zeroblob(9000) FROM r"
+        node = self.cluster.members[2]
+        # An export holds its slot while its download is not read.
+        with urlopen(f"http://{node.console}/sql/export?{urlencode({'q': endless})}"):
+            wait_for("the statement in the log", lambda: endless in node.log.read_text(errors="replace"))
 
     def test_3_records(self) -> None:
         self.open("records/orders")

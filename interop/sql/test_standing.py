@@ -125,14 +125,14 @@ def test_a_step_waits_for_an_open_transaction_but_not_for_later_ones(sql, folder
 def test_a_query_reports_silence_and_its_delay(sql):
     create_topic(sql.node, "silent")
     done = sql.run("SELECT count(*) AS n FROM silent", "--every", "1m", "--from", "1h", "--count", "2", "--csv")
-    assert done.stdout == '"n"\n0\n0\n'
+    assert [line.split(",")[0] for line in done.stdout.splitlines()] == ['"n"', "0", "0"]
     assert "behind" in done.stderr
 
 
 def test_a_past_that_is_out_of_order_gets_a_warning(sql):
     sql.fill("shuffled", [Record(None, "x", START_MS + it * 60_000) for it in (0, 1, 0)])
     done = sql.run("SELECT count(*) AS n FROM shuffled", "--every", "1m", "--from", "earliest", "--count", "2", "--csv")
-    assert done.stdout == '"n"\n1\n2\n'
+    assert done.stdout == '"n",":end"\n1,"2026-01-01T00:01:00.000Z"\n2,"2026-01-01T00:02:00.000Z"\n'
     assert "out of order" in done.stderr
 
 
@@ -141,7 +141,7 @@ def test_a_skipped_record_counts_once_in_overlapping_windows(sql):
     sql.fill("broken", [Record(None, value, START_MS + step * 1_000) for step, value in enumerate(values)])
     done = sql.run("SELECT sum(n) AS n FROM broken", "--every", "1s", "--window", "3s", "--from", "earliest",
                    "--skip-errors", "--count", "4", "--csv")
-    assert done.stdout == '"n"\n1\n1\n3\n5\n'
+    assert [line.split(",")[0] for line in done.stdout.splitlines()] == ['"n"', "1", "1", "3", "5"]
     assert done.stderr.count("skipped 1 record") == 1
 
 

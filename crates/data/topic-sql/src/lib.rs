@@ -15,11 +15,15 @@
 //! | What is in `TOPIC@latest`? | `latest.rs` |
 //! | Which records belong to a step? | `steps.rs`, driven by `standing.rs` |
 //! | Which statements do not fit their window? | `windows.rs` |
+//! | How does a standing query become a connector? | `connector.rs` |
+//! | Which queries does `vltava dev demo` run? | `demo.rs` |
 //! | Which functions are added or replaced? | `functions/` |
 
 mod advice;
 mod columns;
+pub mod connector;
 mod decode;
+pub mod demo;
 mod engine;
 mod error;
 mod expressions;

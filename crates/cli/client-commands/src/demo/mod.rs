@@ -26,7 +26,7 @@ use tokio::sync::oneshot;
 use vltava_client::Admin;
 
 use self::node::OwnNode;
-use self::uses::{Kind, Topic, USES};
+use self::uses::{Topic, USES};
 use self::writer::Writer;
 use crate::schemas::connection::{self, Registry};
 
@@ -209,10 +209,7 @@ async fn run_queries(_: &Target, _: &[&Topic], _: bool, stopped: oneshot::Receiv
 
 /// Creates what is missing, and gives new topics a short past. Also returns when that past starts.
 async fn prepare(target: &Target) -> Result<(Writer, Vec<&'static Topic>, Option<i64>), Failure> {
-    let is_possible = |topic: &&Topic| {
-        (target.registry.is_some() || !topic.needs_registry())
-            && (cfg!(feature = "sql") || !matches!(topic.kind, Kind::Results(_)))
-    };
+    let is_possible = |topic: &&Topic| target.registry.is_some() || !topic.needs_registry();
     let topics: Vec<&Topic> = uses::topics().filter(is_possible).collect();
     if target.registry.is_none() {
         terminal::warn("the topics with schemas are left out, because no Schema Registry is known; give --registry");

@@ -6,11 +6,12 @@ use terminal::exit::Failure;
 use terminal::pairs;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use topic_sql::demo::Standing;
 use topic_sql::{Cluster, ErrorKind, Event, Options, Output, Run, Schedule, Task};
 use vltava_client::{Admin, AdminConfig, Producer, ProducerConfig, ProducerRecord};
 
 use super::Target;
-use super::uses::{Kind, Standing, Topic};
+use super::uses::{Kind, Topic};
 
 /// The console's Flow shows the clients with this prefix as queries.
 const CLIENT_PREFIX: &str = "vltava-query-";

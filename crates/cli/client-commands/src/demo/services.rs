@@ -78,7 +78,8 @@ pub(super) async fn start_connector(
     from_ms: Option<i64>,
 ) -> Result<(), manifests::Problem> {
     let super::uses::Kind::Results(standing) = topic.kind else { return Ok(()) };
-    let config = crate::sql::connector_config(standing.text, &super::queries::schedule(standing, from_ms), topic.name);
+    let schedule = super::queries::schedule(standing, from_ms);
+    let config = topic_sql::connector::config(standing.text, &schedule, &topic_sql::Options::default(), topic.name);
     let worker = manifests::ConnectClient::new(url, None, None)?;
     worker.put_without_offsets(standing.name, &config).await
 }

@@ -61,7 +61,9 @@ fn definition(topic: &Topic) -> NewTopic {
     let new = new.config(MARK.0, MARK.1).config("segment.ms", "600000");
     match topic.kind {
         Kind::Table => new.config("cleanup.policy", "compact"),
-        Kind::Events | Kind::Results(_) => new.config("retention.ms", "86400000"),
+        Kind::Events => new.config("retention.ms", "86400000"),
+        #[cfg(feature = "sql")]
+        Kind::Results(_) => new.config("retention.ms", "86400000"),
         Kind::DeadLetters => {
             new.config("retention.ms", "86400000").config("errors.deadletterqueue.group.enable", "true")
         }

@@ -5,6 +5,8 @@
 
 use formats::schema::SchemaType;
 use serde_json::json;
+#[cfg(feature = "sql")]
+use topic_sql::demo::{self, Standing};
 
 use super::generator::Generator;
 
@@ -35,26 +37,22 @@ pub(super) enum Kind {
     /// Written by the broker.
     DeadLetters,
     /// Written by a standing query.
+    #[cfg(feature = "sql")]
     Results(&'static Standing),
-}
-
-/// A standing query. It finds the events that the generator plants without knowing which they are.
-#[derive(PartialEq, Eq)]
-pub(super) struct Standing {
-    pub(super) name: &'static str,
-    pub(super) text: &'static str,
-    pub(super) every_s: i64,
-    pub(super) window_s: i64,
 }
 
 impl Topic {
     /// Whether it has a schema, or is computed from a topic that has one.
     pub(super) fn needs_registry(&self) -> bool {
-        let reads = |standing: &Standing| topics().any(|it| it.schema.is_some() && standing.text.contains(it.name));
-        self.schema.is_some() || matches!(self.kind, Kind::Results(standing) if reads(standing))
+        #[cfg(feature = "sql")]
+        if let Kind::Results(standing) = self.kind {
+            return topics().any(|topic| topic.schema.is_some() && standing.text.contains(topic.name));
+        }
+        self.schema.is_some()
     }
 }
 
+#[cfg(feature = "sql")]
 const fn results(name: &'static str, records: &'static str, standing: &'static Standing) -> Topic {
     Topic { name, records, kind: Kind::Results(standing), schema: None }
 }
@@ -75,55 +73,6 @@ message Search {
 const READING: &str = r#"{"type": "record", "name": "Reading", "namespace": "demo", "fields": [
   {"name": "celsius", "type": "double"}, {"name": "battery_percent", "type": "int"}]}"#;
 
-const ERRORS: Standing = Standing {
-    name: "errors-by-service",
-    text: r#"SELECT _key, count(*) AS errors
-FROM (SELECT _key, _value FROM "logs-frontend" UNION ALL SELECT _key, _value FROM "logs-backend")
-WHERE _value LIKE 'ERROR%' GROUP BY _key"#,
-    every_s: 10,
-    window_s: 10,
-};
-const REVENUE: Standing = Standing {
-    name: "revenue-by-shop",
-    text: r#"SELECT _key, count(*) AS sales, sum(cents) / 100.0 AS revenue FROM "analytics-sales" GROUP BY _key"#,
-    every_s: 10,
-    window_s: 10,
-};
-const CPU: Standing = Standing {
-    name: "cpu-alert",
-    text: r#"SELECT _key, iif(mean > 80, 'firing', 'ended') AS state, round(mean) AS percent
-FROM (SELECT _key, avg(percent) FILTER (WHERE _new) AS mean, avg(percent) FILTER (WHERE NOT _new) AS earlier
-      FROM "alerts-samples" GROUP BY _key)
-WHERE (mean > 80) <> (coalesce(earlier, 0) > 80)"#,
-    every_s: 5,
-    window_s: 10,
-};
-const FUNNEL: Standing = Standing {
-    name: "funnel",
-    text: r#"SELECT count(DISTINCT _key) AS visitors,
-  count(DISTINCT _key) FILTER (WHERE _value = '/cart') AS carts,
-  count(DISTINCT _key) FILTER (WHERE _value = '/checkout') AS checkouts
-FROM "sessions-clicks""#,
-    every_s: 10,
-    window_s: 60,
-};
-const FRAUD: Standing = Standing {
-    name: "two-countries",
-    text: r#"SELECT DISTINCT p._key, h._value AS holder, p.country AS paid_in, w.country AS withdrew_in
-FROM "fraud-payments" p JOIN "fraud-withdrawals" w USING (_key)
-LEFT JOIN "fraud-holders@latest" h USING (_key)
-WHERE p.country <> w.country AND abs(p._timestamp - w._timestamp) <= duration('5s') AND (p._new OR w._new)"#,
-    every_s: 1,
-    window_s: 7,
-};
-const FRIDGE: Standing = Standing {
-    name: "warm-fridge",
-    text: r#"SELECT _key, shop, max(celsius) AS celsius
-FROM "iot-readings" LEFT JOIN "iot-devices@latest" USING (_key)
-GROUP BY _key, shop HAVING max(celsius) > 8"#,
-    every_s: 5,
-    window_s: 5,
-};
 /// The demo's own node runs the query for this topic as a connector.
 pub(super) const CONNECTOR_TOPIC: &str = "analytics-revenue";
 
@@ -133,7 +82,8 @@ pub(super) static USES: [Use; 6] = [
         topics: &[
             events("logs-frontend", "lines of text, by service"),
             events("logs-backend", "lines of text, by service"),
-            results("logs-error-counts", "result: errors by service", &ERRORS),
+            #[cfg(feature = "sql")]
+            results("logs-error-counts", "result: errors by service", &demo::ERRORS),
         ],
         generate: logs,
     },
@@ -143,7 +93,8 @@ pub(super) static USES: [Use; 6] = [
             events("analytics-sales", "JSON, by shop"),
             Topic { schema: Some((SchemaType::Json, REFUND)), ..events("analytics-refunds", "JSON Schema, by shop") },
             events("transform-orders", "JSON, by order"),
-            results(CONNECTOR_TOPIC, "result: revenue by shop", &REVENUE),
+            #[cfg(feature = "sql")]
+            results(CONNECTOR_TOPIC, "result: revenue by shop", &demo::REVENUE),
         ],
         generate: analytics,
     },
@@ -151,7 +102,8 @@ pub(super) static USES: [Use; 6] = [
         name: "Metrics and alerts",
         topics: &[
             events("alerts-samples", "JSON, by host"),
-            results("alerts-cpu", "result: an alert fires or ends", &CPU),
+            #[cfg(feature = "sql")]
+            results("alerts-cpu", "result: an alert fires or ends", &demo::CPU),
         ],
         generate: metrics,
     },
@@ -160,7 +112,8 @@ pub(super) static USES: [Use; 6] = [
         topics: &[
             events("sessions-clicks", "pages, by user"),
             Topic { schema: Some((SchemaType::Protobuf, SEARCH)), ..events("sessions-searches", "Protobuf, by user") },
-            results("sessions-funnel", "result: visitors, carts, checkouts", &FUNNEL),
+            #[cfg(feature = "sql")]
+            results("sessions-funnel", "result: visitors, carts, checkouts", &demo::FUNNEL),
         ],
         generate: activity,
     },
@@ -172,7 +125,8 @@ pub(super) static USES: [Use; 6] = [
             Topic { kind: Kind::Table, ..events("fraud-holders", "names, by card; compacted") },
             events(QUEUE, "a queue of large payments"),
             Topic { kind: Kind::DeadLetters, ..events(DEAD_LETTERS, "the queue's dead letters") },
-            results("fraud-alerts", "result: a card in two countries", &FRAUD),
+            #[cfg(feature = "sql")]
+            results("fraud-alerts", "result: a card in two countries", &demo::FRAUD),
         ],
         generate: fraud,
     },
@@ -181,7 +135,8 @@ pub(super) static USES: [Use; 6] = [
         topics: &[
             Topic { schema: Some((SchemaType::Avro, READING)), ..events("iot-readings", "Avro, by sensor") },
             Topic { kind: Kind::Table, ..events("iot-devices", "JSON, by sensor; compacted") },
-            results("iot-too-warm", "result: a fridge that is too warm", &FRIDGE),
+            #[cfg(feature = "sql")]
+            results("iot-too-warm", "result: a fridge that is too warm", &demo::FRIDGE),
         ],
         generate: iot,
     },

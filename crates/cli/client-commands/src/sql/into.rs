@@ -1,6 +1,6 @@
 //! `vltava sql --into`: creates the connector `sql-query`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use manifests::{ConnectClient, Problem};
@@ -9,36 +9,15 @@ use terminal::exit::Failure;
 use terminal::http::{self, CONNECT_URL_KEY};
 use terminal::output::Report;
 use terminal::pairs;
-use topic_sql::{Event, Options, Schedule, Task};
+use topic_sql::connector::{self, Check, without_credentials};
+use topic_sql::{Options, Schedule};
 use types::ErrorCode;
-use vltava_client::{Execution, NewTopic};
 
 use super::{Sql, explain};
 use crate::schemas::connection;
 
 const REGISTRY_LOGIN_KEYS: [&str; 2] = ["basic.auth.user.info", "bearer.auth.token"];
 const START_WORKER: &str = "a node has a worker with `--set vltava.connect.listener=localhost:8083`";
-
-/// The keys of a connector that writes a query's rows as plain JSON.
-pub(crate) fn connector_config(text: &str, schedule: &Schedule, topic: &str) -> BTreeMap<String, String> {
-    let mut keys = vec![
-        ("connector.class", "sql-query".to_owned()),
-        ("query", text.to_owned()),
-        ("every.ms", schedule.every_ms.to_string()),
-        ("window.ms", schedule.window_ms.to_string()),
-        ("topic", topic.to_owned()),
-        ("key.converter", "org.apache.kafka.connect.storage.StringConverter".to_owned()),
-        ("value.converter", "org.apache.kafka.connect.json.JsonConverter".to_owned()),
-        ("value.converter.schemas.enable", "false".to_owned()),
-    ];
-    keys.extend(schedule.from_ms.map(|from_ms| {
-        ("from", if from_ms == 0 { "earliest".to_owned() } else { record_filter::time::format(from_ms) })
-    }));
-    if schedule.delay_ms != Schedule::DEFAULT_DELAY_MS {
-        keys.push(("delay.ms", schedule.delay_ms.to_string()));
-    }
-    keys.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
-}
 
 /// What `--replace` sets or removes. The other keys stay, such as credentials, converters and transforms.
 const QUERY_KEYS: [&str; 8] =
@@ -50,15 +29,6 @@ fn replace_query(existing: &serde_json::Value, mut new: BTreeMap<String, String>
     let kept = existing.as_object().into_iter().flatten().filter(|(key, _)| !QUERY_KEYS.contains(&key.as_str()));
     new.extend(kept.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))));
     new
-}
-
-/// A password in a URL is the caller's own, and does not belong in the configuration of a shared worker.
-fn without_credentials(urls: &str) -> String {
-    let strip = |url: &str| match url.split_once("://").zip(url.rsplit_once('@')) {
-        Some(((scheme, _), (_, address))) => format!("{scheme}://{address}"),
-        None => url.to_owned(),
-    };
-    urls.split(',').map(strip).collect::<Vec<_>>().join(",")
 }
 
 fn explain_first_request(problem: Problem) -> Failure {
@@ -104,14 +74,9 @@ impl Sql {
         topic: &str,
     ) -> Result<ExitCode, Failure> {
         let name = self.name.as_deref().unwrap_or(topic);
-        let mut config = connector_config(&text, schedule, topic);
-        let optional = [
-            ("text.columns", Some(self.text.join(",")).filter(|list| !list.is_empty())),
-            ("errors.tolerance", self.skip_errors.then(|| "all".to_owned())),
-        ];
-        config.extend(optional.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
+        let mut config = connector::config(&text, schedule, &options, topic);
 
-        let inputs = self.check_query(settings, options, text, schedule, topic).await?;
+        let inputs = self.check_query(settings, options, &text, schedule, topic).await?;
         let worker = self.worker_of_cluster(settings).await?;
         let existing = worker.config(name).await.map_err(explain_denial)?;
         if let Some(existing) = &existing {
@@ -133,16 +98,15 @@ impl Sql {
             if self.replace {
                 terminal::warn(&format!("there is no connector {name} to replace, so this creates one"));
             }
-            // The task starts a moment later, and must see what is written once this command has ended.
-            let now = record_filter::time::format(runtime::Clock::system().now_ms());
-            config.entry("from".to_owned()).or_insert(now);
+            connector::start_at_creation(&mut config, runtime::Clock::system().now_ms());
         }
 
         self.set_registry(settings, &mut config);
         worker.put_config(name, &config).await.map_err(explain_denial)?;
-        // In this order, a rejected connector leaves no topic.
-        if existing.is_none() {
-            self.create_topic(topic).await?;
+        if existing.is_none()
+            && let Some(warning) = connector::create_topic(&self.connect.admin()?, topic).await
+        {
+            terminal::warn(&warning);
         }
 
         let mut report = Report::new();
@@ -198,49 +162,30 @@ impl Sql {
         }
     }
 
-    /// Binds the statement to its topics here, where a mistake is easier to see than in a task's status. Returns them.
+    /// Prints the statement's warnings, and returns the topics that it reads.
     async fn check_query(
         &self,
         settings: &Settings,
         options: Options,
-        text: String,
+        text: &str,
         schedule: &Schedule,
         target: &str,
     ) -> Result<Vec<String>, Failure> {
-        let schedule = Schedule { from_ms: None, ..schedule.clone() };
-        let mut run = self.start(settings, options, Task::Check(text, schedule))?;
-        let mut topics = BTreeSet::new();
-        let outcome = loop {
-            match run.next().await {
-                Err(error) => break Err(explain(error)),
-                Ok(Some(Event::Table { topic, .. })) if topic == target => {
-                    break Err(Failure::usage(format!("the query reads {target}, so it cannot write to it")));
-                }
-                Ok(Some(Event::Table { topic, .. })) => _ = topics.insert(topic),
-                Ok(Some(Event::Warning(text) | Event::Waiting(text))) => terminal::warn(&terminal::visible(&text)),
-                Ok(None) => break Ok(Vec::from_iter(topics)),
-                Ok(Some(_)) => {}
+        let mut check = Check::new(target);
+        let mut run = self.start(settings, options, Check::task(text, schedule))?;
+        let outcome: Result<(), Failure> = async {
+            while let Some(event) = run.next().await.map_err(explain)? {
+                check.take(event).map_err(|error| Failure::usage(error.message))?;
             }
-        };
+            Ok(())
+        }
+        .await;
         run.stop().await;
-        outcome
-    }
 
-    /// Without `auto.create.topics.enable`, the task would wait for its topic at the first row.
-    async fn create_topic(&self, topic: &str) -> Result<(), Failure> {
-        let admin = self.connect.admin()?;
-        let mut errors = admin.describe_topics([topic.to_owned()]).await.into_values().filter_map(Result::err);
-        if !errors.any(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
-            return Ok(());
+        for warning in &check.warnings {
+            terminal::warn(&terminal::visible(warning));
         }
-
-        let outcomes = admin.create_topics([NewTopic::with_defaults(topic)], Execution::Apply).await;
-        for error in outcomes.into_values().filter_map(Result::err) {
-            if error.code() != Some(ErrorCode::TopicAlreadyExists) {
-                terminal::warn(&format!("cannot create {topic}: {error}; create it, unless the connector may"));
-            }
-        }
-        Ok(())
+        outcome.map(|()| Vec::from_iter(check.inputs))
     }
 
     /// A worker of another cluster would run the query over other topics.
@@ -270,7 +215,7 @@ mod tests {
             "consumer.override.sasl.jaas.config": "[hidden]", "value.converter": "avro",
         });
         let schedule = Schedule { every_ms: 100, window_ms: 200, delay_ms: 3_000, from_ms: None, position: None };
-        let replaced = replace_query(&existing, connector_config("SELECT 2", &schedule, "out"));
+        let replaced = replace_query(&existing, connector::config("SELECT 2", &schedule, &Options::default(), "out"));
         let expected = json!({
             "query": "SELECT 2", "every.ms": "100", "window.ms": "200", "delay.ms": "3000", "topic": "out",
             "consumer.override.sasl.jaas.config": "[hidden]", "value.converter": "avro",

@@ -16,7 +16,6 @@ use terminal::parse;
 use terminal::stop::Stop;
 use topic_sql::{Cluster, ErrorKind, Event, Limits, Options, Point, Run, Schedule, Task};
 
-pub(crate) use self::into::connector_config;
 use self::output::{Form, Output};
 use crate::manifests::ConnectFlags;
 use crate::schemas::connection::{self, Registry};

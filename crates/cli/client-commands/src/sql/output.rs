@@ -15,7 +15,8 @@ const TABLE_TICKS: u32 = 8;
 const BUFFER_BYTES: usize = 64 << 10;
 /// A standing query says that it is behind at this delay, or at two steps if that is more.
 const BEHIND_MS: i64 = 5_000;
-/// The column that a standing query's table starts with.
+/// The column with the end of a standing query's step. It is the first in a table. In CSV it is the last, so that the
+/// statement's columns keep their positions for the programs that read them.
 const STEP_COLUMN: &str = ":end";
 
 #[derive(Clone, Copy, PartialEq)]
@@ -42,6 +43,7 @@ pub(super) struct Output {
     buffered_ticks: u32,
     /// The end of the step that is running.
     step_end_ms: Option<i64>,
+    adds_step_to_csv: bool,
     /// Whether standard output is a file, and whether a cell in it has got an apostrophe.
     is_file: bool,
     has_guarded: bool,
@@ -65,6 +67,7 @@ impl Output {
             buffered_bytes: 0,
             buffered_ticks: 0,
             step_end_ms: None,
+            adds_step_to_csv: false,
             is_file: terminal::output_is_file(),
             has_guarded: false,
             text: String::new(),
@@ -128,19 +131,28 @@ impl Output {
         let step = self.every_ms.map(|_| STEP_COLUMN);
         self.header = step.into_iter().chain(columns.iter().map(|name| &*terminal::visible(name).leak())).collect();
         if self.form == Form::Csv {
-            self.add_csv(&columns.iter().cloned().map(Value::Text).collect::<Vec<_>>());
+            // A statement that selects `:end` has that column already.
+            self.adds_step_to_csv = step.is_some() && !columns.iter().any(|name| name == STEP_COLUMN);
+            let names = columns.iter().map(String::as_str).chain(step.filter(|_| self.adds_step_to_csv));
+            self.add_csv(&names.map(|name| Value::Text(name.to_owned())).collect::<Vec<_>>());
         }
         self.columns = columns;
     }
 
-    fn add_row(&mut self, values: Vec<Value>) {
+    fn add_row(&mut self, mut values: Vec<Value>) {
         self.has_rows = true;
         self.rows_left = self.rows_left.map(|left| left - 1);
         match self.form {
             Form::Json => {
                 self.text += &(terminal::json(topic_sql::json_object(self.columns.iter().zip(&values))) + "\n")
             }
-            Form::Csv => self.add_csv(&values),
+            Form::Csv => {
+                if self.adds_step_to_csv {
+                    let end = self.step_end_ms.map(record_filter::time::format);
+                    values.push(end.map_or(Value::Null, Value::Text));
+                }
+                self.add_csv(&values);
+            }
             Form::Table => {
                 self.buffered_bytes += values.iter().map(Value::size).sum::<usize>();
                 self.buffered.push(values);

@@ -44,11 +44,11 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-fn link(connector: &str) -> String {
+pub(crate) fn link(connector: &str) -> String {
     format!("connect/{}", url::segment(connector))
 }
 
-fn worker(context: &Context) -> Result<Connect, Error> {
+pub(crate) fn worker(context: &Context) -> Result<Connect, Error> {
     let message = "No Connect worker is configured. Set vltava.connect.listener or vltava.console.connect.url.";
     context.connect()?.ok_or_else(|| Error::not_found(message))
 }
@@ -69,7 +69,7 @@ pub(crate) async fn all_connectors(context: &Context, report: impl Fn(Error)) ->
 }
 
 /// A connector's configuration. Apache Kafka's worker returns it with its secrets.
-async fn stored_config(worker: &Connect, connector: &str) -> Result<Config, Error> {
+pub(crate) async fn stored_config(worker: &Connect, connector: &str) -> Result<Config, Error> {
     Ok(config_of(&worker.call(Method::GET, &["connectors", connector, "config"], "", None).await?))
 }
 

@@ -15,7 +15,7 @@ use super::secrets::Masker;
 use super::topics::Configured;
 use super::{CLASS_KEY, Config, config_of, items, short_class, stored_config, text, worker};
 use crate::findings::Findings;
-use crate::frame::{Connect, Context, Error, Listing, Outcome, fmt, url};
+use crate::frame::{Connect, Context, Error, Link, Listing, Outcome, fmt, url};
 use crate::groups::lag::{self, Lag};
 use crate::history::{self, Panel};
 use crate::pages::{self, Pages, Position};
@@ -154,6 +154,13 @@ impl Connector {
 
     pub(crate) fn link(&self) -> String {
         self.link.clone()
+    }
+
+    /// The SQL page with the statement of a standing query, below the same Connect cluster as its own page.
+    pub(crate) fn sql_link(&self) -> Option<String> {
+        let (root, _) = self.link.rsplit_once("connect/")?;
+        let link = Link::to("sql").with("connector", &self.name);
+        (cfg!(feature = "sql") && self.configured.is_query).then(|| format!("{root}{link}"))
     }
 
     pub(crate) fn is_sink(&self) -> bool {

@@ -24,6 +24,8 @@ pub(crate) struct Configured {
     pub(crate) names: BTreeSet<String>,
     /// Whether these are all. A pattern can add some, and so can a source's transforms.
     is_complete: bool,
+    /// Whether the connector is a standing query.
+    pub(crate) is_query: bool,
     pub(crate) dead_letters: Option<String>,
 }
 
@@ -37,7 +39,7 @@ impl Configured {
         // A standing query reads the topics in its statement.
         let is_query = value("query").is_some() && value("every.ms").is_some();
         let is_complete = is_literal && !is_routed && !is_query && value("topics.regex").is_none();
-        Configured { names, is_complete, dead_letters: value(DEAD_LETTER_KEY).map(str::to_owned) }
+        Configured { names, is_complete, is_query, dead_letters: value(DEAD_LETTER_KEY).map(str::to_owned) }
     }
 
     /// `None` if the connector's records can be of any topic.

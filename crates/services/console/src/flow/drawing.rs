@@ -1,8 +1,9 @@
 //! Lays the flow out in three columns. A writer or a reader of several topics is one box, with a row for each topic.
+//! A standing query both reads and writes. Its box stands among the readers, and an arrow leads back to its topic.
 
 use askama::Template;
 
-use super::{Peer, Topic};
+use super::{Peer, QUERY, Topic};
 use crate::frame::{fmt, url};
 
 const WIDTH: usize = 1_000;
@@ -73,16 +74,40 @@ struct Edge {
     path: String,
     tone: &'static str,
     is_active: bool,
+    /// The head of the arrow, if the records flow from right to left.
+    arrow: Option<String>,
+}
+
+impl Edge {
+    /// `index` is the position of `row` in the box `node`.
+    fn between(node: &Node, index: usize, row: &Row<'_>, topic: &Node) -> Edge {
+        // An arrow ends at the topic's title, apart from the lines to the topic's own readers.
+        let topic_y = if row.is_result { topic.baseline(0) - 4 } else { topic.row_y(0) };
+        let mut ends = [(node.x, node.row_y(index)), (topic.x, topic_y)];
+        ends.sort_unstable();
+        let [(left_box, left_y), (right, right_y)] = ends;
+        let left = left_box + BOX_WIDTH;
+        let middle = left.midpoint(right);
+        Edge {
+            path: format!("M{left} {left_y}C{middle} {left_y} {middle} {right_y} {right} {right_y}"),
+            tone: row.peer.tone,
+            is_active: row.peer.bytes_per_second.or(row.peer.records_per_second) > Some(0.0),
+            arrow: row.is_result.then(|| format!("M{left} {left_y}l9 -5v10z")),
+        }
+    }
 }
 
 impl Drawing {
     pub(super) fn of(topics: &[Topic]) -> Drawing {
         let mut drawing = Drawing::default();
-        let mut sides = [Side::new(topics, |it| &it.writers), Side::new(topics, |it| &it.readers)];
+        let mut writers = Side::new(topics, |topic| &topic.writers);
+        let mut readers = Side::new(topics, |topic| &topic.readers);
+        readers.take_queries_from(&mut writers);
+        let mut sides = [writers, readers];
         let mut y = 1;
         for (index, topic) in topics.iter().enumerate() {
             // A topic starts level with the first of the boxes that it brings in.
-            let starts = sides.iter().filter(|side| side.peers.iter().any(|edges| edges[0].0 == index));
+            let starts = sides.iter().filter(|side| side.peers.iter().any(|edges| edges[0].topic == index));
             y = starts.map(|side| side.bottom).fold(y, usize::max);
             sides.iter_mut().zip([COLUMNS[0], COLUMNS[2]]).for_each(|(side, x)| side.place(topics, index, x, y));
             let rates = [topic.bytes_in_per_second, topic.bytes_out_per_second].map(fmt::byte_rate);
@@ -96,15 +121,9 @@ impl Drawing {
         drawing.height = sides.iter().map(|side| side.bottom).fold(y, usize::max);
         for Side { peers, boxes, .. } in sides {
             for (edges, node) in peers.iter().zip(boxes) {
-                for (row, (topic, peer)) in edges.iter().enumerate() {
-                    let topic = &drawing.boxes[*topic];
-                    let mut ends = [(node.x, node.row_y(row)), (topic.x, topic.row_y(0))];
-                    ends.sort_unstable();
-                    let [(left, left_y), (right, right_y)] = ends;
-                    let (left, middle) = (left + BOX_WIDTH, (left + BOX_WIDTH + right) / 2);
-                    let path = format!("M{left} {left_y}C{middle} {left_y} {middle} {right_y} {right} {right_y}");
-                    let is_active = peer.bytes_per_second.or(peer.records_per_second) > Some(0.0);
-                    drawing.edges.push(Edge { path, tone: peer.tone, is_active });
+                for (index, row) in edges.iter().enumerate() {
+                    let edge = Edge::between(&node, index, row, &drawing.boxes[row.topic]);
+                    drawing.edges.push(edge);
                 }
                 drawing.boxes.push(node);
             }
@@ -113,37 +132,71 @@ impl Drawing {
     }
 }
 
+/// What a box says about one topic.
+struct Row<'a> {
+    /// The topic's index.
+    topic: usize,
+    peer: &'a Peer,
+    /// Whether a query among the readers writes to the topic.
+    is_result: bool,
+}
+
+impl Row<'_> {
+    fn text(&self, topics: &[Topic], is_only: bool) -> String {
+        let name = &topics[self.topic].name;
+        let note = self.peer.note();
+        let parts = match self.is_result {
+            true => [format!("writes to {name}"), note],
+            false if is_only => return note,
+            false => [note, name.clone()],
+        };
+        Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" · ")
+    }
+}
+
+fn is_same_box(one: &Peer, other: &Peer) -> bool {
+    one.kind == other.kind && one.name == other.name
+}
+
 /// The column of writers or of readers.
 struct Side<'a> {
-    /// For each box its edges, with the indexes of their topics. The boxes are in the order of their first topics.
-    peers: Vec<Vec<(usize, &'a Peer)>>,
+    /// For each box its edges. The boxes are in the order of their first topics.
+    peers: Vec<Vec<Row<'a>>>,
     boxes: Vec<Node>,
     bottom: usize,
 }
 
 impl<'a> Side<'a> {
     fn new(topics: &'a [Topic], of_topic: fn(&Topic) -> &Vec<Peer>) -> Side<'a> {
-        let mut peers: Vec<Vec<(usize, &Peer)>> = Vec::new();
+        let mut peers: Vec<Vec<Row<'a>>> = Vec::new();
         for (index, topic) in topics.iter().enumerate() {
             for peer in of_topic(topic) {
-                match peers.iter_mut().find(|edges| (edges[0].1.kind, &edges[0].1.name) == (peer.kind, &peer.name)) {
-                    Some(edges) => edges.push((index, peer)),
-                    None => peers.push(vec![(index, peer)]),
+                let row = Row { topic: index, peer, is_result: false };
+                match peers.iter_mut().find(|edges| is_same_box(edges[0].peer, peer)) {
+                    Some(edges) => edges.push(row),
+                    None => peers.push(vec![row]),
                 }
             }
         }
         Side { peers, boxes: Vec::new(), bottom: 0 }
     }
 
+    /// Joins the two boxes of each query. One that reads none of the drawn topics stays among the writers.
+    fn take_queries_from(&mut self, writers: &mut Side<'a>) {
+        for edges in self.peers.iter_mut().filter(|edges| edges[0].peer.kind == QUERY) {
+            let query = edges[0].peer;
+            if let Some(position) = writers.peers.iter().position(|written| is_same_box(written[0].peer, query)) {
+                edges.extend(writers.peers.remove(position).into_iter().map(|row| Row { is_result: true, ..row }));
+            }
+        }
+    }
+
     /// Adds the boxes whose first topic has this index, at `top` or below.
     fn place(&mut self, topics: &[Topic], index: usize, x: usize, top: usize) {
-        for edges in self.peers.iter().filter(|edges| edges[0].0 == index) {
-            let tone = edges.iter().map(|(_, peer)| peer.tone).find(|tone| !tone.is_empty()).unwrap_or_default();
-            let rows = edges.iter().map(|(topic, peer)| match edges.len() {
-                1 => peer.note(),
-                _ => format!("{} · {}", peer.note(), topics[*topic].name),
-            });
-            let node = Node::new(x, self.bottom.max(top), Peer { tone, ..edges[0].1.clone() }, rows.collect());
+        for edges in self.peers.iter().filter(|edges| edges[0].topic == index) {
+            let tone = edges.iter().map(|row| row.peer.tone).find(|tone| !tone.is_empty()).unwrap_or_default();
+            let rows = edges.iter().map(|row| row.text(topics, edges.len() == 1));
+            let node = Node::new(x, self.bottom.max(top), Peer { tone, ..edges[0].peer.clone() }, rows.collect());
             self.bottom = node.y + node.height() + GAP;
             self.boxes.push(node);
         }
@@ -185,6 +238,23 @@ fn wrapped(text: &str, font_size: usize, first_width: usize) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_query_is_one_box_with_an_arrow_to_its_topic() {
+        let peer = |kind| Peer { kind, name: "totals".to_owned(), ..Peer::default() };
+        let topics = [
+            Topic { name: "by-shop".to_owned(), writers: vec![peer(QUERY), peer("Producer")], ..Topic::default() },
+            Topic { name: "sales".to_owned(), readers: vec![peer(QUERY)], ..Topic::default() },
+        ];
+        let drawing = Drawing::of(&topics);
+        let queries: Vec<&Node> = drawing.boxes.iter().filter(|node| node.kind == QUERY).collect();
+        assert_eq!(queries.len(), 1);
+        assert_eq!(queries[0].rows, ["sales", "writes to by-shop"]);
+        assert_eq!(Vec::from_iter(drawing.edges.iter().map(|edge| edge.arrow.is_some())), [false, false, true]);
+
+        let without_input = Drawing::of(&topics[..1]);
+        assert!(without_input.boxes.iter().any(|node| node.kind == QUERY && node.x == COLUMNS[0]));
+    }
 
     #[test]
     fn a_long_name_is_wrapped_whole_and_leaves_space_for_the_kind() {

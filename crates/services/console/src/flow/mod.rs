@@ -38,6 +38,7 @@ const MIRROR_CLIENT: &str = "vltava-mirror-";
 /// The same for a standing query that runs outside Connect, as the demo's do.
 const QUERY_CLIENT: &str = "vltava-query-";
 const SHARE_GROUP: &str = "Share group";
+const QUERY: &str = "Query";
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::get("/flow", show)]
@@ -98,7 +99,10 @@ impl Peer {
 
     fn of_client(kind: &'static str, client_id: &str, principal: &str, link: String) -> Peer {
         let name = if client_id.is_empty() { principal } else { client_id };
-        let (kind, name) = client_id.strip_prefix(QUERY_CLIENT).map_or((kind, name), |query| ("Query", query));
+        if let Some(query) = client_id.strip_prefix(QUERY_CLIENT) {
+            let link = demo_link(query).unwrap_or(link);
+            return Peer { kind: QUERY, name: query.to_owned(), link, ..Peer::default() };
+        }
         Peer { kind, name: name.to_owned(), link, ..Peer::default() }
     }
 
@@ -111,9 +115,23 @@ impl Peer {
 
     fn of_connector(connector: &Connector) -> Peer {
         let state = Some(connector.label()).filter(|state| state != "running");
-        let (name, link, tone) = (connector.name.clone(), connector.link(), connector.tone());
-        Peer { kind: "Connector", name, link, tone: if state.is_some() { tone } else { "" }, state, ..Peer::default() }
+        let tone = if state.is_some() { connector.tone() } else { "" };
+        let kind = if connector.configured.is_query { QUERY } else { "Connector" };
+        let link = connector.sql_link().unwrap_or_else(|| connector.link());
+        Peer { kind, name: connector.name.clone(), link, tone, state, ..Peer::default() }
     }
+}
+
+/// The SQL page with the statement of a query of the demo.
+#[cfg(feature = "sql")]
+fn demo_link(name: &str) -> Option<String> {
+    let is_known = topic_sql::demo::QUERIES.iter().any(|query| query.name == name);
+    is_known.then(|| Link::to("sql").with("demo", name).to_string())
+}
+
+#[cfg(not(feature = "sql"))]
+fn demo_link(_name: &str) -> Option<String> {
+    None
 }
 
 async fn show(context: Context) -> Outcome {

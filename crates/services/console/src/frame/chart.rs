@@ -174,6 +174,8 @@ fn highest<'a>(values: impl Iterator<Item = &'a Option<f64>>) -> f64 {
 struct Shape {
     line: String,
     area: String,
+    /// The values that have a gap on both sides, which a line would hardly show.
+    dots: String,
 }
 
 impl Shape {
@@ -190,6 +192,9 @@ impl Shape {
             // Writing to a string cannot fail.
             let _ = write!(shape.line, "M{x:.1} {y:.1}{path}");
             let _ = write!(shape.area, "M{x:.1} {zero}{path}V{zero}Z");
+            if run.len() == 1 {
+                let _ = write!(shape.dots, "M{x:.1} {y:.1}h0");
+            }
         }
         shape
     }

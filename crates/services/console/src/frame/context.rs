@@ -119,6 +119,11 @@ impl Context {
         self.session.user.as_deref()
     }
 
+    /// The browser's address.
+    pub(crate) fn address(&self) -> IpAddr {
+        self.visit.address
+    }
+
     /// The principal that the brokers see, such as `User:alice`. `None` if they have not reported that of a token.
     pub(crate) fn principal(&self) -> Option<&str> {
         self.session.principal.as_deref()

@@ -21,6 +21,7 @@ mod decoders;
 mod edit;
 mod export;
 mod export_format;
+mod holders;
 mod mask_scope;
 mod masking;
 mod original;
@@ -47,9 +48,9 @@ pub(crate) use self::masking::MaskingRules;
 #[cfg(feature = "sql")]
 pub(crate) use self::query_masks::query_masks;
 pub(crate) use self::reader::size;
-#[cfg(feature = "sql")]
-pub(crate) use self::slots::acquire_search;
 pub(crate) use self::slots::start_thread;
+#[cfg(feature = "sql")]
+pub(crate) use self::slots::{Slot, acquire_search};
 use crate::frame::{Route, url};
 
 pub(crate) fn routes() -> Vec<Route> {

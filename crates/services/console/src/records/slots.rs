@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use vltava_client::{Admin, AdminConfig};
 
+use super::holders::{self, Holding};
 use super::source::Source;
 use crate::frame::{Context, Error};
 
@@ -34,7 +35,7 @@ pub(super) enum Kind {
 }
 
 /// For each [`Kind`], how many run at once in one console, and their name.
-const LIMITS: [(usize, &str); 3] = [(4, "pages of records"), (2, "searches and exports"), (8, "live tails")];
+const LIMITS: [(usize, &str); 3] = [(4, "pages of records"), (2, "searches, queries and exports"), (8, "live tails")];
 
 struct Slots {
     of_node: [Arc<Semaphore>; 3],
@@ -59,29 +60,38 @@ impl Slots {
     }
 }
 
-/// Returns the permits of the user, if there is a login, and of the node.
-pub(super) async fn acquire(context: &Context, kind: Kind) -> Result<Vec<OwnedSemaphorePermit>, Error> {
-    let (slots, (limit, name)) = (context.shared::<Slots>(), LIMITS[kind as usize]);
+/// The right to do one piece of work. Dropping it frees the slot.
+pub(crate) struct Slot {
+    /// Only a search has one. It is dropped first, so that no list names a holder whose slot is free.
+    _holding: Option<Holding>,
+    /// That of the user, if there is a login, and that of the node.
+    _permits: Vec<OwnedSemaphorePermit>,
+}
+
+pub(super) async fn acquire(context: &Context, kind: Kind) -> Result<Slot, Error> {
+    let slots = context.shared::<Slots>();
+    let (limit, name) = LIMITS[kind as usize];
     let timeout = if let Kind::Page = kind { context.config().timeout.max(SLOT_TIMEOUT) } else { SLOT_TIMEOUT };
     let of_user = context.user().map(|user| (slots.of_user(user, kind, limit / 2), "your user", limit / 2));
+    let of_node = (slots.of_node[kind as usize].clone(), "this node", limit);
+
     let mut permits = Vec::new();
-    for (semaphore, owner, limit) in
-        of_user.into_iter().chain([(slots.of_node[kind as usize].clone(), "this node", limit)])
-    {
+    for (semaphore, owner, limit) in of_user.into_iter().chain([of_node]) {
         let Ok(Ok(permit)) = tokio::time::timeout(timeout, semaphore.acquire_owned()).await else {
+            let holders = if let Kind::Search = kind { holders::sentence(context).await } else { String::new() };
             return Err(Error::unavailable(format!(
-                "The limit of {limit} {name} for {owner} is reached. Try again later."
+                "The limit of {limit} {name} for {owner} is reached.{holders} Try again later."
             )));
         };
         permits.push(permit);
     }
-    Ok(permits)
+    Ok(Slot { _holding: None, _permits: permits })
 }
 
-/// A query counts as a search.
-#[cfg(feature = "sql")]
-pub(crate) async fn acquire_search(context: &Context) -> Result<Vec<OwnedSemaphorePermit>, Error> {
-    acquire(context, Kind::Search).await
+/// A query counts as a search. `activity` names the work in a sentence, and `subject` is its statement or its topic.
+pub(crate) async fn acquire_search(context: &Context, activity: &'static str, subject: &str) -> Result<Slot, Error> {
+    let slot = acquire(context, Kind::Search).await?;
+    Ok(Slot { _holding: Some(Holding::start(context, activity, subject)), ..slot })
 }
 
 /// Takes the results of a job. It waits while the browser has not taken the previous one.
@@ -104,7 +114,10 @@ pub(super) async fn spawn<T: Send + 'static>(
     source: Source,
     job: Job<T>,
 ) -> Result<BoxStream<'static, Result<T, Error>>, Error> {
-    let permit = acquire(context, kind).await?;
+    let permit = match kind {
+        Kind::Search => acquire_search(context, "a search or an export of records", &source.topic).await?,
+        Kind::Page | Kind::Tail => acquire(context, kind).await?,
+    };
     let (client, ended) = (context.client_config(), context.ended());
     let timeout = context.config().timeout.max(REQUEST_TIMEOUT);
     let ((sender, mut items), (finish, finished)) = (mpsc::channel(1), oneshot::channel());

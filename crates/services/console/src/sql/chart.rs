@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use record_filter::WrittenTime;
 
-use super::{Cell, ResultTable};
+use super::{Cell, ResultTable, gaps};
 use crate::frame::chart::Chart;
 use crate::frame::fmt;
 
@@ -34,14 +34,14 @@ pub(super) struct Bar {
 }
 
 impl Picture {
-    pub(super) fn of(result: &ResultTable) -> Picture {
+    pub(super) fn of(result: &ResultTable, statement: &str) -> Picture {
         // The first column names the rows, unless it is the only row's number.
         let is_value = |column: &usize| result.is_numeric(column) && (*column > 0 || result.rows.len() == 1);
         let (values, labels): (Vec<usize>, Vec<usize>) = (0..result.columns.len()).partition(is_value);
         if values.is_empty() {
             return Picture::None("A chart needs a column of numbers after the first column.");
         }
-        if let Some(chart) = lines(result, &labels, &values).filter(|_| result.is_complete) {
+        if let Some(chart) = lines(result, statement, &labels, &values).filter(|_| result.is_complete) {
             return Picture::Lines(chart);
         }
         if result.rows.len() > MAX_BARS || !result.is_complete {
@@ -79,13 +79,13 @@ fn label(row: &[Cell], columns: &[usize]) -> String {
 }
 
 /// `None` if the rows do not fit a chart over time.
-fn lines(result: &ResultTable, labels: &[usize], values: &[usize]) -> Option<Chart> {
+fn lines(result: &ResultTable, statement: &str, labels: &[usize], values: &[usize]) -> Option<Chart> {
     let point = |row: &Vec<Cell>| {
         let text = row[0].text.as_ref()?;
         Some((i64::try_from(WrittenTime::parse(text, &[])?.nanos / 1_000_000).ok()?, text.clone()))
     };
     let of_rows: Vec<(i64, String)> = result.rows.iter().map(point).collect::<Option<_>>()?;
-    let points = Vec::from_iter(BTreeMap::from_iter(of_rows.clone()));
+    let points = with_gaps(BTreeMap::from_iter(of_rows.clone()), statement);
 
     let mut series: BTreeMap<String, Vec<Option<f64>>> = BTreeMap::new();
     for (row, (time_ms, _)) in result.rows.iter().zip(of_rows) {
@@ -106,4 +106,19 @@ fn lines(result: &ResultTable, labels: &[usize], values: &[usize]) -> Option<Cha
     let title = values.iter().map(|column| result.columns[*column].as_str()).collect::<Vec<_>>().join(", ");
     let chart = (points.len() > 1).then(|| Chart::at_points(&title, points, fmt::compact))?;
     Some(series.into_iter().fold(chart, |chart, (name, numbers)| chart.series(name, numbers)))
+}
+
+/// Puts a point into each empty interval. It gets no values, so every line breaks there.
+fn with_gaps(labels: BTreeMap<i64, String>, statement: &str) -> Vec<(i64, String)> {
+    let longest_line_ms = gaps::longest_line_ms(statement, &Vec::from_iter(labels.keys().copied()));
+    let mut points: Vec<(i64, String)> = Vec::new();
+    for (time_ms, label) in labels {
+        if let Some(&(previous_ms, _)) = points.last()
+            && time_ms - previous_ms > longest_line_ms.max(1)
+        {
+            points.push((previous_ms + (time_ms - previous_ms) / 2, String::new()));
+        }
+        points.push((time_ms, label));
+    }
+    points
 }

@@ -32,7 +32,8 @@ pub(super) async fn download(context: Context) -> Outcome {
         return Err(Error::invalid(message));
     }
 
-    let mut running = Running::start(&context, options, Task::Once(form.raw("q").to_owned())).await?;
+    let mut running =
+        Running::start(&context, options, Task::Once(form.raw("q").to_owned()), "an export of a query").await?;
     let accepts_warnings = form.is_checked(ACCEPTS_WARNINGS) || form.is_checked("skip_errors");
     let columns = loop {
         match running.next().await? {

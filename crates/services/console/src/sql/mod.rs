@@ -1,10 +1,13 @@
-//! The SQL page: the editor, the topics' columns, and a query's result as a table, a chart or a file.
+//! The SQL page: the editor with its examples, the topics' columns, and a query's result as a table, a chart or a file.
 //!
 //! The query is in the URL, so the page's link repeats it. It runs with the user's clients, over masked records.
 
 mod chart;
+mod examples;
 mod export;
+mod gaps;
 mod run;
+mod standing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,10 +15,12 @@ use std::time::Duration;
 use askama::Template;
 use serde::Serialize;
 use tokio::time::Instant;
-use topic_sql::{Column, Event, Task, Value};
+use topic_sql::{Column, Event, FUNCTIONS, Function, Task, Value};
 
 use self::chart::Picture;
+use self::examples::Example;
 use self::run::Running;
+use self::standing::Existing;
 use crate::frame::{Context, Error, Form, Link, Outcome, Route, fmt};
 
 /// The page waits for the result.
@@ -28,7 +33,12 @@ const MAX_PAGE_BYTES: usize = 4 << 20;
 const MAX_LISTED_TOPICS: usize = 500;
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::get("/sql", show), Route::get("/sql/export", export::download)]
+    vec![
+        Route::get("/sql", show),
+        Route::get("/sql/export", export::download),
+        Route::get("/create-standing-query", standing::show),
+        Route::change("/create-standing-query", standing::submit),
+    ]
 }
 
 #[derive(Serialize, Template)]
@@ -45,6 +55,10 @@ struct Page {
     topics: Vec<String>,
     /// The columns of the topics in the query, or of the chosen one.
     tables: BTreeMap<String, Vec<Described>>,
+    /// The first of those topics, or else the first of the list, with its example queries.
+    examples: Option<(String, Vec<Example>)>,
+    /// The standing query whose statement the editor shows.
+    standing: Option<Existing>,
     result: Option<ResultTable>,
     error: Option<String>,
     warnings: Vec<String>,
@@ -118,13 +132,18 @@ async fn show(context: Context) -> Outcome {
     let names = listed.into_iter().map(|topic| topic.name).filter(|name| !context.config().is_internal(name));
     let topics = BTreeSet::from_iter(names).into_iter().take(MAX_LISTED_TOPICS).collect();
 
-    let chosen = form.get("columns").to_owned();
-    if form.get("q").is_empty() && !chosen.is_empty() {
-        form.set("q", format!("SELECT * FROM \"{chosen}\" LIMIT 10"));
-    }
-    let task = match chosen.is_empty() || context.query("q").is_empty() {
-        true => Some(form.raw("q").to_owned()).filter(|text| !text.trim().is_empty()).map(Task::Once),
-        false => Some(Task::Describe(chosen)),
+    let standing = match (context.query("connector"), context.query("demo")) {
+        ("", "") => None,
+        ("", name) => Some(Existing::of_demo(name)?),
+        (name, _) => Some(Existing::of_connector(&context, name).await?),
+    };
+    let task = match &standing {
+        // Without its window, the statement would read the whole topics. So it runs only on request.
+        Some(standing) => {
+            form.set("q", &standing.text);
+            None
+        }
+        None => choose_task(&mut form),
     };
     let with_query =
         |path| run::FIELDS.into_iter().fold(Link::to(path), |link, field| link.with(field, form.raw(field)));
@@ -134,6 +153,8 @@ async fn show(context: Context) -> Outcome {
         form,
         topics,
         tables: BTreeMap::new(),
+        examples: None,
+        standing,
         result: None,
         error: None,
         warnings: Vec::new(),
@@ -143,12 +164,19 @@ async fn show(context: Context) -> Outcome {
     };
 
     if let Some(task) = task.filter(|_| page.form.is_valid()) {
-        let outcome = async { page.collect(Running::start(&context, options, task).await?, &context).await }.await;
+        let outcome = match Running::start(&context, options, task, "a query").await {
+            Ok(running) => page.collect(running, &context).await,
+            Err(error) => Err(error),
+        };
         if let Err(error) = outcome {
             // Some rows of a failed query would look like its result.
             page.result = None;
             page.error = Some(error.message);
         }
+    }
+    // Its columns stay unknown, because a look at them would count as a use of the topic.
+    if let Some(topic) = page.topics.first().filter(|_| page.examples.is_none() && page.form.get("q").is_empty()) {
+        page.examples = Some((topic.clone(), examples::of(topic, &[])));
     }
     // An export fails at a warning, unless the user has seen one.
     if !page.warnings.is_empty() {
@@ -158,7 +186,7 @@ async fn show(context: Context) -> Outcome {
     page.warnings.append(&mut page.waits);
     page.warnings.extend(page.masked.iter().map(|(table, columns)| mask_warning(table, columns)));
     if page.form.get("view") == "chart" {
-        page.picture = page.result.as_ref().map(Picture::of);
+        page.picture = page.result.as_ref().map(|result| Picture::of(result, page.form.raw("q")));
     }
     if page.error.is_some() || !page.form.is_valid() {
         context.rejected("SQL", &page)
@@ -167,7 +195,33 @@ async fn show(context: Context) -> Outcome {
     }
 }
 
+/// A click on a topic replaces the query. The button for a topic's columns keeps it, as a join needs.
+fn choose_task(form: &mut Form) -> Option<Task> {
+    let described = form.get("columns").to_owned();
+    if !described.is_empty() && !form.get("q").is_empty() {
+        return Some(Task::Describe(described));
+    }
+
+    let chosen = if described.is_empty() { form.get("topic").to_owned() } else { described };
+    if !chosen.is_empty() {
+        form.set("q", examples::first_records(&chosen));
+        form.set("view", "");
+    }
+    (!form.get("q").is_empty()).then(|| Task::Once(form.raw("q").to_owned()))
+}
+
 impl Page {
+    /// The list of functions, under two headings.
+    fn functions(&self) -> [(&'static str, Vec<&'static Function>); 2] {
+        let (aggregates, scalars) = FUNCTIONS.iter().partition(|function| function.is_aggregate);
+        [("Aggregates", aggregates), ("Times, text and numbers", scalars)]
+    }
+
+    /// An example keeps the page's range and options.
+    fn example_link(&self, example: &Example) -> Link {
+        self.link.with("q", &example.query).with("view", if example.is_chart { "chart" } else { "" })
+    }
+
     async fn collect(&mut self, mut running: Running, context: &Context) -> Result<(), Error> {
         let mut bytes = 0;
         let mut full_since: Option<Instant> = None;
@@ -181,6 +235,7 @@ impl Page {
             match (event, &mut self.result) {
                 (Event::Table { topic, columns }, _) => {
                     context.report_read(&topic);
+                    self.examples.get_or_insert_with(|| (topic.clone(), examples::of(&topic, &columns)));
                     self.tables.insert(topic, describe(columns));
                 }
                 (Event::Columns(columns), result) => {

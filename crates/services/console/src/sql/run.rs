@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use topic_sql::{Cluster, ErrorKind, Event, Limits, Options, Point, Run, Task};
 
 use crate::frame::{Context, Error, Form};
-use crate::records;
+use crate::records::{self, Slot};
 
 /// The fields of the form that decide the result.
 pub(super) const FIELDS: [&str; 5] = ["q", "from", "to", "text", "skip_errors"];
@@ -44,21 +43,28 @@ pub(super) fn options(form: &mut Form, time_limit: Duration) -> Options {
 /// A query that holds a slot of the searches. Dropping it cancels the query.
 pub(super) struct Running {
     /// `None` only during the drop.
-    held: Option<(Run, Vec<OwnedSemaphorePermit>)>,
+    held: Option<(Run, Slot)>,
     /// The query checks its time limit itself, except within one function or request.
     deadline: Instant,
     ended: CancellationToken,
 }
 
 impl Running {
-    pub(super) async fn start(context: &Context, options: Options, task: Task) -> Result<Running, Error> {
-        let permits = records::acquire_search(context).await?;
+    /// `activity` names the work to other users who wait for its slot, such as "a query".
+    pub(super) async fn start(
+        context: &Context,
+        options: Options,
+        task: Task,
+        activity: &'static str,
+    ) -> Result<Running, Error> {
+        let (Task::Once(text) | Task::Standing(text, _) | Task::Check(text, _) | Task::Describe(text)) = &task;
+        let slot = records::acquire_search(context, activity, text).await?;
         let admin = context.second_admin()?;
         let masks = Some(records::query_masks(context, &admin).await?);
         let cluster = Cluster { admin, registry: context.registry()?, masks };
         let deadline = Instant::now() + options.limits.time.unwrap_or_default() + DEADLINE_MARGIN;
         let run = Run::start(cluster, options, task, true).map_err(explain)?;
-        Ok(Running { held: Some((run, permits)), deadline, ended: context.ended() })
+        Ok(Running { held: Some((run, slot)), deadline, ended: context.ended() })
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Event>, Error> {
@@ -76,10 +82,10 @@ impl Running {
 /// The slot stays taken until the query's thread has ended, so that cancelled queries cannot pile up.
 impl Drop for Running {
     fn drop(&mut self) {
-        if let (Some((run, permits)), Ok(runtime)) = (self.held.take(), Handle::try_current()) {
+        if let (Some((run, slot)), Ok(runtime)) = (self.held.take(), Handle::try_current()) {
             runtime.spawn(async move {
                 run.stop().await;
-                drop(permits);
+                drop(slot);
             });
         }
     }

@@ -106,7 +106,7 @@ async fn every_route_rejects_other_sites() {
 }
 
 /// A registry and a Connect worker that authenticate their callers.
-async fn services(broker: &TestBroker) -> (Registry, Worker) {
+pub async fn services(broker: &TestBroker) -> (Registry, Worker) {
     let servers = broker.sasl_address().to_string();
     let jaas =
         r#"org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" password="admin-secret";"#;

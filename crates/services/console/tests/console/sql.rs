@@ -1,7 +1,9 @@
 //! The SQL page.
+#![allow(clippy::unwrap_used, reason = "a helper fails its test by panicking")]
 
-use serde_json::json;
-use testkit::TestBroker;
+use reqwest::Method;
+use serde_json::{Value, json};
+use testkit::{TestBroker, eventually_eq, wait_until};
 
 use crate::support::{self, Browser, MARKUP};
 
@@ -65,16 +67,7 @@ async fn a_query_reads_no_more_than_its_user_and_no_masked_field() {
     let denied = alice.get(&url("/sql", "SELECT owner FROM cards", "")).await;
     assert!(denied.text.contains("allows READ") && !denied.text.contains("Ada"), "{denied:?}");
 
-    let acl = [
-        ("principal", "User:alice"),
-        ("permission", "Allow"),
-        ("ALL", "true"),
-        ("resource_type", "Topic"),
-        ("pattern", "Literal"),
-        ("resource", "cards"),
-        ("host", "*"),
-    ];
-    admin.submit("/security/create-acl", &acl).await;
+    allow(&admin, "alice", "cards").await;
     let rows =
         async |browser: &Browser, query: &str| browser.json(&url("/sql", query, "")).await["result"]["rows"].take();
     for table in ["cards", "\"cards@latest\""] {
@@ -110,4 +103,155 @@ async fn a_mask_does_not_hide_a_failure_of_the_registry() {
 
     let page = browser.get(&url("/sql", "SELECT count(*) FROM cards WHERE _value LIKE '%CZ%'", "")).await;
     assert!(page.text.contains("The query failed: the Schema Registry returned error 401"), "{page:?}");
+}
+
+/// Gives a user all operations on a topic.
+async fn allow(admin: &Browser, user: &str, topic: &str) {
+    let principal = format!("User:{user}");
+    let acl = [
+        ("principal", principal.as_str()),
+        ("permission", "Allow"),
+        ("ALL", "true"),
+        ("resource_type", "Topic"),
+        ("pattern", "Literal"),
+        ("resource", topic),
+        ("host", "*"),
+    ];
+    admin.submit("/security/create-acl", &acl).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_click_on_a_topic_replaces_the_query_and_every_example_runs() {
+    let (_broker, browser) = support::open().await;
+    fill(&browser, "shop.sales", &[r#"{"id":1,"group":"a","unit \"price\"":2.5}"#]).await;
+    fill(&browser, "logs", &["an error", "fine"]).await;
+    fill(&browser, "unwritten", &[]).await;
+
+    let start = browser.json("/sql").await;
+    assert!(start["examples"][0] == "logs" && start["tables"] == json!({}), "{start}");
+    assert!(browser.html("/sql").await.contains("<b>time_bucket</b>(DURATION, TIME [, ZONE])"));
+
+    let second = browser.json(&url("/sql", "SELECT 1", "&topic=logs")).await;
+    assert_eq!(second["result"]["rows"].as_array().unwrap().len(), 2, "{second}");
+    let described = browser.html(&url("/sql", "SELECT 4711", "&columns=logs")).await;
+    assert!(described.contains("SELECT 4711</textarea>") && described.contains("<h2>logs</h2>"), "{described}");
+
+    let mut titles = Vec::new();
+    for topic in ["shop.sales", "logs", "unwritten"] {
+        let page = browser.json(&format!("/sql?topic={topic}")).await;
+        for example in page["examples"][1].as_array().unwrap() {
+            let result = browser.json(&url("/sql", example["query"].as_str().unwrap(), "")).await;
+            assert_eq!(result["warnings"], json!([]), "{example}");
+            assert!(topic == "unwritten" || result["result"]["rows"] != json!([]), "{example}");
+            titles.push(example["title"].as_str().unwrap().to_owned());
+        }
+    }
+    for title in ["Count by group", "Percentiles of unit \"price\"", "Search the text", "Latest of each key"] {
+        assert!(titles.iter().any(|listed| listed == title), "{title} is not among {titles:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chart_draws_no_line_across_an_empty_interval() {
+    let (_broker, browser) = support::open().await;
+    let query = "SELECT time_bucket('1s', 1767225600000 + column1 * 1000), 1 FROM (VALUES (0), (1), (5), (9), (10))";
+    let chart = browser.html(&url("/sql", query, "&view=chart")).await;
+    let line = r#"class="line" d="M0.0 0.0L0.0 0.0L60.0 0.0M300.0 0.0L300.0 0.0M540.0 0.0L540.0 0.0L600.0 0.0""#;
+    assert!(chart.contains(line) && chart.contains(r#"class="line dots" d="M300.0 0.0h0""#), "{chart}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rejected_query_learns_who_holds_the_slots() {
+    let broker = TestBroker::secured_with(&[]).await;
+    let console = support::secured(&broker, &[]).await;
+    let admin = console.login("admin").await;
+    let alice = console.login("alice").await;
+    let bob = console.login("bob").await;
+    // An export holds its slot while its download is not read.
+    let endless = "WITH RECURSIVE r(n) AS (SELECT 4711 UNION ALL SELECT n FROM r) SELECT zeroblob(9000) FROM r";
+    let export =
+        async |browser: &Browser| browser.request(Method::GET, &url("/sql/export", endless, "")).send().await.unwrap();
+    let rejection = async |browser: &Browser| browser.get(&url("/sql/export", "SELECT 1", "")).await.text;
+
+    let downloads = [export(&alice).await, export(&bob).await];
+    let (of_admin, of_bob) = tokio::join!(rejection(&admin), rejection(&bob));
+    assert!(of_admin.contains("an export of a query by alice, for ") && of_admin.contains("by bob"), "{of_admin}");
+    assert!(of_bob.contains("by another user") && of_bob.contains("by you") && !of_bob.contains("alice"), "{of_bob}");
+    assert!(!of_admin.contains("4711"), "{of_admin}");
+
+    drop(downloads);
+    eventually_eq("a free slot", async || admin.get(&url("/sql", "SELECT 1", "")).await.status, 200).await;
+}
+
+/// The errors of the form for a standing query, which must be rejected.
+async fn rejected_standing(browser: &Browser, fields: &[(&str, &str)]) -> Value {
+    let page = browser.post("/create-standing-query?as=json", fields).await;
+    assert_eq!(page.status, 422, "{}", page.text);
+    serde_json::from_str::<Value>(&page.text).unwrap()["form"]["errors"].take()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standing_query_is_checked_created_and_found_in_the_flow() {
+    let directory = tempfile::tempdir().unwrap();
+    let (_broker, _worker, browser) = crate::connect::start(directory.path()).await;
+    fill(&browser, "sales", &[r#"{"cents":5}"#]).await;
+    let valid = [("q", "SELECT cents\r\nFROM sales"), ("topic", "copies"), ("every", "200ms")];
+
+    // The first of two fields with one name counts.
+    for (mistake, field, message) in [
+        (("q", "SELECT cent FROM sales"), "", "did you mean cents?"),
+        (("topic", "sales"), "", "The query reads sales, so it cannot write to it."),
+        (("topic", "a b"), "topic", "."),
+        (("window", "1s"), "", "add `_new` to WHERE"),
+        (("window", "300ms"), "", "a whole number of steps"),
+        (("every", "often"), "every", "Enter a duration"),
+        (("start", "soon"), "start", "Enter earliest"),
+    ] {
+        let errors = rejected_standing(&browser, &[&[mistake], &valid[..]].concat()).await;
+        assert!(errors[field].as_str().is_some_and(|error| error.contains(message)), "{mistake:?}: {errors}");
+    }
+    assert_eq!(browser.json("/connect").await["connectors"], json!([]));
+    assert_eq!(browser.get("/topics/copies").await.status, 404);
+
+    assert_eq!(browser.post("/create-standing-query", &valid).await.status, 303);
+    browser.submit("/records/sales/produce", &[("value", r#"{"cents":7}"#)]).await;
+    let copies = async || browser.get(&url("/sql/export", "SELECT cents FROM copies", "")).await.text;
+    wait_until("the new record is copied", copies, |rows| rows.contains(r#"{"cents":7}"#)).await;
+    assert!(rejected_standing(&browser, &valid).await["name"].as_str().unwrap().contains("exists"));
+
+    let drawing = async || {
+        let page = browser.html("/flow").await;
+        page.split_once("<svg class=\"flow\"").and_then(|(_, rest)| rest.split_once("</svg>")).unwrap().0.to_owned()
+    };
+    let drawing = wait_until("the query's arrow", drawing, |svg| svg.contains("writes to copies")).await;
+    assert_eq!(drawing.matches("href=\"/sql?connector=copies\"").count(), 1, "{drawing}");
+    let page = browser.json("/sql?connector=copies").await;
+    assert_eq!(page["standing"]["text"], "SELECT cents\nFROM sales");
+    assert_eq!(page["result"], Value::Null);
+    assert!(browser.html("/sql?demo=two-countries").await.contains("LEFT JOIN"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standing_query_needs_the_permissions_of_its_creator_and_copies_no_masked_field() {
+    let quick = [("group.initial.rebalance.delay.ms", "0"), ("offsets.topic.num.partitions", "1")];
+    let broker = TestBroker::secured_with(&quick).await;
+    let (_registry, worker) = crate::every_route::services(&broker).await;
+    let keys =
+        [("connect.url", worker.url()), ("masking.cards.topics", "cards"), ("masking.cards.fields", "value.pin")];
+    let console = support::secured(&broker, &keys).await;
+    let admin = console.login("admin").await;
+    let alice = console.login("alice").await;
+    fill(&admin, "cards", &[r#"{"pin":4711}"#]).await;
+    fill(&admin, "sales", &[r#"{"cents":5}"#]).await;
+    let error = async |browser: &Browser, query: &str| {
+        rejected_standing(browser, &[("q", query), ("topic", "copies"), ("every", "1s")]).await[""].to_string()
+    };
+
+    assert!(error(&admin, "SELECT pin FROM cards").await.contains("masked for you"));
+    assert!(error(&alice, "SELECT cents FROM sales").await.contains("allows READ"));
+    allow(&admin, "alice", "sales").await;
+    allow(&admin, "alice", "copies").await;
+    assert!(error(&alice, "SELECT cents FROM sales").await.contains("needs Alter on the cluster"));
+    assert_eq!(admin.json("/connect").await["connectors"], json!([]));
+    assert_eq!(admin.get("/topics/copies").await.status, 404);
 }

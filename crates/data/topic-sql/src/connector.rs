@@ -1,0 +1,107 @@
+//! What `vltava sql --into` and the console both do to create the connector `sql-query`: its keys, the checks of its
+//! statement, and its topic. Each of them calls the worker with a client of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use types::ErrorCode;
+use vltava_client::{Admin, Execution, NewTopic};
+
+use crate::{Error, Event, Options, Schedule, Task};
+
+/// The keys of a connector that writes a query's rows to `topic` as plain JSON.
+pub fn config(text: &str, schedule: &Schedule, options: &Options, topic: &str) -> BTreeMap<String, String> {
+    let mut keys = vec![
+        ("connector.class", "sql-query".to_owned()),
+        ("query", text.to_owned()),
+        ("every.ms", schedule.every_ms.to_string()),
+        ("window.ms", schedule.window_ms.to_string()),
+        ("topic", topic.to_owned()),
+        ("key.converter", "org.apache.kafka.connect.storage.StringConverter".to_owned()),
+        ("value.converter", "org.apache.kafka.connect.json.JsonConverter".to_owned()),
+        ("value.converter.schemas.enable", "false".to_owned()),
+    ];
+    match schedule.from_ms {
+        None => {}
+        Some(0) => keys.push(("from", "earliest".to_owned())),
+        Some(from_ms) => keys.push(("from", record_filter::time::format(from_ms))),
+    }
+    if schedule.delay_ms != Schedule::DEFAULT_DELAY_MS {
+        keys.push(("delay.ms", schedule.delay_ms.to_string()));
+    }
+    if !options.text_columns.is_empty() {
+        keys.push(("text.columns", options.text_columns.join(",")));
+    }
+    if options.skips_errors {
+        keys.push(("errors.tolerance", "all".to_owned()));
+    }
+    keys.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+}
+
+/// Gives a new connector the present as its start, unless it has one. Its task starts a moment later, and must see
+/// every record that is written once its creator has been told that it exists.
+pub fn start_at_creation(config: &mut BTreeMap<String, String>, now_ms: i64) {
+    config.entry("from".to_owned()).or_insert_with(|| record_filter::time::format(now_ms));
+}
+
+/// The URLs of a registry for a connector. A password in a URL is the caller's own, and does not belong in the
+/// configuration of a shared worker.
+pub fn without_credentials(urls: &str) -> String {
+    let strip = |url: &str| match url.split_once("://").zip(url.rsplit_once('@')) {
+        Some(((scheme, _), (_, address))) => format!("{scheme}://{address}"),
+        None => url.to_owned(),
+    };
+    urls.split(',').map(strip).collect::<Vec<_>>().join(",")
+}
+
+/// Binds a statement to its topics before its connector exists, where a mistake is easier to see than in a task's
+/// status. The caller runs [`Check::task`] with its own credentials, and passes each event to [`Check::take`].
+#[derive(Debug)]
+pub struct Check {
+    target: String,
+    /// The topics that the statement reads.
+    pub inputs: BTreeSet<String>,
+    /// The warnings with which the connector will start.
+    pub warnings: Vec<String>,
+}
+
+impl Check {
+    /// `target` is the topic for the rows.
+    pub fn new(target: &str) -> Check {
+        Check { target: target.to_owned(), inputs: BTreeSet::new(), warnings: Vec::new() }
+    }
+
+    /// The task whose events the check needs.
+    pub fn task(text: &str, schedule: &Schedule) -> Task {
+        Task::Check(text.to_owned(), Schedule { from_ms: None, ..schedule.clone() })
+    }
+
+    /// Fails if the connector must not be created.
+    pub fn take(&mut self, event: Event) -> Result<(), Error> {
+        match event {
+            Event::Table { topic, .. } if topic == self.target => {
+                return Err(Error::invalid(format!("the query reads {topic}, so it cannot write to it")));
+            }
+            Event::Table { topic, .. } => _ = self.inputs.insert(topic),
+            Event::Warning(text) | Event::Waiting(text) => self.warnings.push(text),
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// Creates the topic for the rows if it is missing. Without `auto.create.topics.enable`, the task would wait for it at
+/// the first row. Returns a warning if that fails, because the connector may still be allowed to create it.
+///
+/// Call it after the worker has accepted the connector, so that a rejected connector leaves no topic.
+pub async fn create_topic(admin: &Admin, topic: &str) -> Option<String> {
+    let described = admin.describe_topics([topic.to_owned()]).await;
+    let mut errors = described.into_values().filter_map(Result::err);
+    if !errors.any(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
+        return None;
+    }
+
+    let created = admin.create_topics([NewTopic::with_defaults(topic)], Execution::Apply).await;
+    let mut errors = created.into_values().filter_map(Result::err);
+    let error = errors.find(|error| error.code() != Some(ErrorCode::TopicAlreadyExists))?;
+    Some(format!("cannot create {topic}: {error}; create it, unless the connector may"))
+}
