@@ -146,7 +146,7 @@ async fn a_click_on_a_topic_replaces_the_query_and_every_example_runs() {
             titles.push(example["title"].as_str().unwrap().to_owned());
         }
     }
-    for title in ["Count by group", "Percentiles of unit \"price\"", "Search the text", "Latest of each key"] {
+    for title in ["Count by group", "Range of unit \"price\"", "Search the text", "Latest of each key"] {
         assert!(titles.iter().any(|listed| listed == title), "{title} is not among {titles:?}");
     }
 }
