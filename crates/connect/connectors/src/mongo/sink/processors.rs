@@ -1,5 +1,6 @@
 //! The post processors, which change a record's documents before they are written.
 
+use config::java_pattern::{Replacement, UnknownGroup};
 use connect_api::{Config, ConfigError, Error, Pattern, Result, SinkRecord};
 use fancy_regex::Regex;
 use mongodb::bson::{Bson, Document};
@@ -40,7 +41,7 @@ pub(super) enum Processor {
 /// Paths start with `key.` or `value.`.
 pub(super) enum Rename {
     Exact { path: String, name: String },
-    Matching { paths: Pattern, part: Box<Regex>, replacement: String },
+    Matching { paths: Pattern, part: Box<Regex>, replacement: Replacement },
 }
 
 impl Processor {
@@ -117,27 +118,36 @@ fn renames(config: &Config, key: &str) -> Result<Vec<Rename>, ConfigError> {
         if key.ends_with("mapping") {
             return Ok(Rename::Exact { path: field("oldName")?.to_owned(), name: field("newName")?.to_owned() });
         }
-        let part = Regex::new(field("pattern")?).map_err(|error| error.to_string())?.into();
-        Ok(Rename::Matching {
-            paths: Pattern::new(field("regexp")?)?,
-            part,
-            replacement: replacement(field("replace")?),
-        })
+        matching_rule(field("regexp")?, field("pattern")?, field("replace")?)
     };
     documents(config, key)?.iter().map(|rule| parse(rule).map_err(|why| ConfigError::new(key, why))).collect()
 }
 
-/// Translates Java's syntax, in which a backslash escapes and a letter ends the number of a group.
-fn replacement(java: &str) -> String {
-    let (mut out, mut letters) = (String::new(), java.chars().peekable());
-    while let Some(letter) = letters.next() {
-        match (letter, letters.next_if(|next| letter == '\\' || (letter == '$' && next.is_ascii_digit()))) {
-            ('$', Some(group)) => out.extend(['$', '{', group, '}']),
-            (_, Some('$')) => out.push_str("$$"),
-            (_, escaped) => out.push(escaped.unwrap_or(letter)),
+fn matching_rule(paths: &str, pattern: &str, replace: &str) -> Result<Rename, String> {
+    let part = Regex::new(pattern).map_err(|error| error.to_string())?;
+    let malformed = || format!(r"`{replace}` names a group that `{pattern}` lacks; write \$ for $, and \\ for \");
+    let groups = Vec::from_iter(part.capture_names());
+    let replacement = Replacement::parse(replace, &groups, UnknownGroup::Malformed).ok_or_else(malformed)?;
+    Ok(Rename::Matching { paths: Pattern::new(paths)?, part: part.into(), replacement })
+}
+
+/// Java's `replaceAll`.
+fn replace_all(pattern: &Regex, text: &str, replacement: &Replacement) -> Result<String> {
+    let mut result = String::new();
+    let mut copied = 0;
+    let mut position = 0;
+    while let Some(groups) = pattern.captures_from_pos(text, position).map_err(Error::data)? {
+        let Some(found) = groups.get(0) else { break };
+        result.push_str(&text[copied..found.start()]);
+        replacement.expand(|number| Some(groups.get(number)?.as_str()), &mut result);
+        copied = found.end();
+        position = found.end();
+        if found.start() == found.end() {
+            let Some(skipped) = text[position..].chars().next() else { break };
+            position += skipped.len_utf8();
         }
     }
-    out
+    Ok(result + &text[copied..])
 }
 
 /// Renamed fields move to the end.
@@ -149,7 +159,7 @@ fn rename(document: &mut Document, parent: &str, rules: &[Rename]) -> Result<()>
             match rule {
                 Rename::Exact { path, name } if *path == own_path => new.clone_from(name),
                 Rename::Matching { paths, part, replacement } if paths.matches(&own_path)? => {
-                    new = part.try_replacen(&new, 0, replacement.as_str()).map_err(Error::data)?.into_owned();
+                    new = replace_all(part, &new, replacement)?;
                 }
                 _ => {}
             }
@@ -165,4 +175,26 @@ fn rename(document: &mut Document, parent: &str, rules: &[Rename]) -> Result<()>
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use mongodb::bson::doc;
+
+    use super::*;
+
+    fn renamed(name: &str, pattern: &str, replace: &str) -> Result<String, String> {
+        let rule = matching_rule(".*", pattern, replace)?;
+        let mut document = doc! {name: 1};
+        rename(&mut document, "value", &[rule]).unwrap();
+        Ok(document.keys().next().unwrap().clone())
+    }
+
+    #[test]
+    fn a_replacement_names_its_groups_as_in_java() {
+        assert_eq!(renamed("abcdefghijkl", &"(.)".repeat(12), "$12$1$13").unwrap(), "laa3");
+        assert_eq!(renamed("a-b", r"(?<letter>\w)", r"$12_${letter}\$").unwrap(), "a2_a$-b2_b$");
+        assert_eq!(renamed("baac", "a*", "-").unwrap(), "-b--c-");
+        assert!(renamed("a", "(a)", "$2").is_err());
+    }
 }
