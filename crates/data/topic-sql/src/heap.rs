@@ -46,6 +46,36 @@ pub(crate) fn is_per_query() -> bool {
     *IS_WRAPPED
 }
 
+/// Memory that a function holds outside of SQLite, and that counts against the same limit until this is dropped.
+#[derive(Default)]
+pub(crate) struct Reservation {
+    bytes: usize,
+}
+
+impl Reservation {
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns false, and reserves nothing, if that would exceed the limit.
+    #[must_use]
+    pub(crate) fn grow(&mut self, more_bytes: usize) -> bool {
+        let used_bytes = USED_BYTES.get().saturating_add(more_bytes as i64);
+        if used_bytes > LIMIT_BYTES.get() {
+            return false;
+        }
+        USED_BYTES.set(used_bytes);
+        self.bytes += more_bytes;
+        true
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        USED_BYTES.set(USED_BYTES.get() - self.bytes as i64);
+    }
+}
+
 /// `None` if SQLite is initialized already.
 fn wrap() -> Option<()> {
     // SAFETY: the struct has only optional functions and a raw pointer, for which zero is valid.

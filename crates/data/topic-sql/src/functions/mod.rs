@@ -1,8 +1,13 @@
 //! The functions that SQLite lacks, and replacements for those that would round a value or return null in silence.
 
+mod extremes;
 mod json;
 mod list;
+mod mathematics;
 mod numbers;
+mod patterns;
+mod statistics;
+mod text;
 mod times;
 
 use std::sync::Arc;
@@ -25,6 +30,11 @@ type Outcome = Result<Value, String>;
 pub(crate) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
     json::register(connection, session)?;
     numbers::register(connection, session)?;
+    mathematics::register(connection)?;
+    statistics::register(connection)?;
+    extremes::register(connection)?;
+    text::register(connection)?;
+    patterns::register(connection, session)?;
     times::register(connection, session)
 }
 

@@ -1,4 +1,4 @@
-//! Sums and rounding in decimal, and the functions of mathematics that the bundled SQLite lacks.
+//! Sums and rounding in decimal.
 //!
 //! An *amount* is a number with at most eight decimal places, or four if it uses all digits of a double. Amounts are
 //! added exactly, and other numbers as doubles.
@@ -26,47 +26,26 @@ const LONG_AMOUNT_PLACES: i64 = 4;
 const NOT_A_NUMBER: &str = "a value is not a number";
 
 pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
-    for name in ["sum", "avg"] {
+    for name in ["sum", "avg", "total"] {
         connection.create_window_function(name, 1, FLAGS, Sum { name, session: session.clone() })?;
     }
-    let shared = session.clone();
-    super::add(connection, "round", 1..=2, move |arguments| round(arguments, shared.has_long_numbers.load(Relaxed)))?;
+    super::add(connection, "round", 1..=2, |arguments| round(arguments, Rounding::Nearest))?;
+    super::add(connection, "trunc", 1..=2, |arguments| round(arguments, Rounding::TowardZero))?;
 
     type Unary = fn(f64) -> f64;
-    let whole: [(&str, Unary); 3] = [("floor", f64::floor), ("ceil", f64::ceil), ("trunc", f64::trunc)];
+    let whole: [(&str, Unary); 3] = [("floor", f64::floor), ("ceil", f64::ceil), ("ceiling", f64::ceil)];
     for (name, function) in whole {
-        let session = session.clone();
         super::add(connection, name, 1..=1, move |arguments| match number(arguments[0].as_sql())? {
             // 1.15 * 100 is just below 115 as a double.
-            Value::Real(real) if !session.has_long_numbers.load(Relaxed) => {
-                Ok(Value::Real(function(to_15_digits(real))))
-            }
-            Value::Real(real) => Ok(Value::Real(function(real))),
+            Value::Real(real) => Ok(Value::Real(function(without_noise(real)))),
             integer => Ok(integer),
         })?;
     }
-    let unary: [(&str, Unary); 8] = [
-        ("sqrt", f64::sqrt),
-        ("exp", f64::exp),
-        ("ln", f64::ln),
-        ("log10", f64::log10),
-        ("sin", f64::sin),
-        ("cos", f64::cos),
-        ("asin", f64::asin),
-        ("radians", f64::to_radians),
-    ];
-    for (name, function) in unary {
-        super::add(connection, name, 1..=1, move |arguments| defined(function(real(&arguments[0])?)))?;
-    }
-    super::add(connection, "pow", 2..=2, |arguments| defined(real(&arguments[0])?.powf(real(&arguments[1])?)))
-}
-
-fn defined(real: f64) -> Outcome {
-    if real.is_nan() { Err("it is not defined for a value".to_owned()) } else { Ok(Value::Real(real)) }
+    Ok(())
 }
 
 /// A number, or text that is one. SQLite would take other text as 0.
-fn number(value: ValueRef<'_>) -> Outcome {
+pub(super) fn number(value: ValueRef<'_>) -> Outcome {
     match Value::of_sql(value) {
         Value::Text(text) => {
             let text = text.trim();
@@ -82,7 +61,7 @@ fn number(value: ValueRef<'_>) -> Outcome {
     }
 }
 
-fn real(value: &Value) -> Result<f64, String> {
+pub(super) fn real(value: &Value) -> Result<f64, String> {
     match number(value.as_sql())? {
         Value::Integer(integer) => Ok(integer as f64),
         Value::Real(real) => Ok(real),
@@ -92,6 +71,19 @@ fn real(value: &Value) -> Result<f64, String> {
 
 pub(crate) fn to_15_digits(real: f64) -> f64 {
     format!("{real:.14e}").parse().ok().filter(|rounded: &f64| rounded.is_finite()).unwrap_or(real)
+}
+
+/// The number without the error of arithmetic with doubles, which lies beyond its 15th digit. An amount such as
+/// 80046999920793.59 needs more digits, and keeps them.
+pub(crate) fn without_noise(real: f64) -> f64 {
+    let is_amount = shortest_digits(real).is_none_or(|(_, exponent)| exponent >= -LONG_AMOUNT_PLACES);
+    if is_amount { real } else { to_15_digits(real) }
+}
+
+/// `None` unless both numbers are amounts. As doubles, 0.3 divided by 0.1 leaves almost 0.1.
+pub(super) fn remainder_of_amounts(dividend: f64, divisor: f64) -> Option<f64> {
+    let units = amount_units(dividend)?.checked_rem(amount_units(divisor)?)?;
+    Some(of_digits(units, -i64::from(AMOUNT_PLACES)))
 }
 
 /// A finite double as `digits × 10^exponent`, with its shortest digits.
@@ -104,8 +96,15 @@ fn of_digits(digits: i128, exponent: i64) -> f64 {
     format!("{digits}e{exponent}").parse().unwrap_or(f64::INFINITY)
 }
 
-/// Rounds the decimal digits, with halves away from zero. The double nearest to 2.675 is below it, and still gives 2.68.
-fn round(arguments: &[Value], has_long_numbers: bool) -> Outcome {
+#[derive(Clone, Copy, PartialEq)]
+enum Rounding {
+    /// With halves away from zero.
+    Nearest,
+    TowardZero,
+}
+
+/// Rounds the decimal digits. The double nearest to 2.675 is below it, and still gives 2.68.
+fn round(arguments: &[Value], rounding: Rounding) -> Outcome {
     let places = match arguments.get(1) {
         None => 0,
         Some(Value::Integer(places)) => (*places).clamp(-400, 400),
@@ -114,14 +113,17 @@ fn round(arguments: &[Value], has_long_numbers: bool) -> Outcome {
     let value = number(arguments[0].as_sql())?;
     let parts = match value {
         Value::Integer(integer) => Some((integer.into(), 0)),
-        Value::Real(real) => shortest_digits(if has_long_numbers { real } else { to_15_digits(real) }),
+        // The places that are asked for reach beyond the 15th digit.
+        Value::Real(real) if real.abs() * 10_f64.powi(places as i32) >= 1e15 => shortest_digits(real),
+        Value::Real(real) => shortest_digits(without_noise(real)),
         _ => None,
     };
     let Some((digits, exponent)) = parts else { return Ok(value) };
 
     let dropped = (-places - exponent).clamp(0, 30);
     let divisor = 10_i128.pow(dropped as u32);
-    let kept = (digits + digits.signum() * (divisor / 2)) / divisor;
+    let half = if rounding == Rounding::Nearest { divisor / 2 } else { 0 };
+    let kept = (digits + digits.signum() * half) / divisor;
     match value {
         Value::Integer(_) => {
             i64::try_from(kept * divisor).map(Value::Integer).map_err(|_| "integer overflow".to_owned())
@@ -131,7 +133,7 @@ fn round(arguments: &[Value], has_long_numbers: bool) -> Outcome {
 }
 
 /// The units of an amount. A computed one may be off beyond its 15th digit.
-fn amount_units(real: f64, has_long_numbers: bool) -> Option<i128> {
+fn amount_units(real: f64) -> Option<i128> {
     let units = (real * UNITS as f64).round();
     if real.abs() < SMALL_AMOUNT && units / UNITS as f64 == real {
         return Some(units as i128);
@@ -140,7 +142,7 @@ fn amount_units(real: f64, has_long_numbers: bool) -> Option<i128> {
         let (digits, exponent) = shortest_digits(real)?;
         exact_units(real).filter(|_| digits.abs() < LONG_DIGITS || exponent >= -LONG_AMOUNT_PLACES)
     };
-    has_long_numbers.then(|| of_amount(real)).flatten().or_else(|| of_amount(to_15_digits(real)))
+    of_amount(real).or_else(|| of_amount(to_15_digits(real)))
 }
 
 /// `None` for a number with more than eight places.
@@ -149,7 +151,7 @@ fn exact_units(real: f64) -> Option<i128> {
     digits.checked_mul(10_i128.checked_pow(u32::try_from(exponent + i64::from(AMOUNT_PLACES)).ok()?)?)
 }
 
-/// `sum` or `avg`.
+/// `sum`, `avg` or `total`.
 struct Sum {
     name: &'static str,
     session: Arc<Session>,
@@ -169,13 +171,13 @@ struct Total {
 
 impl Total {
     /// `sign` is -1 for a value that leaves a window.
-    fn add(&mut self, value: Value, sign: i8, has_long_numbers: bool) -> Result<(), String> {
+    fn add(&mut self, value: Value, sign: i8) -> Result<(), String> {
         let units = match value {
             Value::Integer(integer) => i128::from(integer) * UNITS,
             Value::Real(real) if real.is_infinite() => return Err("a value is infinite".to_owned()),
             Value::Real(real) => {
                 self.reals += i64::from(sign);
-                amount_units(real, has_long_numbers).unwrap_or_else(|| self.add_other(real * f64::from(sign), sign))
+                amount_units(real).unwrap_or_else(|| self.add_other(real * f64::from(sign), sign))
             }
             _ => return Ok(()),
         };
@@ -190,7 +192,9 @@ impl Total {
         let sum = self.other_sum + real;
         let (larger, smaller) =
             if self.other_sum.abs() >= real.abs() { (self.other_sum, real) } else { (real, self.other_sum) };
-        self.other_error += (larger - sum) + smaller;
+        if sum.is_finite() {
+            self.other_error += (larger - sum) + smaller;
+        }
         self.other_sum = sum;
         self.others += i64::from(sign);
         0
@@ -218,17 +222,24 @@ impl Total {
 
 impl Sum {
     fn change(&self, context: &Context<'_>, total: &mut Total, sign: i8) -> rusqlite::Result<()> {
-        let has_long_numbers = self.session.has_long_numbers.load(Relaxed);
+        if self.name == "total" {
+            let value = Value::of_sql(context.get_raw(0));
+            if value != Value::Null {
+                total.add_other(real(&value).map_err(|reason| failure(self.name, &reason))? * f64::from(sign), sign);
+            }
+            return Ok(());
+        }
         if let ValueRef::Real(real) = context.get_raw(0) {
             self.session.check_magnitude(real).map_err(|error| self.session.fail(error))?;
         }
-        // Text is exact, whatever the other input is.
-        let is_text = matches!(context.get_raw(0), ValueRef::Text(_));
-        let added = number(context.get_raw(0)).and_then(|value| total.add(value, sign, has_long_numbers || is_text));
+        let added = number(context.get_raw(0)).and_then(|value| total.add(value, sign));
         added.map_err(|reason| failure(self.name, &reason))
     }
 
     fn result(&self, total: Option<&Total>) -> rusqlite::Result<Value> {
+        if self.name == "total" {
+            return Ok(Value::Real(total.map_or(0.0, Total::approximate)));
+        }
         let Some(total) = total.filter(|total| total.count > 0) else { return Ok(Value::Null) };
         if self.name == "avg" {
             return Ok(Value::Real(total.approximate() / total.count as f64));
@@ -271,7 +282,7 @@ mod tests {
 
     fn sum(values: impl IntoIterator<Item = Value>) -> Outcome {
         let mut total = Total::default();
-        values.into_iter().try_for_each(|value| total.add(value, 1, false))?;
+        values.into_iter().try_for_each(|value| total.add(value, 1))?;
         total.sum()
     }
 
@@ -300,7 +311,7 @@ mod tests {
 
     #[test]
     fn halves_are_rounded_away_from_zero_in_decimal() {
-        let rounded = |value, places| round(&[value, Value::Integer(places)], false).unwrap();
+        let rounded = |value, places| round(&[value, Value::Integer(places)], Rounding::Nearest).unwrap();
         assert_eq!(rounded(Value::Real(2.675), 2), Value::Real(2.68));
         assert_eq!(rounded(Value::Real(-1.005), 2), Value::Real(-1.01));
         assert_eq!(rounded(Value::Real(1e-300), 2), Value::Real(0.0));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use jiff::Timestamp;
+use jiff::civil::Date;
 use jiff::tz::{Offset, TimeZone};
 use parking_lot::Mutex;
 use record_filter::WrittenTime;
@@ -43,7 +44,7 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
         }
         Ok(Value::Integer(shared.now_ms.load(Relaxed).saturating_sub(age_ms)))
     })?;
-    super::add(connection, "duration", 1..=1, |arguments| duration_ms(&arguments[0]).map(Value::Integer))?;
+    super::add(connection, "duration", 1..=1, |arguments| duration(&arguments[0]))?;
     let shared = session.clone();
     super::add(connection, "epoch_ms", 1..=2, move |arguments| {
         warn_of_seconds(&shared, &arguments[0])?;
@@ -62,7 +63,14 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
     let shared = session.clone();
     super::add(connection, "time_bucket", 2..=3, move |arguments| {
         warn_of_seconds(&shared, &arguments[1])?;
+        warn_of_local_text(&shared, "time_bucket", &arguments[1], arguments.get(2))?;
         time_bucket(arguments)
+    })?;
+    let shared = session.clone();
+    super::add(connection, "date_trunc", 2..=3, move |arguments| {
+        warn_of_seconds(&shared, &arguments[1])?;
+        warn_of_local_text(&shared, "date_trunc", &arguments[1], arguments.get(2))?;
+        date_trunc(arguments)
     })?;
 
     // A replaced function can be reached only on another connection.
@@ -86,7 +94,7 @@ pub(crate) fn nanos_of(text: &str) -> Option<i128> {
 }
 
 /// Orders times by their instants, whatever their forms are, and other texts by their bytes.
-fn compare(left: &str, right: &str) -> Ordering {
+pub(super) fn compare(left: &str, right: &str) -> Ordering {
     let has_same_form = left.len() == right.len()
         && left.bytes().zip(right.bytes()).all(|(a, b)| a == b || (a.is_ascii_digit() && b.is_ascii_digit()));
     let is_in_utc = left.rfind(['+', '-']) < Some("2026-01-31".len());
@@ -109,6 +117,20 @@ fn warn_of_seconds(session: &Session, value: &Value) -> Result<(), String> {
     session.warn(warning.to_owned()).map_err(|error| error.to_string())
 }
 
+/// Text without an offset is often UTC, and then the zone was meant to convert it.
+fn warn_of_local_text(session: &Session, name: &str, value: &Value, zone: Option<&Value>) -> Result<(), String> {
+    let (Value::Text(text), Some(Value::Text(zone))) = (value, zone) else { return Ok(()) };
+    let has_time_of_day = text.len() > "2026-01-31".len();
+    if zone == "UTC" || !has_time_of_day || WrittenTime::parse(text, &[]).is_none_or(|time| time.has_zone) {
+        return Ok(());
+    }
+    let warning = format!(
+        "{name} takes a time without an offset as local to its zone, and does not convert it; if the time is in UTC, \
+         give epoch_ms(TIME) instead"
+    );
+    session.warn(warning).map_err(|error| error.to_string())
+}
+
 /// Applies a zone that follows the time. SQLite's functions know only UTC, so they get the zone's clock as if it were.
 fn in_zone(session: &Session, name: &str, position: usize, arguments: &[Value]) -> Result<Vec<Value>, String> {
     let mut arguments = arguments.to_vec();
@@ -125,6 +147,7 @@ fn in_zone(session: &Session, name: &str, position: usize, arguments: &[Value]) 
         _ if is_instant => {}
         (value, Some(Value::Text(text))) if is_zone(text) => {
             warn_of_seconds(session, value)?;
+            warn_of_local_text(session, name, value, arguments.get(position + 1))?;
             let zone = zone(arguments.get(position + 1))?;
             let time = time(value, &zone)?;
             arguments[position] = Value::Text(zone.to_datetime(time).to_string());
@@ -168,6 +191,17 @@ fn built_in(plain: &Connection, name: &str, position: usize, mut arguments: Vec<
     }
 }
 
+/// A length in milliseconds. One from a record, such as Protobuf's `-0.000250s`, may be negative or have a fraction.
+fn duration(value: &Value) -> Outcome {
+    let seconds = if let Value::Text(text) = value { text.strip_suffix('s') } else { None };
+    let is_plain = |seconds: &&str| seconds.trim_start_matches('-').bytes().all(|it| it.is_ascii_digit() || it == b'.');
+    match seconds.filter(is_plain).and_then(|seconds| format!("{seconds}e3").parse::<f64>().ok()) {
+        Some(ms) if ms.fract() == 0.0 && ms.abs() < i64::MAX as f64 => Ok(Value::Integer(ms as i64)),
+        Some(ms) => Ok(Value::Real(ms)),
+        None => duration_ms(value).map(Value::Integer),
+    }
+}
+
 fn duration_ms(value: &Value) -> Result<i64, String> {
     let parsed = if let Value::Text(text) = value { config::units::duration_ms(text) } else { None };
     parsed.filter(|ms| *ms >= 0).ok_or_else(|| "expected a duration such as '500ms', '15m', '1h30m' or '7d'".to_owned())
@@ -194,9 +228,41 @@ fn time(value: &Value, zone: &TimeZone) -> Result<Timestamp, String> {
     time.ok_or_else(|| NOT_A_TIME.to_owned())
 }
 
-/// The start of the interval that contains a time, as text. The intervals follow the clocks of the zone.
 fn time_bucket(arguments: &[Value]) -> Outcome {
     let length_ms = Some(duration_ms(&arguments[0])?).filter(|ms| *ms > 0).ok_or("the duration must not be 0")?;
+    start_of_interval(length_ms, arguments)
+}
+
+fn date_trunc(arguments: &[Value]) -> Outcome {
+    let unit = arguments[0].text().unwrap_or_default().to_ascii_lowercase();
+    match unit.strip_suffix('s').unwrap_or(&unit) {
+        "millisecond" => start_of_interval(1, arguments),
+        "second" => start_of_interval(1_000, arguments),
+        "minute" => start_of_interval(60_000, arguments),
+        "hour" => start_of_interval(3_600_000, arguments),
+        "day" => start_of_interval(DAY_MS, arguments),
+        "week" => start_of_interval(7 * DAY_MS, arguments),
+        "month" => start_of_months(1, arguments),
+        "quarter" => start_of_months(3, arguments),
+        "year" => start_of_months(12, arguments),
+        _ => Err("the first argument is 'millisecond', 'second', 'minute', 'hour', 'day', 'week', 'month', 'quarter' \
+                  or 'year'"
+            .to_owned()),
+    }
+}
+
+/// Like [`start_of_interval`], for a number of months that divides the year.
+fn start_of_months(months: i8, arguments: &[Value]) -> Outcome {
+    let zone = zone(arguments.get(2))?;
+    let local = zone.to_datetime(time(&arguments[1], &zone)?);
+    let first_month = local.month() - (local.month() - 1) % months;
+    let start = Date::new(local.year(), first_month, 1).and_then(|day| zone.to_timestamp(day.at(0, 0, 0, 0)));
+    Ok(start_as_text(start.map_err(|_| NOT_A_TIME)?, 0, arguments.get(2).map(|_| &zone)))
+}
+
+/// The start of the interval that contains the second argument, as text. The intervals follow the clocks of the zone
+/// in the third.
+fn start_of_interval(length_ms: i64, arguments: &[Value]) -> Outcome {
     let zone = zone(arguments.get(2))?;
     let time = time(&arguments[1], &zone)?;
 
@@ -214,10 +280,14 @@ fn time_bucket(arguments: &[Value]) -> Outcome {
     };
     // All texts of one length of interval have the same form, so that they sort by time.
     let digits = if length_ms % 1_000 == 0 { 0 } else { 3 };
-    Ok(Value::Text(match arguments.len() {
-        2 => format!("{start:.digits$}"),
-        _ => format!("{:.digits$}", start.display_with_offset(zone.to_offset(start))),
-    }))
+    Ok(start_as_text(start, digits, arguments.get(2).map(|_| &zone)))
+}
+
+fn start_as_text(start: Timestamp, digits: usize, zone: Option<&TimeZone>) -> Value {
+    Value::Text(match zone {
+        None => format!("{start:.digits$}"),
+        Some(zone) => format!("{:.digits$}", start.display_with_offset(zone.to_offset(start))),
+    })
 }
 
 #[cfg(test)]

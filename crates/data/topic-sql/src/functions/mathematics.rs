@@ -1,0 +1,91 @@
+//! The functions of mathematics. Where PostgreSQL and DuckDB fail, so do these; SQLite's own would return null.
+
+use std::f64::consts::PI;
+
+use rusqlite::Connection;
+
+use super::Outcome;
+use super::numbers::{self, number, real};
+use crate::Value;
+
+const UNDEFINED: &str = "it is not defined for a value";
+
+pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
+    type Unary = fn(f64) -> f64;
+    let unary: [(&str, Unary); 11] = [
+        ("sqrt", f64::sqrt),
+        ("cbrt", f64::cbrt),
+        ("exp", f64::exp),
+        ("sin", f64::sin),
+        ("cos", f64::cos),
+        ("tan", f64::tan),
+        ("asin", f64::asin),
+        ("acos", f64::acos),
+        ("atan", f64::atan),
+        ("radians", f64::to_radians),
+        ("degrees", f64::to_degrees),
+    ];
+    for (name, function) in unary {
+        super::add(connection, name, 1..=1, move |arguments| defined(function(real(&arguments[0])?)))?;
+    }
+    let logarithms: [(&str, Unary); 4] =
+        [("ln", f64::ln), ("log", f64::log10), ("log10", f64::log10), ("log2", f64::log2)];
+    for (name, function) in logarithms {
+        super::add(connection, name, 1..=1, move |arguments| defined(function(positive(&arguments[0])?)))?;
+    }
+
+    super::add(connection, "log", 2..=2, logarithm)?;
+    for name in ["pow", "power"] {
+        super::add(connection, name, 2..=2, |arguments| defined(real(&arguments[0])?.powf(real(&arguments[1])?)))?;
+    }
+    super::add(connection, "atan2", 2..=2, |arguments| defined(real(&arguments[0])?.atan2(real(&arguments[1])?)))?;
+    super::add(connection, "pi", 0..=0, |_| Ok(Value::Real(PI)))?;
+    super::add(connection, "mod", 2..=2, remainder)?;
+    super::add(connection, "abs", 1..=1, absolute)?;
+    super::add(connection, "sign", 1..=1, |arguments| {
+        let real = real(&arguments[0])?;
+        Ok(Value::Integer(i64::from(real > 0.0) - i64::from(real < 0.0)))
+    })
+}
+
+fn defined(real: f64) -> Outcome {
+    if real.is_nan() { Err(UNDEFINED.to_owned()) } else { Ok(Value::Real(real)) }
+}
+
+fn positive(value: &Value) -> Result<f64, String> {
+    let real = real(value)?;
+    if real > 0.0 { Ok(real) } else { Err(format!("{UNDEFINED} that is 0 or negative; nullif(X, 0) leaves out zeros")) }
+}
+
+fn logarithm(arguments: &[Value]) -> Outcome {
+    let base = positive(&arguments[0])?;
+    if base == 1.0 {
+        return Err("the base must not be 1".to_owned());
+    }
+    defined(numbers::to_15_digits(positive(&arguments[1])?.log10() / base.log10()))
+}
+
+/// It has the sign of the dividend. As with `/` and `%`, a divisor of zero gives null.
+fn remainder(arguments: &[Value]) -> Outcome {
+    let dividend = number(arguments[0].as_sql())?;
+    let divisor = number(arguments[1].as_sql())?;
+    if real(&divisor)? == 0.0 {
+        return Ok(Value::Null);
+    }
+    if let (Value::Integer(dividend), Value::Integer(divisor)) = (&dividend, &divisor) {
+        return Ok(Value::Integer(dividend.wrapping_rem(*divisor)));
+    }
+    let dividend = real(&dividend)?;
+    let divisor = real(&divisor)?;
+    defined(numbers::remainder_of_amounts(dividend, divisor).unwrap_or(dividend % divisor))
+}
+
+/// SQLite's own takes text that is no number as 0. As there, only an integer gives an integer.
+fn absolute(arguments: &[Value]) -> Outcome {
+    match &arguments[0] {
+        Value::Integer(integer) => {
+            integer.checked_abs().map(Value::Integer).ok_or_else(|| "integer overflow".to_owned())
+        }
+        other => Ok(Value::Real(real(other)?.abs())),
+    }
+}

@@ -1,0 +1,240 @@
+//! Regular expressions, with the syntax of the crate `regex`. Like DuckDB's RE2, it never backtracks.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use regex::{Regex, RegexBuilder};
+use rusqlite::Connection;
+
+use super::Outcome;
+use super::text::text;
+use crate::heap::Reservation;
+use crate::session::Session;
+use crate::{Error, ErrorKind, Value, advice, sandbox};
+
+/// The crate does not report the size of a compiled pattern, so each one is tried with these limits in turn.
+const SIZE_LIMITS: [usize; 4] = [16 << 10, 128 << 10, 1 << 20, 4 << 20];
+/// A pattern has an automaton for each direction, and a cache for each of those.
+const PARTS_OF_PATTERN: usize = 4;
+/// The compiled patterns that a query keeps.
+const CACHE_BYTES: usize = 64 << 20;
+/// The parser needs many times a pattern's length.
+const MAX_PATTERN_BYTES: usize = 16 << 10;
+/// A match cannot be interrupted. At worst, its time is the text's length times the pattern's size, at about this rate.
+const WORK_PER_SECOND: f64 = 5e9;
+
+pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
+    type Function = fn(&Patterns, &[Value]) -> Outcome;
+    let functions: [(&str, _, Function); 7] = [
+        ("regexp", 2..=2, |patterns, arguments| patterns.matches(&arguments[1], &arguments[0], Flags::default())),
+        ("regexp_like", 2..=3, Patterns::like),
+        ("regexp_matches", 2..=3, Patterns::like),
+        ("regexp_full_match", 2..=3, Patterns::full_match),
+        ("regexp_extract", 2..=4, Patterns::extract),
+        ("regexp_substr", 2..=2, Patterns::substr),
+        ("regexp_replace", 3..=4, Patterns::replace),
+    ];
+    let patterns = Arc::new(Patterns { session: session.clone(), cache: Mutex::default() });
+    for (name, counts, function) in functions {
+        let patterns = patterns.clone();
+        super::add(connection, name, counts, move |arguments| function(&patterns, arguments))?;
+    }
+    Ok(())
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+struct Flags {
+    ignores_case: bool,
+    dot_matches_newline: bool,
+    matches_whole_text: bool,
+    replaces_all: bool,
+}
+
+impl Flags {
+    /// Only the letters that mean the same in PostgreSQL and DuckDB.
+    fn parse(letters: Option<&Value>, may_replace_all: bool) -> Result<Flags, String> {
+        let mut flags = Flags::default();
+        let Some(letters) = letters else { return Ok(flags) };
+        for letter in text(letters)?.chars() {
+            match letter {
+                'c' | 'i' => flags.ignores_case = letter == 'i',
+                's' => flags.dot_matches_newline = true,
+                'g' if may_replace_all => flags.replaces_all = true,
+                _ => {
+                    return Err("the flags are 'i' to ignore case, 's' to let . match a line break, and for \
+                                regexp_replace 'g'; (?m) in the pattern lets ^ and $ match at each line"
+                        .to_owned());
+                }
+            }
+        }
+        Ok(flags)
+    }
+}
+
+struct Compiled {
+    regex: Regex,
+    size_limit: usize,
+}
+
+#[derive(Default)]
+struct Cache {
+    patterns: HashMap<(String, Flags), Arc<Compiled>>,
+    memory: Reservation,
+}
+
+struct Patterns {
+    session: Arc<Session>,
+    cache: Mutex<Cache>,
+}
+
+impl Patterns {
+    fn like(&self, arguments: &[Value]) -> Outcome {
+        self.matches(&arguments[0], &arguments[1], Flags::parse(arguments.get(2), false)?)
+    }
+
+    fn full_match(&self, arguments: &[Value]) -> Outcome {
+        let flags = Flags { matches_whole_text: true, ..Flags::parse(arguments.get(2), false)? };
+        self.matches(&arguments[0], &arguments[1], flags)
+    }
+
+    fn matches(&self, input: &Value, pattern: &Value, flags: Flags) -> Outcome {
+        let input = text(input)?;
+        Ok(Value::Boolean(self.prepare(pattern, flags, &input)?.regex.is_match(&input)))
+    }
+
+    fn extract(&self, arguments: &[Value]) -> Outcome {
+        let input = text(&arguments[0])?;
+        let regex = &self.prepare(&arguments[1], Flags::parse(arguments.get(3), false)?, &input)?.regex;
+        let found = match arguments.get(2) {
+            None | Some(Value::Integer(0)) => regex.find(&input),
+            Some(Value::Integer(group)) if (1..regex.captures_len() as i64).contains(group) => {
+                regex.captures(&input).and_then(|groups| groups.get(*group as usize))
+            }
+            Some(_) => return Err("the third argument must be 0, or the number of a group of the pattern".to_owned()),
+        };
+        Ok(Value::Text(found.map_or("", |found| found.as_str()).to_owned()))
+    }
+
+    fn substr(&self, arguments: &[Value]) -> Outcome {
+        let input = text(&arguments[0])?;
+        let found = self.prepare(&arguments[1], Flags::default(), &input)?.regex.find(&input);
+        Ok(found.map_or(Value::Null, |found| Value::Text(found.as_str().to_owned())))
+    }
+
+    fn replace(&self, arguments: &[Value]) -> Outcome {
+        let input = text(&arguments[0])?;
+        let flags = Flags::parse(arguments.get(3), true)?;
+        let regex = &self.prepare(&arguments[1], flags, &input)?.regex;
+        let replacement = text(&arguments[2])?;
+        let parts = replacement_parts(&replacement, regex.captures_len())?;
+        let limits = &self.session.options.limits;
+
+        let mut result = String::new();
+        let mut copied = 0;
+        for groups in regex.captures_iter(&input).take(if flags.replaces_all { usize::MAX } else { 1 }) {
+            self.session.check().map_err(|error| self.stop(error))?;
+            let found = groups.get_match();
+            result.push_str(&input[copied..found.start()]);
+            copied = found.end();
+            for part in &parts {
+                result.push_str(match part {
+                    Part::Literal(literal) => literal,
+                    Part::Group(group) => groups.get(*group).map_or("", |group| group.as_str()),
+                });
+                if result.len() as u64 > sandbox::max_value_bytes(limits) {
+                    return Err(self.stop(advice::too_long(limits)));
+                }
+            }
+        }
+        result.push_str(&input[copied..]);
+        Ok(Value::Text(result))
+    }
+
+    /// The compiled pattern, if the query's limits allow a match of it against `input`.
+    fn prepare(&self, pattern: &Value, flags: Flags, input: &str) -> Result<Arc<Compiled>, String> {
+        self.session.check().map_err(|error| self.stop(error))?;
+        let compiled = self.cached((text(pattern)?.into_owned(), flags))?;
+
+        let worst_seconds = input.len() as f64 * compiled.size_limit as f64 / WORK_PER_SECOND;
+        if self.session.options.limits.time.is_some_and(|limit| worst_seconds > limit.as_secs_f64()) {
+            return Err("a text is too long to match this pattern within the query's time limit; shorten it with \
+                        substr, or write [a-z0-9_] instead of \\w"
+                .to_owned());
+        }
+        Ok(compiled)
+    }
+
+    fn cached(&self, key: (String, Flags)) -> Result<Arc<Compiled>, String> {
+        let mut cache = self.cache.lock();
+        if let Some(compiled) = cache.patterns.get(&key) {
+            return Ok(compiled.clone());
+        }
+
+        let compiled = Arc::new(compile(&key.0, key.1)?);
+        let bytes = PARTS_OF_PATTERN * compiled.size_limit + key.0.len();
+        if cache.memory.bytes() + bytes > CACHE_BYTES {
+            *cache = Cache::default();
+        }
+        if !cache.memory.grow(bytes) {
+            let message = "the query needs more than its limit of memory for computed values and regular expressions";
+            return Err(self.stop(Error::new(ErrorKind::Memory, message)));
+        }
+        cache.patterns.insert(key, compiled.clone());
+        Ok(compiled)
+    }
+
+    /// Makes the query end with this error, and its kind.
+    fn stop(&self, error: Error) -> String {
+        self.session.fail(error).to_string()
+    }
+}
+
+fn compile(pattern: &str, flags: Flags) -> Result<Compiled, String> {
+    if flags.matches_whole_text {
+        // An unbalanced pattern such as `a)(b` would become valid inside the group.
+        let flags = Flags { matches_whole_text: false, ..flags };
+        return compile(pattern, flags).and_then(|_| compile(&format!(r"\A(?:{pattern})\z"), flags));
+    }
+    if pattern.len() > MAX_PATTERN_BYTES {
+        return Err(format!("the pattern is longer than {} KiB", MAX_PATTERN_BYTES >> 10));
+    }
+
+    let mut builder = RegexBuilder::new(pattern);
+    builder.case_insensitive(flags.ignores_case).dot_matches_new_line(flags.dot_matches_newline);
+    for size_limit in SIZE_LIMITS {
+        match builder.size_limit(size_limit).dfa_size_limit(size_limit).build() {
+            Ok(regex) => return Ok(Compiled { regex, size_limit }),
+            Err(regex::Error::CompiledTooBig(_)) => {}
+            // The lines before the last quote the pattern, which may come from a record.
+            Err(error) => {
+                let message = error.to_string();
+                let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
+                return Err(format!("the pattern is not a valid regular expression: {reason}"));
+            }
+        }
+    }
+    Err("the pattern is too large; use smaller counts in {…}, or write [a-z0-9_] instead of \\w".to_owned())
+}
+
+enum Part<'a> {
+    Literal(&'a str),
+    Group(usize),
+}
+
+/// `groups` counts the whole match as one. DuckDB ignores a replacement with a mistake, and replaces nothing.
+fn replacement_parts(mut replacement: &str, groups: usize) -> Result<Vec<Part<'_>>, String> {
+    let mut parts = Vec::new();
+    while let Some((literal, rest)) = replacement.split_once('\\') {
+        parts.push(Part::Literal(literal));
+        parts.push(match rest.bytes().next() {
+            Some(b'\\') => Part::Literal("\\"),
+            Some(b'&') => Part::Group(0),
+            Some(digit @ b'0'..=b'9') if usize::from(digit - b'0') < groups => Part::Group((digit - b'0').into()),
+            _ => return Err(r"in the replacement, \ must be followed by the number of a group, or by \".to_owned()),
+        });
+        replacement = &rest[1..];
+    }
+    parts.push(Part::Literal(replacement));
+    Ok(parts)
+}
