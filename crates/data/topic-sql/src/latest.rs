@@ -1,7 +1,7 @@
 //! `TOPIC@latest`: the newest record of each key, without the deleted keys.
 //!
-//! For a standing query, each partition ends at the first record that is later than the step. So a step that runs late
-//! gets the values that it would have got on time.
+//! For a standing query, a record takes effect in the step of its timestamp, by the rules in `steps.rs`. So a step that
+//! runs late gets the values that it would have got on time.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -13,12 +13,15 @@ use vltava_client::ConsumerRecord;
 
 use crate::error::Result;
 use crate::session::Session;
+use crate::steps::{MAX_CLOCK_SKEW_MS, lookahead_ms};
 use crate::topic::{Ranges, Records, Topic};
 
 /// What a record and its entry take besides their bytes.
 const ENTRY_BYTES: usize = size_of::<ConsumerRecord>() + 100;
 /// After reading this many records beyond the step, an update starts a new read without their partitions.
 const MAX_IGNORED_RECORDS: usize = 5_000;
+/// The records that wait for a later step may take this part of the query's memory.
+const EARLY_MEMORY_DIVISOR: u64 = 16;
 /// A record or a run is late if it is this long after a step's end.
 const LATE_MS: i64 = 5_000;
 
@@ -38,7 +41,12 @@ pub(crate) struct Latest {
     /// The log start offsets at the last update.
     starts: BTreeMap<i32, Offset>,
     pub(crate) reserved_bytes: usize,
-    /// For each partition whose position is at a record of a later step, that record's timestamp.
+    /// The records that were read before their steps, by timestamp, partition and offset, and their size.
+    early: BTreeMap<(i64, i32, Offset), ConsumerRecord>,
+    early_bytes: usize,
+    /// How far beyond its end a step looks for its records.
+    lookahead_ms: i64,
+    /// For each partition that was not read to its end, a time in the first step that must read on.
     pending_ms: BTreeMap<i32, i64>,
     /// Whether a row may have changed since the table's last run.
     pub(crate) has_changed: bool,
@@ -65,6 +73,7 @@ impl Latest {
     /// Updates the table for the step that ends at `end_ms`, and is due at `due_ms`.
     pub(crate) fn advance(&mut self, session: &Session, topic: &Topic, end_ms: i64, due_ms: i64) -> Result<()> {
         let now_ms = session.clock.now_ms();
+        self.lookahead_ms = lookahead_ms(due_ms - end_ms);
         let topic = self.update(session, topic, end_ms)?;
         // The awaited offsets stay fixed, because a busy producer always has an open transaction.
         if self.seen_at_ms < due_ms {
@@ -94,9 +103,10 @@ impl Latest {
         self.awaited.keys().any(|partition| !self.pending_ms.contains_key(partition)).then_some(self.seen_at_ms)
     }
 
-    /// The time of the earliest record that waits for a later step.
+    /// A time in the first of the later steps in which the table may change.
     pub(crate) fn next_change_ms(&self) -> Option<i64> {
-        self.pending_ms.values().min().copied()
+        let first_early_ms = self.early.first_key_value().map(|((time_ms, ..), _)| *time_ms);
+        self.pending_ms.values().copied().chain(first_early_ms).min()
     }
 
     fn read(&mut self, session: &Session, topic: &Topic, step_end_ms: i64) -> Result<()> {
@@ -106,10 +116,18 @@ impl Latest {
         // Deleted records that were never read may have been tombstones.
         if self.topic_id != topic.id || self.positions.iter().any(is_behind) || self.has_deleted_records(topic) {
             session.release(self.reserved_bytes);
-            *self = Latest { topic_id: topic.id.clone(), has_changed: true, ..Latest::default() };
+            let lookahead_ms = self.lookahead_ms;
+            *self = Latest { topic_id: topic.id.clone(), lookahead_ms, has_changed: true, ..Latest::default() };
         }
         self.starts = topic.ranges.iter().map(|(partition, range)| (*partition, range.start)).collect();
         self.pending_ms.retain(|_, time_ms| *time_ms >= step_end_ms);
+        while let Some(entry) = self.early.first_entry().filter(|entry| entry.key().0 < step_end_ms) {
+            let record = entry.remove();
+            self.early_bytes -= size(&record);
+            self.reserved_bytes -= size(&record);
+            session.release(size(&record));
+            self.add(session, record)?;
+        }
 
         let end_offset = session.options.offsets().end;
         let mut ranges = Ranges::new();
@@ -137,13 +155,14 @@ impl Latest {
     fn has_deleted_records(&self, topic: &Topic) -> bool {
         let start = |partition: i32| topic.ranges.get(&partition).map_or(0, |range| range.start);
         let has_moved = self.starts.iter().any(|(partition, before)| start(*partition) > *before);
-        has_moved && self.records.values().any(|record| record.offset < start(record.partition.partition))
+        let mut records = self.records.values().chain(self.early.values());
+        has_moved && records.any(|record| record.offset < start(record.partition.partition))
     }
 
     /// Returns false if it has stopped early, because too many of the records belong to later steps.
     fn read_ranges(&mut self, session: &Session, topic: &Topic, ranges: &Ranges, step_end_ms: i64) -> Result<bool> {
         // As in a step, a timestamp in the future ends nothing.
-        let later_ms = step_end_ms..=session.clock.now_ms();
+        let later_ms = step_end_ms..=session.clock.now_ms() + MAX_CLOCK_SKEW_MS;
         let end_ms = session.options.times_ms().end;
 
         let mut ignored = 0;
@@ -157,12 +176,14 @@ impl Latest {
                 }
 
                 let is_later = later_ms.contains(&record.timestamp_ms);
-                let position = if is_later { record.offset } else { record.offset + 1 };
+                let pending_ms = if is_later { self.pending_until(session, &record, step_end_ms)? } else { None };
+                let position = if pending_ms.is_some() { record.offset } else { record.offset + 1 };
                 self.has_gaps |= self.positions.insert(partition, position) != Some(record.offset);
-                if is_later {
-                    self.pending_ms.insert(partition, record.timestamp_ms);
+                if let Some(time_ms) = pending_ms {
+                    self.pending_ms.insert(partition, time_ms);
+                } else if is_later {
+                    self.keep_early(session, record)?;
                 } else if record.timestamp_ms < end_ms {
-                    self.has_changed = true;
                     self.add(session, record)?;
                 }
             }
@@ -173,28 +194,50 @@ impl Latest {
         Ok(true)
     }
 
-    fn add(&mut self, session: &Session, mut record: ConsumerRecord) -> Result<()> {
+    /// For a record of a later step at which the read of its partition must stop, a time in the step that reads on.
+    fn pending_until(&self, session: &Session, record: &ConsumerRecord, step_end_ms: i64) -> Result<Option<i64>> {
+        let first_open_ms = record.timestamp_ms - self.lookahead_ms;
+        if first_open_ms >= step_end_ms {
+            return Ok(Some(first_open_ms));
+        }
+        if self.early_bytes as u64 <= session.options.limits.memory_bytes / EARLY_MEMORY_DIVISOR {
+            return Ok(None);
+        }
+        let topic = &record.partition.topic;
+        session.warn(format!(
+            "{topic}@latest has too many changes within the delay to put them in order, so a change that arrives \
+             behind later ones may count in a later step; a shorter delay needs less memory"
+        ))?;
+        Ok(Some(record.timestamp_ms))
+    }
+
+    fn keep_early(&mut self, session: &Session, record: ConsumerRecord) -> Result<()> {
         let topic = record.partition.topic.clone();
-        let Some(key) = record.key.as_deref().map(Bytes::copy_from_slice) else {
+        let bytes = size(&record);
+        self.early.insert((record.timestamp_ms, record.partition.partition, record.offset), detached(record));
+        self.early_bytes += bytes;
+        self.reserved_bytes += bytes;
+        session.reserve(bytes, || format!("the keys of {topic}@latest"))
+    }
+
+    fn add(&mut self, session: &Session, record: ConsumerRecord) -> Result<()> {
+        self.has_changed = true;
+        let record = detached(record);
+        let topic = record.partition.topic.clone();
+        let Some(key) = record.key.clone() else {
             return session.warn(format!("{topic}@latest leaves out the records without a key"));
         };
         let key = (session.cluster.masks.as_ref().map_or(0, |_| self.hasher.hash_one(&key)), key);
         // A key moves to another partition when the topic gets more. Only the timestamps order the two.
         let order = |it: &ConsumerRecord| (it.timestamp_ms, it.partition.partition);
-        let known = self.records.get(&key);
-        if known.is_some_and(|known| known.partition != record.partition && order(known) > order(&record)) {
+        let is_newer = |known: &ConsumerRecord| match known.partition == record.partition {
+            true => known.offset > record.offset,
+            false => order(known) > order(&record),
+        };
+        if self.records.get(&key).is_some_and(is_newer) {
             return Ok(());
         }
 
-        // The record's bytes are slices of a whole response, which they would keep in memory.
-        record.key = Some(key.1.clone());
-        record.value = record.value.as_deref().map(Bytes::copy_from_slice);
-        for header in &mut record.headers {
-            header.key = Bytes::copy_from_slice(&header.key);
-            header.value = header.value.as_deref().map(Bytes::copy_from_slice);
-        }
-
-        let size = |record: &ConsumerRecord| record_filter::reader::size(record) + ENTRY_BYTES;
         let added = size(&record);
         let freed = self.records.insert(key, record).as_ref().map_or(0, size);
         self.reserved_bytes = self.reserved_bytes + added - freed;
@@ -209,4 +252,19 @@ impl Latest {
         *after = Some(page.last()?.0.clone());
         Some(page.into_iter().map(|(_, record)| record).filter(|record| record.value.is_some()).cloned().collect())
     }
+}
+
+fn size(record: &ConsumerRecord) -> usize {
+    record_filter::reader::size(record) + ENTRY_BYTES
+}
+
+/// A fetched record's bytes are slices of a whole response, which they would keep in memory.
+fn detached(mut record: ConsumerRecord) -> ConsumerRecord {
+    record.key = record.key.as_deref().map(Bytes::copy_from_slice);
+    record.value = record.value.as_deref().map(Bytes::copy_from_slice);
+    for header in &mut record.headers {
+        header.key = Bytes::copy_from_slice(&header.key);
+        header.value = header.value.as_deref().map(Bytes::copy_from_slice);
+    }
+    record
 }

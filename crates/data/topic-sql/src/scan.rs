@@ -1,16 +1,16 @@
 //! Reads a table's records, and turns those that the options select into rows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use types::Offset;
 use vltava_client::ConsumerRecord;
 
 use crate::columns::{FIRST_FIELD, HEADERS, KEY, NEW, OFFSET, PARTITION, TIMESTAMP, VALUE};
 use crate::decode::{Decoding, Part};
 use crate::error::Result;
 use crate::plan::{Bounds, Plan};
+use crate::steps::Selection;
 use crate::table::Table;
 use crate::topic::Records;
 use crate::{Error, ErrorKind, Event, Type, Value, latest, row};
@@ -45,7 +45,7 @@ pub(crate) struct Scan<'a> {
     uses_fields: bool,
     /// Whether the plan uses the columns that `*` stands for, and not the whole value.
     may_be_star: bool,
-    new_from: BTreeMap<i32, Offset>,
+    selection: Selection,
     /// The timestamps that both the options and the bounds allow.
     times_ms: std::ops::Range<i64>,
     /// Whether it has no bounds of its own, and has found no record in `times_ms` yet.
@@ -69,7 +69,7 @@ impl<'a> Scan<'a> {
         let session = &table.session;
         let state = table.state.lock();
         let mut ranges = state.ranges.clone();
-        let new_from = state.new_from.clone();
+        let selection = state.selection.clone();
         drop(state);
 
         let source = if table.is_latest() {
@@ -113,7 +113,7 @@ impl<'a> Scan<'a> {
                 && columns.iter().zip(&slots).all(|(it, at)| it.is_hidden || at.is_some()),
             slots,
             plan,
-            new_from,
+            selection,
             times_ms,
             is_empty: [&bounds.partitions, &bounds.offsets, &bounds.times_ms]
                 .iter()
@@ -185,6 +185,7 @@ impl<'a> Scan<'a> {
                 }
             };
             let Some(mut chunk) = chunk else { return Ok(None) };
+            chunk.retain(|record| self.selection.contains(record));
             self.decoding.mask(session, &mut chunk)?;
             self.chunk = chunk.into_iter();
         }
@@ -212,7 +213,7 @@ impl<'a> Scan<'a> {
                     }
                 }
                 HEADERS => row::of_headers(record),
-                NEW => Value::Boolean(self.new_from.get(&partition).is_none_or(|first| record.offset >= *first)),
+                NEW => Value::Boolean(self.selection.is_new(record)),
                 _ => Value::Null,
             });
         }

@@ -11,7 +11,7 @@ use types::Offset;
 use crate::engine::Engine;
 use crate::error::Result;
 use crate::session::Session;
-use crate::steps::{Steps, Times, Window, step_end_ms};
+use crate::steps::{Selection, Steps, Times, Window, step_end_ms};
 use crate::table::Table;
 use crate::topic::{Ranges, Records, Topic};
 use crate::{Error, ErrorKind, Event, Schedule, Step, Type, tokens, windows};
@@ -162,8 +162,8 @@ impl Followed {
     }
 
     /// Whether records of the step may be in or behind an open transaction. Call it after [`Standing::scan_past`].
-    fn is_held_back(&self, end_ms: i64) -> bool {
-        self.awaited.keys().any(|partition| self.partitions[partition].next_after(end_ms).is_none())
+    fn is_held_back(&self, end_ms: i64, times: Times) -> bool {
+        self.awaited.keys().any(|partition| !self.partitions[partition].is_past(end_ms, times))
     }
 }
 
@@ -266,6 +266,11 @@ impl<'a> Standing<'a> {
         Ok(())
     }
 
+    fn times(&self) -> Times {
+        let Schedule { every_ms, delay_ms, .. } = *self.schedule;
+        Times { every_ms, delay_ms, open_end_ms: self.end_ms + every_ms, now_ms: self.session.clock.now_ms() }
+    }
+
     /// The start of the next step's window.
     fn window_start_ms(&self) -> i64 {
         self.end_ms + self.schedule.every_ms - self.schedule.window_ms
@@ -305,9 +310,9 @@ impl<'a> Standing<'a> {
                     None => Steps::new(history),
                     Some(Some(window)) if has_grown => {
                         let offsets = window.offsets.start.min(history.start)..window.offsets.end;
-                        Steps::resume(Window { offsets, steps: window.steps.clone() })
+                        Steps::resume(Window { offsets, ..window.clone() }, self.resumed.end_ms)
                     }
-                    Some(Some(window)) => Steps::resume(window.clone()),
+                    Some(Some(window)) => Steps::resume(window.clone(), self.resumed.end_ms),
                     Some(None) => from_the_start(&topic.ranges[&partition]),
                 };
                 steps.reads_all = reads_all;
@@ -382,7 +387,8 @@ impl<'a> Standing<'a> {
             self.report(tables, None)?;
         }
         session.sleep(if is_long { POLL } else { TRANSACTION_POLL })?;
-        for followed in self.topics.values_mut().filter(|followed| followed.is_held_back(end_ms)) {
+        let times = self.times();
+        for followed in self.topics.values_mut().filter(|followed| followed.is_held_back(end_ms, times)) {
             followed.refresh(session)?;
         }
         Ok(true)
@@ -390,21 +396,20 @@ impl<'a> Standing<'a> {
 
     fn held_back_since_ms(&self, table: &Table, end_ms: i64) -> Option<i64> {
         match self.topics.get(&table.name) {
-            Some(followed) => followed.is_held_back(end_ms).then_some(followed.seen_at_ms),
+            Some(followed) => followed.is_held_back(end_ms, self.times()).then_some(followed.seen_at_ms),
             None => table.held_back_since_ms(),
         }
     }
 
-    /// Reads each partition until a record belongs to a later step than this one, or to its end.
+    /// Reads each partition until the timestamps show that the step was due, or to its end.
     fn scan_past(&mut self, end_ms: i64) -> Result<()> {
         let session = self.session;
-        let every_ms = self.schedule.every_ms;
-        let times = Times { every_ms, open_end_ms: self.end_ms + every_ms, now_ms: session.clock.now_ms() };
+        let times = self.times();
         for Followed { topic, partitions, .. } in self.topics.values_mut() {
             loop {
                 let unread = |(partition, steps): (&i32, &Steps)| {
                     let range = steps.scanned..topic.ranges.get(partition)?.end.min(steps.scanned + SEARCH_OFFSETS);
-                    (!range.is_empty() && steps.next_after(end_ms).is_none()).then_some((*partition, range))
+                    (!range.is_empty() && !steps.is_past(end_ms, times)).then_some((*partition, range))
                 };
                 let ranges: Ranges = partitions.iter().filter_map(unread).collect();
                 if ranges.is_empty() {
@@ -421,8 +426,8 @@ impl<'a> Standing<'a> {
                 if partitions.values().any(|steps| steps.has_late_history) {
                     let name = &topic.name;
                     session.warn(format!(
-                        "the timestamps of {name} are out of order, so some records count in a later step; for the \
-                         past, group by time_bucket in a query that ends"
+                        "the timestamps of {name} are out of order by more than the delay, so some records count in a \
+                         later step; for the past, group by time_bucket in a query that ends"
                     ))?;
                 }
                 if partitions.values().any(|steps| steps.has_late_arrival) {
@@ -445,19 +450,20 @@ impl<'a> Standing<'a> {
         let mut is_empty = true;
         for table in tables {
             let Some(followed) = self.topics.get(&table.name) else { continue };
-            let mut state = table.state.lock();
-            let partitions = || followed.partitions.iter().map(|(partition, steps)| (*partition, steps));
-            let window = |steps: &Steps| steps.offset_after(window_ms.start)..steps.offset_after(window_ms.end);
-            state.topic_id.clone_from(&followed.topic.id);
-            state.ranges = partitions().map(|(partition, steps)| (partition, window(steps))).collect();
-            if let Some((_, split)) = followed.split_step.as_ref().filter(|(start_ms, _)| *start_ms == window_ms.start)
-            {
-                for (partition, range) in &mut state.ranges {
-                    range.start = split.get(partition).map_or(range.start, |it| it.start.min(range.start));
+            let split = followed.split_step.as_ref().filter(|(start_ms, _)| *start_ms == window_ms.start);
+            let mut selection = Selection::default();
+            for (partition, steps) in &followed.partitions {
+                let mut cuts = steps.cuts(window_ms, self.end_ms);
+                if let Some(range) = split.and_then(|(_, ranges)| ranges.get(partition)) {
+                    cuts.start.boundary = cuts.start.boundary.min(range.start);
                 }
+                selection.0.insert(*partition, cuts);
             }
-            state.new_from =
-                partitions().map(|(partition, steps)| (partition, steps.offset_after(self.end_ms))).collect();
+
+            let mut state = table.state.lock();
+            state.topic_id.clone_from(&followed.topic.id);
+            state.ranges = selection.0.iter().map(|(partition, cuts)| (*partition, cuts.offsets())).collect();
+            state.selection = selection;
             is_empty &= state.ranges.values().all(Range::is_empty);
         }
         is_empty
@@ -485,7 +491,7 @@ impl<'a> Standing<'a> {
     fn last_empty_step(&self, end_ms: i64) -> i64 {
         let every_ms = self.schedule.every_ms;
         let all_steps = self.topics.values().flat_map(|followed| followed.partitions.values());
-        let next_with_records = all_steps.filter_map(|steps| steps.next_after(end_ms));
+        let next_with_records = all_steps.filter_map(|steps| steps.next_after(end_ms, self.times()));
         let next_unseen =
             self.topics.values().map(|followed| step_end_ms(followed.seen_at_ms - self.schedule.delay_ms, every_ms));
         next_with_records.chain(next_unseen).min().map_or(end_ms, |next_ms| end_ms.max(next_ms - every_ms))
@@ -526,7 +532,7 @@ impl<'a> Standing<'a> {
 
 /// All records of a partition that is younger than the query are new.
 fn from_the_start(range: &Range<Offset>) -> Steps {
-    Steps::resume(Window { offsets: range.start..range.start, steps: Vec::new() })
+    Steps::new(range.start..range.start)
 }
 
 fn warn_of_recreation(session: &Session, topic: &Topic) -> Result<()> {

@@ -1,12 +1,35 @@
-//! Cuts a partition into steps. A step is named by the time of its end, and is a range of offsets.
+//! Assigns the records of a partition to steps. A step is named by the time of its end.
 //!
-//! A step ends at the first record with a later timestamp. So a late record joins the step of the record before it, or
-//! the first step that has not run. No record is left out, and each is new in exactly one step.
+//! A record belongs to the step of its timestamp. If that step has run, the record is *late*, and joins the first step
+//! that has not. No record is left out, and each is new in exactly one step.
+//!
+//! Timestamps are not in order, so a step is not a range of offsets. It is the difference between two [`Cut`]s, and a
+//! cut is two offsets and a time. With the step that ends at 20:
+//!
+//! ```text
+//! timestamps   12  17  19  21  18  22  19  23  24
+//!                          ^ boundary      ^ horizon
+//! in the cut    x   x   x       x       x
+//! ```
+//!
+//! A record such as the 18, which comes behind one of a later step, is a *straggler*.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use types::Offset;
+use vltava_client::ConsumerRecord;
+
+/// A producer's clock may be this far ahead. A later timestamp is *from the future*, and says nothing about its step.
+pub(crate) const MAX_CLOCK_SKEW_MS: i64 = 5_000;
+
+/// A timestamp this long after the end of a step shows that the step was due before the record was written.
+///
+/// A query that catches up cannot know when a record has arrived, and must not read the whole log for each step. So the
+/// timestamps before a record stand for the clock. The margin is such that they never close a step that runs on time.
+pub(crate) fn lookahead_ms(delay_ms: i64) -> i64 {
+    delay_ms + 2 * MAX_CLOCK_SKEW_MS
+}
 
 /// The end of the step that contains a time.
 pub(crate) fn step_end_ms(time_ms: i64, every_ms: i64) -> i64 {
@@ -17,9 +40,69 @@ pub(crate) fn step_end_ms(time_ms: i64, every_ms: i64) -> i64 {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Times {
     pub(crate) every_ms: i64,
+    pub(crate) delay_ms: i64,
     /// The end of the first step that has not run.
     pub(crate) open_end_ms: i64,
     pub(crate) now_ms: i64,
+}
+
+impl Times {
+    /// The first step that was not yet due when a record with this timestamp was written.
+    fn first_open_at(self, timestamp_ms: i64) -> i64 {
+        step_end_ms(timestamp_ms.saturating_sub(lookahead_ms(self.delay_ms)), self.every_ms)
+    }
+}
+
+/// The records of a partition that belong to one step or to an earlier one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cut {
+    /// The first record of a later step. The cut has all records before it.
+    pub(crate) boundary: Offset,
+    /// From the boundary up to this offset, the cut has the records with a timestamp before `time_ms`.
+    pub(crate) horizon: Offset,
+    time_ms: i64,
+}
+
+impl Cut {
+    fn contains(self, offset: Offset, timestamp_ms: i64) -> bool {
+        offset < self.boundary || (offset < self.horizon && timestamp_ms < self.time_ms)
+    }
+}
+
+/// The cuts of one partition for one run of the statement.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WindowCuts {
+    pub(crate) start: Cut,
+    /// What the earlier steps have reported.
+    pub(crate) reported: Cut,
+    pub(crate) end: Cut,
+}
+
+impl WindowCuts {
+    /// The offsets that hold the window's records, and perhaps others.
+    pub(crate) fn offsets(&self) -> Range<Offset> {
+        self.start.boundary..self.end.horizon
+    }
+
+    fn contains(&self, offset: Offset, timestamp_ms: i64) -> bool {
+        self.end.contains(offset, timestamp_ms) && !self.start.contains(offset, timestamp_ms)
+    }
+}
+
+/// Which of the records that a run fetches are in its window. For a query that ends it is empty, and selects all.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Selection(pub(crate) BTreeMap<i32, WindowCuts>);
+
+impl Selection {
+    pub(crate) fn contains(&self, record: &ConsumerRecord) -> bool {
+        self.0.get(&record.partition.partition).is_none_or(|cuts| cuts.contains(record.offset, record.timestamp_ms))
+    }
+
+    /// The value of `_new`.
+    pub(crate) fn is_new(&self, record: &ConsumerRecord) -> bool {
+        let cuts = self.0.get(&record.partition.partition);
+        cuts.is_none_or(|cuts| !cuts.reported.contains(record.offset, record.timestamp_ms))
+    }
 }
 
 /// What a query needs to resume in one partition.
@@ -30,17 +113,26 @@ pub struct Window {
     /// The end and the first offset of the steps within, in ascending order. A late record's timestamp does not tell
     /// its step. Of a long window only some steps are kept, and timestamps decide between those.
     pub steps: Vec<(i64, Offset)>,
+    /// Pairs of a time and an offset, in ascending order: the records before both were reported by that time, even
+    /// those beyond `offsets`. A partition whose timestamps are in order has none.
+    pub horizons: Vec<(i64, Offset)>,
 }
 
 /// The steps of one partition, from the start of the window on.
 #[derive(Clone, Debug)]
 pub(crate) struct Steps {
-    /// The end and the first offset of each step that has records. Both ascend.
+    /// The end and the first offset of each step that has records other than stragglers. Both ascend.
     starts: VecDeque<(i64, Offset)>,
+    /// The end of a step, and the offset after its last straggler, which also holds for the later steps. Both ascend.
+    horizons: VecDeque<(i64, Offset)>,
     /// The offset of the next record to add.
     pub(crate) scanned: Offset,
+    /// The greatest timestamp that was added, without those from the future.
+    max_timestamp_ms: i64,
     /// The records up to its end were new before the query was restarted.
     resumed: Window,
+    /// So were the stragglers within its horizons that have a timestamp before this.
+    resumed_ms: i64,
     /// The records before this offset existed before the query. Only their timestamps decide their steps.
     history_end: Offset,
     /// Whether one of those is in a later step than its timestamp.
@@ -56,8 +148,11 @@ impl Steps {
     pub(crate) fn new(history: Range<Offset>) -> Steps {
         Steps {
             starts: VecDeque::new(),
+            horizons: VecDeque::new(),
             scanned: history.start,
+            max_timestamp_ms: -1,
             resumed: Window::default(),
+            resumed_ms: i64::MIN,
             history_end: history.end,
             has_late_history: false,
             has_late_arrival: false,
@@ -65,22 +160,39 @@ impl Steps {
         }
     }
 
-    /// For a query that has reported the records up to the end of `window`.
-    pub(crate) fn resume(window: Window) -> Steps {
-        let Range { start, end } = window.offsets;
-        Steps { resumed: window, ..Steps::new(start..end) }
+    /// For a query whose last step has ended at `end_ms`, and has left this window.
+    pub(crate) fn resume(window: Window, end_ms: i64) -> Steps {
+        let offsets = window.offsets.clone();
+        let resumed_ms = window.horizons.last().map_or(i64::MIN, |(time_ms, _)| end_ms.max(*time_ms));
+        Steps {
+            horizons: window.horizons.iter().copied().collect(),
+            resumed: window,
+            resumed_ms,
+            ..Steps::new(offsets)
+        }
     }
 
     /// The window after `start_ms`, as far as it has been reported at `end_ms`, with at most `max_steps` steps.
     pub(crate) fn window(&self, start_ms: i64, end_ms: i64, max_steps: usize) -> Window {
         let within: Vec<_> = self.starts.iter().filter(|(it, _)| (start_ms + 1..=end_ms).contains(it)).collect();
         let steps = within.iter().step_by(within.len().div_ceil(max_steps).max(1)).map(|it| **it).collect();
-        Window { offsets: self.offset_after(start_ms)..self.offset_after(end_ms), steps }
+        let reported = self.reported(end_ms);
+        let offsets = self.offset_after(start_ms)..reported.boundary;
+
+        let is_needed = |(time_ms, horizon): &(i64, Offset)| *time_ms <= reported.time_ms && *horizon > offsets.start;
+        let needed: Vec<_> = self.horizons.iter().copied().filter(is_needed).collect();
+        // Merged steps share the last horizon. That is exact for all records that were not late.
+        let merge = |merged: &[(i64, Offset)]| (merged[0].0, merged[merged.len() - 1].1);
+        let mut horizons: Vec<_> = needed.chunks(needed.len().div_ceil(max_steps).max(1)).map(merge).collect();
+        if reported.time_ms > end_ms && horizons.last().is_some_and(|(time_ms, _)| *time_ms < reported.time_ms) {
+            horizons.push((reported.time_ms, reported.horizon));
+        }
+        Window { offsets, steps, horizons }
     }
 
     /// An offset that the partition has had.
     pub(crate) fn known_end(&self) -> Offset {
-        self.scanned.max(self.history_end)
+        self.scanned.max(self.history_end).max(self.horizons.back().map_or(0, |(_, horizon)| *horizon))
     }
 
     /// The step of a record that was reported before the restart.
@@ -96,28 +208,83 @@ impl Steps {
         assert!(offset >= self.scanned, "records are added in the order of their offsets");
         self.scanned = offset + 1;
 
-        // A timestamp in the future ends no step, or one wrong clock would hold back the whole partition.
-        let own_end_ms = if timestamp_ms > times.now_ms { i64::MIN } else { step_end_ms(timestamp_ms, times.every_ms) };
-        let end_ms = match offset {
-            _ if offset < self.resumed.offsets.end => self.reported_step(offset, own_end_ms, times),
-            _ if offset < self.history_end && (own_end_ms != i64::MIN || !self.reads_all) => own_end_ms,
-            _ => own_end_ms.max(times.open_end_ms),
-        };
-        let is_history = (self.resumed.offsets.end..self.history_end).contains(&offset) && own_end_ms != i64::MIN;
-        self.has_late_history |= is_history && self.starts.back().is_some_and(|(last_end_ms, _)| end_ms < *last_end_ms);
-        self.has_late_arrival |= offset >= self.history_end && (1..times.open_end_ms).contains(&own_end_ms);
+        // A record from the future goes with the one before it. Otherwise one wrong clock would keep it, and the offsets
+        // from it on, in the position for years.
+        let is_future = timestamp_ms > times.now_ms + MAX_CLOCK_SKEW_MS;
+        let own_end_ms = if is_future { i64::MIN } else { step_end_ms(timestamp_ms, times.every_ms) };
+        if offset < self.resumed.offsets.end {
+            self.start_step(self.reported_step(offset, own_end_ms, times), offset);
+            return;
+        }
+
+        let is_history = offset < self.history_end;
+        let first_open_ms = if is_history && !self.reads_all { i64::MIN } else { times.open_end_ms };
+        // After several changes of the steps' length, even the open step can end before the stored position.
+        let first_open_ms = first_open_ms.max(step_end_ms(self.resumed_ms, times.every_ms));
+        let end_ms = own_end_ms.max(first_open_ms).max(times.first_open_at(self.max_timestamp_ms));
+        self.start_step(end_ms, offset);
+        if is_future {
+            return;
+        }
+        self.max_timestamp_ms = self.max_timestamp_ms.max(timestamp_ms);
+
+        // After a restart, the stored horizon already covers the stragglers before it.
+        if self.horizons.back().is_some_and(|(_, horizon)| offset < *horizon) {
+            return;
+        }
+        let is_late = timestamp_ms >= 0 && end_ms > own_end_ms;
+        self.has_late_history |= is_late && is_history;
+        self.has_late_arrival |= is_late && !is_history;
+        if self.starts.back().is_some_and(|(last_end_ms, _)| end_ms < *last_end_ms) {
+            self.horizons.truncate(self.horizons.partition_point(|(step_end_ms, _)| *step_end_ms < end_ms));
+            self.horizons.push_back((end_ms, offset + 1));
+        }
+    }
+
+    /// Makes the record the first of its step, unless that step or a later one has started.
+    fn start_step(&mut self, end_ms: i64, offset: Offset) {
         if self.starts.back().is_none_or(|(last_end_ms, _)| end_ms > *last_end_ms) {
             self.starts.push_back((end_ms, offset));
         }
     }
 
-    /// The end of the first step with records after the one that ends at `end_ms`, if such a record was added.
-    pub(crate) fn next_after(&self, end_ms: i64) -> Option<i64> {
-        self.first_after(end_ms).map(|(next_end_ms, _)| next_end_ms)
+    /// Whether no record that is added from now on can belong to the step that ends at `end_ms`, or to an earlier one.
+    pub(crate) fn is_past(&self, end_ms: i64, times: Times) -> bool {
+        times.first_open_at(self.max_timestamp_ms) > end_ms
     }
 
-    /// The offset at which the step that ends at `end_ms` ends.
-    pub(crate) fn offset_after(&self, end_ms: i64) -> Offset {
+    /// The end of the first step that may have records after an empty window that ends at `end_ms`. `None` if the
+    /// partition was read to its end, and has none.
+    pub(crate) fn next_after(&self, end_ms: i64, times: Times) -> Option<i64> {
+        let started = self.first_after(end_ms).map(|(next_end_ms, _)| next_end_ms);
+        let with_stragglers = self.horizons.iter().map(|(next_end_ms, _)| *next_end_ms).find(|next| *next > end_ms);
+        let unread = self.is_past(end_ms, times).then(|| times.first_open_at(self.max_timestamp_ms));
+        [started, with_stragglers, unread].into_iter().flatten().min()
+    }
+
+    /// The cuts of a window, of which the steps up to `reported_ms` have run.
+    pub(crate) fn cuts(&self, window_ms: &Range<i64>, reported_ms: i64) -> WindowCuts {
+        WindowCuts {
+            start: self.cut(window_ms.start, window_ms.start),
+            reported: self.reported(reported_ms),
+            end: self.cut(window_ms.end, window_ms.end),
+        }
+    }
+
+    /// After a change of the steps' length, the last step that has run may have ended later than `end_ms`.
+    fn reported(&self, end_ms: i64) -> Cut {
+        self.cut(end_ms, end_ms.max(self.resumed_ms))
+    }
+
+    fn cut(&self, end_ms: i64, time_ms: i64) -> Cut {
+        let boundary = self.offset_after(end_ms);
+        let count = self.horizons.partition_point(|(step_end_ms, _)| *step_end_ms <= time_ms);
+        let horizon = count.checked_sub(1).map_or(boundary, |last| self.horizons[last].1.max(boundary));
+        Cut { boundary, horizon, time_ms }
+    }
+
+    /// The offset of the first record of a step after the one that ends at `end_ms`.
+    fn offset_after(&self, end_ms: i64) -> Offset {
         self.first_after(end_ms).map_or(self.scanned, |(_, offset)| offset)
     }
 
@@ -129,73 +296,197 @@ impl Steps {
     pub(crate) fn forget_until(&mut self, end_ms: i64) {
         let count = self.starts.partition_point(|(step_end_ms, _)| *step_end_ms <= end_ms);
         self.starts.drain(..count);
+        // The last of their horizons still holds for the later steps.
+        let count = self.horizons.partition_point(|(step_end_ms, _)| *step_end_ms <= end_ms);
+        self.horizons.drain(..count.saturating_sub(1));
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use runtime::Random;
+
     use super::*;
 
-    const EVERY_MS: i64 = 10;
-    const WINDOW_MS: i64 = 30;
+    const START_MS: i64 = 1_200_000;
+    const EVERY_MS: i64 = 1_000;
+    const WINDOW_MS: i64 = 3_000;
+    const FAR_FUTURE_MS: i64 = 1_000_000_000;
 
     #[test]
     fn only_a_record_whose_step_has_run_is_a_late_arrival() {
-        let times = Times { every_ms: EVERY_MS, open_end_ms: 1_010, now_ms: 1_015 };
+        let times = Times { every_ms: 10, delay_ms: 5, open_end_ms: 1_010, now_ms: 1_015 };
         let mut steps = Steps::new(0..1);
-        // One from before the query, a punctual one, one from the future, and one without a timestamp.
-        for (offset, timestamp_ms) in (0..).zip([990, 1_000, 9_000, -1]) {
+        // One from before the query, a punctual one, one from the future, one without a timestamp, and a straggler.
+        for (offset, timestamp_ms) in (0..).zip([990, 1_000, 9_000, -1, 1_012, 1_001]) {
             steps.add(offset, timestamp_ms, times);
         }
         assert!(!steps.has_late_arrival);
-        steps.add(4, 999, times);
+        steps.add(6, 999, times);
         assert!(steps.has_late_arrival);
     }
 
-    #[test]
-    fn each_record_is_new_once_under_disorder_and_restarts() {
-        for seed in 0..2_000 {
-            let random = runtime::Random::seeded(seed);
-            let below = |limit: u64| (random.next_u64() % limit) as i64;
-            let is_ordered = seed % 4 == 0;
-            let mut log: Vec<i64> = Vec::new();
-            let mut steps = Steps::new(0..0);
-            let mut never_restarted = steps.clone();
-            let mut reported = 0;
+    /// A partition, and a query over it that drives [`Steps`] as `standing.rs` does.
+    struct Model {
+        random: Random,
+        /// The time of arrival and the timestamp of each record.
+        log: Vec<(i64, i64)>,
+        delay_ms: i64,
+        steps: Steps,
+    }
 
-            for end_ms in (1..40).map(|step| 1_000 + step * EVERY_MS) {
-                for _ in 0..if end_ms < 1_300 { below(4) } else { 0 } {
-                    let noise =
-                        if is_ordered { 0 } else { [0, 0, -below(100), below(8), 1_000_000][below(5) as usize] };
-                    log.push(end_ms - EVERY_MS + below(10) + noise);
-                }
-                let times = Times { every_ms: EVERY_MS, open_end_ms: end_ms, now_ms: end_ms + 5 };
-                for offset in steps.scanned..log.len() as i64 {
-                    steps.add(offset, log[offset as usize], times);
-                }
+    impl Model {
+        /// Records arrive for a minute, with gaps. Only with `has_faults` are some late, or from the future.
+        fn new(seed: u64, has_faults: bool) -> Model {
+            let random = Random::seeded(seed);
+            let below = |limit: i64| (random.next_u64() % limit as u64) as i64;
+            let delay_ms = [0, 400, 2_500, 7_000][below(4) as usize];
+            let mut log = Vec::new();
+            let mut arrival_ms = START_MS + 20_000;
+            while arrival_ms < START_MS + 80_000 {
+                arrival_ms += if below(40) == 0 { below(30_000) } else { below(600) };
+                let lateness_ms = match below(if has_faults { 8 } else { 6 }) {
+                    0..=2 => 0,
+                    3 | 4 => below(delay_ms + 1),
+                    5 => -below(MAX_CLOCK_SKEW_MS),
+                    6 => below(40_000) - 20_000,
+                    _ => -FAR_FUTURE_MS,
+                };
+                log.push((arrival_ms, arrival_ms - lateness_ms));
+            }
+            Model { random, log, delay_ms, steps: Steps::new(0..0) }
+        }
 
-                for offset in never_restarted.scanned..log.len() as i64 {
-                    never_restarted.add(offset, log[offset as usize], times);
-                }
+        fn below(&self, limit: i64) -> i64 {
+            (self.random.next_u64() % limit as u64) as i64
+        }
 
-                let [first, first_new, end] = [WINDOW_MS, EVERY_MS, 0].map(|age| steps.offset_after(end_ms - age));
-                assert_eq!(first_new, reported, "seed {seed}, step {end_ms}");
-                assert!(first <= first_new && first_new <= end, "seed {seed}, step {end_ms}");
-                // A restart never takes a record out of the window.
-                assert!(first <= never_restarted.offset_after(end_ms - WINDOW_MS), "seed {seed}, step {end_ms}");
-                assert_eq!(end, never_restarted.offset_after(end_ms), "seed {seed}, step {end_ms}");
-                if is_ordered {
-                    let is_within = |it: &usize| (end_ms - WINDOW_MS..end_ms).contains(&log[*it]);
-                    assert!((0..log.len()).filter(is_within).eq(first as usize..end as usize), "seed {seed}");
-                }
-                reported = end;
-
-                steps.forget_until(end_ms + EVERY_MS - WINDOW_MS);
-                if below(5) == 0 {
-                    steps = Steps::resume(steps.window(end_ms + EVERY_MS - WINDOW_MS, end_ms, 10));
+        /// Reads no further than it must, so that a record which is missed shows.
+        fn scan_past(&mut self, end_ms: i64, times: Times) {
+            while !self.steps.is_past(end_ms, times) || self.below(3) == 0 {
+                match self.log.get(self.steps.scanned as usize) {
+                    Some(&(arrival_ms, timestamp_ms)) if arrival_ms <= times.now_ms => {
+                        self.steps.add(self.steps.scanned, timestamp_ms, times);
+                    }
+                    _ => break,
                 }
             }
-            assert_eq!(reported, log.len() as i64, "seed {seed}");
+        }
+
+        /// The records of the window, and the new ones among them.
+        fn select(&self, cuts: &WindowCuts) -> (Vec<Offset>, Vec<Offset>) {
+            let timestamp_ms = |offset: Offset| self.log[offset as usize].1;
+            let all: Vec<_> = cuts.offsets().filter(|offset| cuts.contains(*offset, timestamp_ms(*offset))).collect();
+            let is_new = |offset: &Offset| !cuts.reported.contains(*offset, timestamp_ms(*offset));
+            let new = all.iter().copied().filter(is_new).collect();
+            (all, new)
+        }
+
+        fn within(&self, times_ms: Range<i64>) -> Vec<Offset> {
+            (0..).zip(&self.log).filter(|(_, record)| times_ms.contains(&record.1)).map(|(offset, _)| offset).collect()
+        }
+    }
+
+    #[test]
+    fn a_record_within_the_delay_counts_in_the_step_of_its_timestamp() {
+        for seed in 0..300 {
+            let mut model = Model::new(seed, false);
+            let mut end_ms = START_MS + EVERY_MS;
+            let mut now_ms = 0;
+            while end_ms < START_MS + 130_000 {
+                // Now and then the query stands still, and has to catch up.
+                let outage_ms = if model.below(30) == 0 { model.below(60_000) } else { 0 };
+                now_ms = now_ms.max(end_ms + model.delay_ms + outage_ms);
+                let times = Times { every_ms: EVERY_MS, delay_ms: model.delay_ms, open_end_ms: end_ms, now_ms };
+                model.scan_past(end_ms, times);
+
+                let cuts = model.steps.cuts(&(end_ms - WINDOW_MS..end_ms), end_ms - EVERY_MS);
+                let expected = (model.within(end_ms - WINDOW_MS..end_ms), model.within(end_ms - EVERY_MS..end_ms));
+                assert_eq!(model.select(&cuts), expected, "seed {seed}, step {end_ms}");
+                assert!(!model.steps.has_late_arrival, "seed {seed}, step {end_ms}");
+
+                if cuts.offsets().is_empty() {
+                    let unseen_ms = step_end_ms(now_ms - model.delay_ms, EVERY_MS);
+                    let next_ms = model.steps.next_after(end_ms, times).map_or(unseen_ms, |next| next.min(unseen_ms));
+                    assert!(model.within(end_ms..next_ms - EVERY_MS).is_empty(), "seed {seed}, step {end_ms}");
+                    end_ms = next_ms - EVERY_MS;
+                }
+                let start_ms = end_ms + EVERY_MS - WINDOW_MS;
+                model.steps.forget_until(start_ms);
+                if model.below(5) == 0 {
+                    model.steps = Steps::resume(model.steps.window(start_ms, end_ms, 10), end_ms);
+                }
+                end_ms += EVERY_MS;
+            }
+        }
+    }
+
+    #[test]
+    fn a_restart_changes_no_window_of_a_punctual_query() {
+        for seed in 0..200 {
+            let mut restarted = Model::new(seed, true);
+            let mut steady = Model::new(seed, true);
+            // A record that is far ahead when it is first read would no longer be so after a restart.
+            for model in [&mut restarted, &mut steady] {
+                model
+                    .log
+                    .retain(|(arrival_ms, time_ms)| !(MAX_CLOCK_SKEW_MS..=20_000).contains(&(time_ms - arrival_ms)));
+            }
+            for end_ms in (1..130).map(|step| START_MS + step * EVERY_MS) {
+                let delay_ms = steady.delay_ms;
+                let times = Times { every_ms: EVERY_MS, delay_ms, open_end_ms: end_ms, now_ms: end_ms + delay_ms };
+                let [found, expected] = [&mut restarted, &mut steady].map(|model| {
+                    model.scan_past(end_ms, times);
+                    model.select(&model.steps.cuts(&(end_ms - WINDOW_MS..end_ms), end_ms - EVERY_MS))
+                });
+                assert_eq!(found, expected, "seed {seed}, step {end_ms}");
+
+                let start_ms = end_ms + EVERY_MS - WINDOW_MS;
+                restarted.steps.forget_until(start_ms);
+                if restarted.below(5) == 0 {
+                    restarted.steps = Steps::resume(restarted.steps.window(start_ms, end_ms, 10), end_ms);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn each_record_is_new_once_under_disorder_restarts_and_new_schedules() {
+        for seed in 0..500 {
+            let mut model = Model::new(seed, true);
+            let mut every_ms = EVERY_MS;
+            let mut end_ms = START_MS;
+            let mut now_ms = 0;
+            let mut reported = Vec::new();
+            while end_ms < START_MS + 160_000 {
+                let outage_ms = if model.below(30) == 0 { model.below(60_000) } else { 0 };
+                let open_end_ms = end_ms + every_ms;
+                now_ms = now_ms.max(open_end_ms + model.delay_ms + outage_ms);
+                let times = Times { every_ms, delay_ms: model.delay_ms, open_end_ms, now_ms };
+
+                // A query also stores its position before its first step, and may be killed right after that.
+                model.scan_past(end_ms, times);
+                if model.below(8) > 0 {
+                    model.scan_past(open_end_ms, times);
+                    let cuts = model.steps.cuts(&(open_end_ms - 3 * every_ms..open_end_ms), end_ms);
+                    reported.extend(model.select(&cuts).1);
+                    end_ms = open_end_ms;
+                }
+
+                let start_ms = end_ms - 2 * every_ms;
+                model.steps.forget_until(start_ms);
+                if model.below(4) == 0 {
+                    let max_steps = 1 + model.below(3) as usize;
+                    model.steps = Steps::resume(model.steps.window(start_ms, end_ms, max_steps), end_ms);
+                    if model.below(3) == 0 {
+                        every_ms = [300, 1_000, 7_000][model.below(3) as usize];
+                        model.delay_ms = model.below(8_000);
+                        end_ms = step_end_ms(end_ms, every_ms) - every_ms;
+                    }
+                }
+            }
+            reported.sort_unstable();
+            assert!(reported.iter().copied().eq(0..model.log.len() as i64), "seed {seed}: {reported:?}");
         }
     }
 }

@@ -17,6 +17,7 @@ use crate::sample::Sample;
 use crate::scan::Scan;
 use crate::session::Session;
 use crate::skipped::Skipped;
+use crate::steps::Selection;
 use crate::topic::{Ranges, Topic};
 use crate::{Column, Error, Event, Type, Value, advice};
 
@@ -48,8 +49,8 @@ pub(crate) struct State {
     pub(crate) topic_id: String,
     /// The offsets that the current run reads.
     pub(crate) ranges: Ranges,
-    /// The first offset of the newest step in each partition. Without one, all records are new.
-    pub(crate) new_from: BTreeMap<i32, Offset>,
+    /// Which of the records at those offsets are in the window, and which are new.
+    pub(crate) selection: Selection,
     /// Each plan that SQLite has considered. It refers to one by its position.
     pub(crate) uses: Vec<Use>,
     pub(crate) skipped: Skipped,

@@ -8,12 +8,16 @@
 //!
 //! `120-140` is the first offset of the next window, and the first that has not been reported. `2000@120` is a step
 //! that ended 2000 ms before `end_ms`, with its first offset. With only `end_ms`, the query continues at that time.
+//!
+//! A partition whose timestamps are out of order also has a key such as `"orders/0/horizons": "1769860800000@144"`: the
+//! records before that time and before that offset have been reported too.
 
 use connect_api::{Error, Result, SourceOffset, SourcePartition};
 use serde_json::{Value, json};
 use topic_sql::{Position, Type, Window};
 
 const VERSION: i64 = 1;
+const HORIZONS: &str = "/horizons";
 
 pub(super) fn partition() -> SourcePartition {
     SourcePartition::from_iter([("query".to_owned(), "position".into())])
@@ -26,10 +30,14 @@ pub(super) fn write(position: &Position) -> SourceOffset {
         let fields: Vec<Value> = topic.fields.iter().map(|(name, kind)| json!([name, kind.name()])).collect();
         offset.insert(format!("{table}/id"), topic.id.clone().into());
         offset.insert(format!("{table}/fields"), Value::from(fields).to_string().into());
-        for (partition, Window { offsets, steps }) in &topic.partitions {
+        for (partition, Window { offsets, steps, horizons }) in &topic.partitions {
             let steps: String =
                 steps.iter().map(|(end_ms, first)| format!(" {}@{first}", position.end_ms - end_ms)).collect();
             offset.insert(format!("{table}/{partition}"), format!("{}-{}{steps}", offsets.start, offsets.end).into());
+            if !horizons.is_empty() {
+                let words: Vec<_> = horizons.iter().map(|(time_ms, horizon)| format!("{time_ms}@{horizon}")).collect();
+                offset.insert(format!("{table}/{partition}{HORIZONS}"), words.join(" ").into());
+            }
         }
     }
     offset
@@ -39,7 +47,9 @@ pub(super) fn read(offset: &SourceOffset) -> Result<Position> {
     let end_ms = offset.get("end_ms").and_then(Value::as_i64).filter(|end_ms| (0..i64::MAX / 2).contains(end_ms));
     let missing = || Error::data("the offset needs `end_ms`, the end of the last step in milliseconds since 1970");
     let mut position = Position { end_ms: end_ms.ok_or_else(missing)?, ..Position::default() };
-    for (key, value) in offset {
+    // The horizons of a partition are added to its window, so they come last.
+    let (horizons, others): (Vec<_>, Vec<_>) = offset.iter().partition(|(key, _)| key.ends_with(HORIZONS));
+    for (key, value) in others.into_iter().chain(horizons) {
         add(&mut position, key, value).ok_or_else(|| Error::data(format!("`{key}` in the offset is invalid")))?;
     }
     Ok(position)
@@ -64,22 +74,32 @@ fn add(position: &mut Position, key: &str, value: &Value) -> Option<()> {
             topic.fields =
                 fields.into_iter().map(|(name, kind)| Some((name, Type::named(&kind)?))).collect::<Option<_>>()?;
         }
+        _ if member.ends_with(HORIZONS) => {
+            let partition = member.strip_suffix(HORIZONS)?.parse().ok()?;
+            topic.partitions.get_mut(&partition)?.horizons = horizons(text)?;
+        }
         partition => _ = topic.partitions.insert(partition.parse().ok()?, window(text, position.end_ms)?),
     }
     Some(())
 }
 
+fn pair(text: &str, separator: char) -> Option<(i64, i64)> {
+    let (first, second) = text.split_once(separator)?;
+    let number = |text: &str| text.parse::<i64>().ok().filter(|number| (0..i64::MAX / 2).contains(number));
+    number(first).zip(number(second))
+}
+
+fn horizons(text: &str) -> Option<Vec<(i64, i64)>> {
+    let horizons: Vec<_> = text.split(' ').map(|word| pair(word, '@')).collect::<Option<_>>()?;
+    horizons.is_sorted_by(|earlier, later| earlier.0 <= later.0 && earlier.1 <= later.1).then_some(horizons)
+}
+
 fn window(text: &str, end_ms: i64) -> Option<Window> {
-    let pair = |text: &str, separator: char| {
-        let (first, second) = text.split_once(separator)?;
-        let number = |text: &str| text.parse::<i64>().ok().filter(|number| (0..i64::MAX / 2).contains(number));
-        number(first).zip(number(second))
-    };
     let mut words = text.split(' ');
     let (start, end) = pair(words.next()?, '-').filter(|(start, end)| start <= end)?;
     let steps =
         words.map(|word| pair(word, '@').map(|(age_ms, first)| (end_ms - age_ms, first))).collect::<Option<_>>()?;
-    Some(Window { offsets: start..end, steps })
+    Some(Window { offsets: start..end, steps, horizons: Vec::new() })
 }
 
 #[cfg(test)]
@@ -101,5 +121,19 @@ mod tests {
         for invalid in [json!({}), json!({"end_ms": 1, "version": 2}), json!({"end_ms": 1, "orders/0": "9-1"})] {
             assert!(read(invalid.as_object().unwrap()).is_err(), "{invalid}");
         }
+    }
+
+    #[test]
+    fn horizons_are_read_and_written_unchanged() {
+        let mut stored = json!({
+            "version": 1, "end_ms": 9_000, "window_ms": 7_000, "orders/0/horizons": "8000@135 9000@144",
+            "orders/id": "x", "orders/0": "120-140", "orders/fields": "[]",
+        });
+        let position = read(stored.as_object().unwrap()).unwrap();
+        assert_eq!(position.topics["orders"].partitions[&0].horizons, [(8_000, 135), (9_000, 144)]);
+        assert_eq!(write(&position), *stored.as_object().unwrap());
+
+        stored["orders/0/horizons"] = "9000@144 8000@135".into();
+        assert!(read(stored.as_object().unwrap()).is_err());
     }
 }
