@@ -14,12 +14,14 @@
 //! | How does SQLite read a table? | `virtual_table.rs`, `plan.rs`, `table.rs`; for joins `join_index.rs` |
 //! | What is in `TOPIC@latest`? | `latest.rs` |
 //! | Which records belong to a step? | `steps.rs`, driven by `standing.rs` |
+//! | Which rows of a step does the caller get, and when? | `alerts.rs`, `held_rows.rs` |
 //! | Which statements do not fit their window? | `windows.rs` |
 //! | How does a standing query become a connector? | `connector.rs` |
 //! | Which queries does `vltava dev demo` run? | `demo.rs` |
 //! | Which functions are added or replaced? | `functions/` |
 
 mod advice;
+mod alerts;
 mod columns;
 pub mod connector;
 mod decode;
@@ -29,6 +31,7 @@ mod error;
 mod expressions;
 mod functions;
 mod heap;
+mod held_rows;
 mod join_index;
 mod latest;
 mod operand;

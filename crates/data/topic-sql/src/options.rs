@@ -76,6 +76,11 @@ pub struct Options {
     pub text_columns: Vec<String>,
     /// Whether a record with an unreadable value is skipped and counted. Otherwise it fails the query.
     pub skips_errors: bool,
+    /// Whether a standing query reports a row only if its previous step had none with the same `_key`.
+    pub is_alert: bool,
+    /// Whether a standing query that has started waits while a partition or the registry is unavailable. Otherwise it
+    /// fails, and its caller resumes it. The rows of a step then come together at its end.
+    pub waits_through_outages: bool,
     /// The limits.
     pub limits: Limits,
 }

@@ -1,12 +1,15 @@
 //! Starts a query on its own thread, and hands its results to the caller.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
 
+use crate::alerts::Alerts;
 use crate::engine::Engine;
 use crate::error::Result;
+use crate::held_rows::HeldRows;
 use crate::session::Session;
 use crate::table::Table;
 use crate::{Cluster, Column, Error, ErrorKind, Options, Position, Schedule, Value, engine, sandbox, standing};
@@ -95,6 +98,10 @@ pub struct Run {
     events: mpsc::Receiver<Result<Event>>,
     /// Completes when the query's thread ends. `None` once that was seen.
     ended: Option<oneshot::Receiver<()>>,
+    /// The events pass through these two, if the options ask for them, and then wait in `ready`.
+    alerts: Option<Alerts>,
+    held_rows: Option<HeldRows>,
+    ready: VecDeque<Event>,
 }
 
 impl Run {
@@ -102,6 +109,13 @@ impl Run {
     ///
     /// With `is_background`, the query takes only the CPU time that the rest of the machine leaves.
     pub fn start(cluster: Cluster, options: Options, task: Task, is_background: bool) -> Result<Run> {
+        let schedule = match &task {
+            Task::Standing(_, schedule) | Task::Check(_, schedule) => Some(schedule),
+            Task::Once(_) | Task::Describe(_) => None,
+        };
+        let alerts = schedule.filter(|_| options.is_alert).map(|schedule| Alerts::new(schedule.position.as_ref()));
+        let held_rows = (schedule.is_some() && options.waits_through_outages).then(HeldRows::default);
+
         let (sender, events) = mpsc::channel(BUFFERED_EVENTS);
         let session = Arc::new(Session::new(cluster, options, sender));
         let ended = on_own_thread(move || {
@@ -114,11 +128,26 @@ impl Run {
                 let _ = session.send(Err(error));
             }
         })?;
-        Ok(Run { events, ended: Some(ended) })
+        Ok(Run { events, ended: Some(ended), alerts, held_rows, ready: VecDeque::new() })
     }
 
     /// The next event, or `None` after the last. It is safe to cancel.
     pub async fn next(&mut self) -> Result<Option<Event>> {
+        while self.ready.is_empty() {
+            let Some(event) = self.receive().await? else { break };
+            let event = match &mut self.alerts {
+                Some(alerts) => alerts.filter(event, &mut self.ready)?,
+                None => Some(event),
+            };
+            match (event, &mut self.held_rows) {
+                (Some(event), Some(held_rows)) => held_rows.take(event, &mut self.ready)?,
+                (event, _) => self.ready.extend(event),
+            }
+        }
+        Ok(self.ready.pop_front())
+    }
+
+    async fn receive(&mut self) -> Result<Option<Event>> {
         if let Some(event) = self.events.recv().await {
             return event.map(Some);
         }
@@ -131,7 +160,7 @@ impl Run {
 
     /// Whether [`Run::next`] would have to wait.
     pub fn is_idle(&self) -> bool {
-        self.events.is_empty()
+        self.ready.is_empty() && self.events.is_empty()
     }
 
     /// Cancels the query, and waits until it no longer uses the runtime.

@@ -1,6 +1,7 @@
 //! Runs a statement after each step, over the offsets of its window. Those offsets are its only state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -44,6 +45,8 @@ pub struct Position {
     pub window_ms: i64,
     /// By the name of the table. A topic that is missing here starts at its first record of the window.
     pub topics: BTreeMap<String, TopicPosition>,
+    /// For an alert, the hashes of the keys that the last step has had rows for.
+    pub firing: BTreeSet<u64>,
 }
 
 /// The part of a [`Position`] for one table.
@@ -60,17 +63,36 @@ pub struct TopicPosition {
 /// Reports the errors and warnings of the query's start, without reading its window.
 pub(crate) fn check(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Result<()> {
     schedule.check().map_err(Error::invalid)?;
-    let (_, warning) = Standing::new(session, schedule).try_to_bind(text)?;
-    warning.map_or(Ok(()), |text| session.warn_of_wait(text))
+    match Standing::new(session, schedule).try_to_bind(text)? {
+        (_, Some(warning)) => session.warn_of_wait(warning),
+        // An alert checks the columns of the result.
+        (engine, None) => engine.prepare().map(drop),
+    }
 }
 
 pub(crate) fn run(session: &Arc<Session>, text: &str, schedule: &Schedule) -> Result<()> {
     schedule.check().map_err(Error::invalid)?;
-    let mut standing = Standing::new(session, schedule);
-    run_steps(&mut standing, text).map_err(|error| standing.explain(error))
+    let mut schedule = schedule.clone();
+    let mut outage = None;
+    loop {
+        let mut standing = Standing { outage, ..Standing::new(session, &schedule) };
+        let Err(error) = run_steps(&mut standing, text).map_err(|error| standing.explain(error));
+        let Standing { position, outage: reported, .. } = standing;
+        schedule.position = position.or(schedule.position);
+
+        // A query without a position has never reached the cluster, so its address may be wrong.
+        let may_wait = session.options.waits_through_outages && schedule.position.is_some();
+        if error.kind != ErrorKind::Unavailable || !may_wait {
+            return Err(error);
+        }
+        let warning = reported.unwrap_or_else(|| format!("{error}; the query waits, and then runs the missed steps"));
+        session.warn_of_wait(warning.clone())?;
+        outage = Some(warning);
+        session.sleep(POLL)?;
+    }
 }
 
-fn run_steps(standing: &mut Standing<'_>, text: &str) -> Result<()> {
+fn run_steps(standing: &mut Standing<'_>, text: &str) -> Result<Infallible> {
     let (session, schedule) = (standing.session, standing.schedule);
     let uses_time = windows::uses_time(text);
     if windows::has_name(&tokens::of(text), "_timestamp") {
@@ -108,6 +130,7 @@ fn run_steps(standing: &mut Standing<'_>, text: &str) -> Result<()> {
                 end_ms
             };
             standing.report(&engine.tables, Some(window_ms))?;
+            standing.outage.take().map_or(Ok(()), |warning| session.resolve(warning))?;
             session.resolve_past_throttle()?;
         }
     }
@@ -123,6 +146,10 @@ struct Standing<'a> {
     topics: BTreeMap<String, Followed>,
     /// Whether binding waits for a topic's first record.
     lacks_input: bool,
+    /// The last position that was reported.
+    position: Option<Position>,
+    /// The warning of an outage, until a step has run again.
+    outage: Option<String>,
 }
 
 struct Followed {
@@ -179,6 +206,8 @@ impl<'a> Standing<'a> {
             end_ms,
             topics: BTreeMap::new(),
             lacks_input: false,
+            position: None,
+            outage: None,
         }
     }
 
@@ -500,7 +529,7 @@ impl<'a> Standing<'a> {
     fn report(&mut self, tables: &[Arc<Table>], window_ms: Option<Range<i64>>) -> Result<()> {
         let start_ms = self.window_start_ms();
         let end_ms = self.end_ms;
-        let mut position = Position { end_ms, window_ms: self.schedule.window_ms, topics: BTreeMap::new() };
+        let mut position = Position { end_ms, window_ms: self.schedule.window_ms, ..Position::default() };
         // A table that binding has not reached yet keeps its stored position.
         if window_ms.is_none() {
             position.topics = self.resumed.topics.clone();
@@ -525,6 +554,7 @@ impl<'a> Standing<'a> {
         let next_end_ms = end_ms + self.schedule.every_ms;
         let is_held_back =
             window_ms.is_none() && tables.iter().any(|table| self.held_back_since_ms(table, next_end_ms).is_some());
+        self.position = Some(position.clone());
         let step = Step { window_ms, behind_ms, is_held_back, lacks_input: self.lacks_input, position };
         self.session.send(Ok(Event::Step(step)))
     }

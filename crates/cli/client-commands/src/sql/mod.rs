@@ -78,9 +78,14 @@ pub struct Sql {
     /// With --every: how far back each run reads [default: one step].
     #[arg(long, value_name = "DURATION", value_parser = parse::duration, requires = "every")]
     window: Option<i64>,
-    /// With --every: how long after its end a step runs, so that slow records arrive first [default: 1s].
+    /// With --every: how long after its end a step runs. A record that arrives by then counts in the step of its
+    /// timestamp [default: 1s].
     #[arg(long, value_name = "DURATION", value_parser = parse::duration, requires = "every")]
     delay: Option<i64>,
+    /// With --every: report a row only when its condition begins, that is, if the previous step had no row with the
+    /// same _key.
+    #[arg(long, requires = "every")]
+    alert: bool,
     /// With --every: exit after this many rows.
     #[arg(short = 'n', long, value_name = "ROWS", requires = "every", conflicts_with = "into")]
     count: Option<std::num::NonZeroU64>,
@@ -192,6 +197,8 @@ impl Sql {
             filter,
             text_columns: self.text.clone(),
             skips_errors: self.skip_errors,
+            is_alert: self.alert,
+            waits_through_outages: true,
             limits,
         })
     }

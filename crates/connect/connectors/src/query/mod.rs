@@ -37,6 +37,12 @@ impl Connector for SqlQuery {
                 KeyType::String,
                 "Where a new query starts: earliest, a time or an age. The default is now.",
             ),
+            Key::new(
+                "alert",
+                KeyType::Boolean,
+                "Whether a row is written only if the previous step had none with its `_key`.",
+            )
+            .default("false"),
             Key::new("text.columns", KeyType::List, "The columns that are read as text, whatever their values are."),
             Key::new(REGISTRY_URL, KeyType::List, "The URLs of the Schema Registry, for topics with schemas."),
             Key::new("basic.auth.user.info", KeyType::Password, "USER:PASSWORD for the registry."),

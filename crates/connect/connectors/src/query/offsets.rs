@@ -10,13 +10,15 @@
 //! that ended 2000 ms before `end_ms`, with its first offset. With only `end_ms`, the query continues at that time.
 //!
 //! A partition whose timestamps are out of order also has a key such as `"orders/0/horizons": "1769860800000@144"`: the
-//! records before that time and before that offset have been reported too.
+//! records before that time and before that offset have been reported too. While an alert fires, `firing` has the
+//! hashes of its keys, in hexadecimal.
 
 use connect_api::{Error, Result, SourceOffset, SourcePartition};
 use serde_json::{Value, json};
 use topic_sql::{Position, Type, Window};
 
 const VERSION: i64 = 1;
+const FIRING: &str = "firing";
 const HORIZONS: &str = "/horizons";
 
 pub(super) fn partition() -> SourcePartition {
@@ -26,6 +28,10 @@ pub(super) fn partition() -> SourcePartition {
 pub(super) fn write(position: &Position) -> SourceOffset {
     let times = [("version", VERSION), ("end_ms", position.end_ms), ("window_ms", position.window_ms)];
     let mut offset: SourceOffset = times.into_iter().map(|(key, number)| (key.to_owned(), number.into())).collect();
+    if !position.firing.is_empty() {
+        let words: Vec<_> = position.firing.iter().map(|hash| format!("{hash:x}")).collect();
+        offset.insert(FIRING.to_owned(), words.join(" ").into());
+    }
     for (table, topic) in &position.topics {
         let fields: Vec<Value> = topic.fields.iter().map(|(name, kind)| json!([name, kind.name()])).collect();
         offset.insert(format!("{table}/id"), topic.id.clone().into());
@@ -56,6 +62,11 @@ pub(super) fn read(offset: &SourceOffset) -> Result<Position> {
 }
 
 fn add(position: &mut Position, key: &str, value: &Value) -> Option<()> {
+    if key == FIRING {
+        let hashes = value.as_str()?.split(' ').map(|word| u64::from_str_radix(word, 16).ok());
+        position.firing = hashes.collect::<Option<_>>()?;
+        return Some(());
+    }
     let Some((table, member)) = key.split_once('/') else {
         match (key, value.as_i64()?) {
             ("version", VERSION) | ("end_ms", _) => {}
@@ -124,10 +135,10 @@ mod tests {
     }
 
     #[test]
-    fn horizons_are_read_and_written_unchanged() {
+    fn horizons_and_firing_keys_are_read_and_written_unchanged() {
         let mut stored = json!({
             "version": 1, "end_ms": 9_000, "window_ms": 7_000, "orders/0/horizons": "8000@135 9000@144",
-            "orders/id": "x", "orders/0": "120-140", "orders/fields": "[]",
+            "orders/id": "x", "orders/0": "120-140", "orders/fields": "[]", "firing": "0 ffffffffffffffff",
         });
         let position = read(stored.as_object().unwrap()).unwrap();
         assert_eq!(position.topics["orders"].partitions[&0].horizons, [(8_000, 135), (9_000, 144)]);

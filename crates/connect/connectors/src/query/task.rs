@@ -70,6 +70,7 @@ impl QueryTask {
         let options = Options {
             text_columns: config.list("text.columns").into_iter().map(str::to_owned).collect(),
             skips_errors: config.get("errors.tolerance").is_some_and(|it| it.trim().eq_ignore_ascii_case("all")),
+            is_alert: config.flag("alert"),
             limits: LIMITS,
             ..Options::default()
         };
@@ -307,7 +308,9 @@ fn explain(error: topic_sql::Error, schedule: &Schedule) -> Error {
         // The topic, the column or the permission may appear later.
         ErrorKind::Invalid | ErrorKind::Denied | ErrorKind::Cancelled => Error::failed(error),
         ErrorKind::Record => Error::fatal(format!(
-            "{error}; `text.columns` reads a column as text, and `errors.tolerance=all` skips and counts such records"
+            "{error}; `text.columns` reads a column as text, and `errors.tolerance=all` skips and counts such records. \
+             To set them, repeat `vltava sql --into` with --replace, and --text or --skip-errors; the query then \
+             continues at this step"
         )),
         ErrorKind::Deleted => {
             let Some(position) = &schedule.position else { return Error::failed(error) };

@@ -1,4 +1,4 @@
-//! The functions of mathematics. Where PostgreSQL and DuckDB fail, so do these; SQLite's own would return null.
+//! The functions of mathematics. They fail for a value for which they are not defined; SQLite's own would return null.
 
 use std::f64::consts::PI;
 
@@ -8,14 +8,16 @@ use super::Outcome;
 use super::numbers::{self, number, real};
 use crate::Value;
 
-const UNDEFINED: &str = "it is not defined for a value";
-
 pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
     type Unary = fn(f64) -> f64;
-    let unary: [(&str, Unary); 11] = [
+    let unary: [(&str, Unary); 15] = [
         ("sqrt", f64::sqrt),
         ("cbrt", f64::cbrt),
         ("exp", f64::exp),
+        ("ln", f64::ln),
+        ("log", f64::log10),
+        ("log10", f64::log10),
+        ("log2", f64::log2),
         ("sin", f64::sin),
         ("cos", f64::cos),
         ("tan", f64::tan),
@@ -27,11 +29,6 @@ pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
     ];
     for (name, function) in unary {
         super::add(connection, name, 1..=1, move |arguments| defined(function(real(&arguments[0])?)))?;
-    }
-    let logarithms: [(&str, Unary); 4] =
-        [("ln", f64::ln), ("log", f64::log10), ("log10", f64::log10), ("log2", f64::log2)];
-    for (name, function) in logarithms {
-        super::add(connection, name, 1..=1, move |arguments| defined(function(positive(&arguments[0])?)))?;
     }
 
     super::add(connection, "log", 2..=2, logarithm)?;
@@ -49,20 +46,15 @@ pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
 }
 
 fn defined(real: f64) -> Outcome {
-    if real.is_nan() { Err(UNDEFINED.to_owned()) } else { Ok(Value::Real(real)) }
-}
-
-fn positive(value: &Value) -> Result<f64, String> {
-    let real = real(value)?;
-    if real > 0.0 { Ok(real) } else { Err(format!("{UNDEFINED} that is 0 or negative; nullif(X, 0) leaves out zeros")) }
+    if real.is_nan() { Err("it is not defined for a value".to_owned()) } else { Ok(Value::Real(real)) }
 }
 
 fn logarithm(arguments: &[Value]) -> Outcome {
-    let base = positive(&arguments[0])?;
-    if base == 1.0 {
-        return Err("the base must not be 1".to_owned());
+    let base = real(&arguments[0])?;
+    if base <= 0.0 || base == 1.0 {
+        return Err("the base must be positive, and not 1".to_owned());
     }
-    defined(numbers::to_15_digits(positive(&arguments[1])?.log10() / base.log10()))
+    defined(numbers::to_15_digits(real(&arguments[1])?.log10() / base.log10()))
 }
 
 /// It has the sign of the dividend. As with `/` and `%`, a divisor of zero gives null.

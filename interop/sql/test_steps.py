@@ -1,0 +1,158 @@
+"""A record counts in the step of its timestamp, and an alert fires once, also through kills and outages."""
+
+import json
+import random
+import subprocess
+import time
+from collections import Counter
+
+import pytest
+
+from connect.servers import Worker
+from harness.environment import IS_LONG
+from harness.topics import create_topic
+from harness.waiting import wait_for
+from sql.support import SEED, START_MS, Record, running, to_json
+from sql.test_standing import WORKER_SETTINGS, written
+
+KILLS = 10 if IS_LONG else 2
+HOT = "SELECT _key, :end AS at FROM {} GROUP BY _key HAVING sum(load) > 10"
+
+
+@pytest.fixture(scope="module")
+def worker(sql, module_folder):
+    with Worker(module_folder, sql.node, "steps", {**WORKER_SETTINGS, "exactly.once.source.support": "enabled"}) as it:
+        yield it
+
+
+def now_ms():
+    return int(time.time() * 1000)
+
+
+def end_of_step(time_ms, every_ms):
+    return (time_ms // every_ms + 1) * every_ms
+
+
+def create(sql, worker, name, text, *flags):
+    create_topic(sql.node, name)
+    done = sql.run(text, *flags, "--into", name, "--connect-url", worker.url)
+    assert done.returncode == 0, done.stderr
+    return done
+
+
+def restart(worker, name):
+    worker.kill()
+    worker.start()
+    worker.wait_for_states(name, "RUNNING", "RUNNING")
+
+
+def test_a_record_within_the_delay_counts_once_in_its_own_step_under_kills(sql, worker):
+    every_ms, delay_ms = 500, 3_000
+    chance = random.Random(SEED)
+    timestamps = []
+    punctual = set()
+
+    def send_for(seconds):
+        for _ in range(int(seconds * 10)):
+            first = len(timestamps)
+            timestamps.extend(now_ms() - chance.choice([0, 0, chance.randrange(2_500), 9_000]) for _ in range(8))
+            numbers = range(first, len(timestamps))
+            records = [Record(None, to_json({"n": it}), timestamps[it], chance.randrange(2)) for it in numbers]
+            sql.send("clicks", records)
+            # After a stall of the machine, a record is late, and only counts once.
+            punctual.update(it for it in numbers if now_ms() < end_of_step(timestamps[it], every_ms) + delay_ms)
+            time.sleep(0.1)
+
+    sql.fill("clicks", [Record(None, '{"n": -1}')], 2)
+    create(sql, worker, "counted", "SELECT n, :end AS at FROM clicks WHERE _new", "--every", f"{every_ms}ms",
+           "--window", "2s", "--delay", f"{delay_ms}ms", "--from", "10s")
+    wait_for("the first position", lambda: worker.call("GET", "/connectors/counted/offsets")["offsets"])
+    send_for(3)
+    for _ in range(KILLS):
+        send_for(chance.uniform(0.5, 1.5))
+        restart(worker, "counted")
+
+    rows = wait_for("all rows", lambda: written(sql, "counted"), until=lambda found: len(found) >= len(timestamps))
+    assert sorted(it["n"] for it in rows) == list(range(len(timestamps)))
+    assert punctual
+    assert [it for it in rows if it["n"] in punctual and it["at"] != end_of_step(timestamps[it["n"]], every_ms)] == []
+
+
+def test_a_query_over_the_topic_of_another_has_each_record_in_its_step(sql, worker):
+    # The first query writes the rows of twenty seconds at once, one partition after the other.
+    chance = random.Random(SEED)
+    times = sorted(START_MS + chance.randrange(60_000) for _ in range(300))
+    sql.fill("visits", [Record(None, "x", it, chance.randrange(3)) for it in times], 3)
+    create(sql, worker, "copied", "SELECT _timestamp, 1 AS one FROM visits", "--every", "20s", "--from", "earliest")
+    wait_for("the copies", lambda: len(written(sql, "copied")) == len(times))
+
+    expected = sorted(Counter(end_of_step(it, 1_000) for it in times).items())
+    done = sql.run("SELECT :end AS at, count(*) AS n FROM copied HAVING n > 0", "--every", "1s", "--delay", "22s",
+                   "--from", str(START_MS), "--count", str(len(expected)), "--json")
+    assert [tuple(json.loads(it).values()) for it in done.stdout.splitlines()] == expected
+    assert "out of order" not in done.stderr
+
+
+def test_a_latest_table_has_a_change_that_arrives_behind_a_later_one(sql):
+    changes = [("a", 1, 0), ("a", 2, 1_100), ("b", 10, 900), ("c", 100, 2_100), ("c", 200, 1_900), ("d", 1_000, 3_000)]
+    sql.fill("stock", [Record(key, to_json({"n": n}), START_MS + time_ms) for key, n, time_ms in changes])
+    found = sql.rows('SELECT sum(n) FROM "stock@latest"', "--every", "1s", "--from", str(START_MS), "--count", "4")
+    assert found == [(11,), (212,), (212,), (1_212,)]
+
+
+def test_an_alert_fires_when_its_condition_begins(sql):
+    loads = [("a", 0, 20), ("a", 1, 20), ("b", 2, 20), ("a", 9, 6), ("a", 10, 6)]
+    sql.fill("loads", [Record(key, to_json({"load": load}), START_MS + step * 1_000) for key, step, load in loads])
+    flags = ["--every", "1s", "--window", "3s", "--alert"]
+    assert sql.rows(HOT.format("loads"), *flags, "--from", "earliest", "--count", "3") == [
+        ("a", START_MS + 1_000), ("b", START_MS + 3_000), ("a", START_MS + 11_000)]
+    for target in ([], ["--into", "keyless"]):
+        assert "an alert needs a column _key" in sql.error("SELECT count(*) FROM loads", *flags, *target)
+
+
+def test_an_alert_does_not_fire_again_after_a_kill(sql, worker):
+    sql.fill("heat", [Record("a", '{"load": 20}', now_ms())])
+    create(sql, worker, "fired", HOT.format("heat"), "--every", "500ms", "--window", "1h", "--alert")
+    wait_for("the first alert", lambda: written(sql, "fired"))
+    restart(worker, "fired")
+    sql.send("heat", [Record("b", '{"load": 20}', now_ms())])
+    sent_ms = now_ms()
+    wait_for("a later step", lambda: worker.call("GET", "/connectors/fired/offsets")["offsets"],
+             until=lambda offsets: offsets[0]["offset"]["end_ms"] > sent_ms + 1_000)
+    assert len(written(sql, "fired")) == 2
+
+
+def test_the_remedy_for_a_record_that_is_not_json_neither_skips_nor_repeats_another(sql, worker):
+    def status():
+        return json.dumps(worker.call("GET", "/connectors/parsed/status"))
+
+    values = ['{"n": 1}', '{"n": 2}', "{", '{"n": 3}']
+    sql.fill("mixed", [Record(None, value, START_MS + number * 400) for number, value in enumerate(values)])
+    arguments = ["SELECT n FROM mixed", "--every", "500ms", "--from", "earliest"]
+    create(sql, worker, "parsed", *arguments)
+    failure = wait_for("the failure", status, until=lambda it: "FAILED" in it)
+    assert "offset 2 of mixed-0" in failure and "--skip-errors" in failure
+
+    remedy = ["--into", "parsed", "--connect-url", worker.url, "--replace", "--skip-errors"]
+    assert sql.run(*arguments, *remedy).returncode == 0
+    rows = wait_for("the last row", lambda: written(sql, "parsed"), until=lambda found: {"n": 3} in found)
+    assert rows == [{"n": 1}, {"n": 2}, {"n": 3}]
+
+
+def test_a_query_in_a_terminal_waits_through_an_outage(folder):
+    rows, errors = folder / "rows", folder / "errors"
+    with running(folder) as sql, rows.open("w") as output, errors.open("w") as log:
+        sql.fill("beats", [Record(None, '{"n": 1}', now_ms())])
+        arguments = sql.command("SELECT n FROM beats", "--every", "200ms", "--from", "earliest", "--count", "2",
+                                "--json", "-X", "request.timeout.ms=3000", "-X", "default.api.timeout.ms=3000")
+        with subprocess.Popen(arguments, stdout=output, stderr=log) as query:
+            try:
+                wait_for("the first row", rows.read_text)
+                sql.node.kill()
+                wait_for("the warning", lambda: query.poll() is not None or "the query waits" in errors.read_text())
+                sql.node.start()
+                sql.send("beats", [Record(None, '{"n": 2}', now_ms())])
+                wait_for("the end", lambda: query.poll() is not None)
+            finally:
+                query.kill()
+    assert (query.returncode, rows.read_text()) == (0, '{"n":1}\n{"n":2}\n'), errors.read_text()
