@@ -129,12 +129,13 @@ def test_the_remedy_for_a_record_that_is_not_json_neither_skips_nor_repeats_anot
     values = ['{"n": 1}', '{"n": 2}', "{", '{"n": 3}']
     sql.fill("mixed", [Record(None, value, START_MS + number * 400) for number, value in enumerate(values)])
     arguments = ["SELECT n FROM mixed", "--every", "500ms", "--from", "earliest"]
-    create(sql, worker, "parsed", *arguments)
+    # This cluster has no ACLs.
+    assert "principal" not in create(sql, worker, "parsed", *arguments).stdout
     failure = wait_for("the failure", status, until=lambda it: "FAILED" in it)
     assert "offset 2 of mixed-0" in failure and "--skip-errors" in failure
 
     remedy = ["--into", "parsed", "--connect-url", worker.url, "--replace", "--skip-errors"]
-    assert sql.run(*arguments, *remedy).returncode == 0
+    assert "continues at its offsets" in sql.run(*arguments, *remedy).stdout
     rows = wait_for("the last row", lambda: written(sql, "parsed"), until=lambda found: {"n": 3} in found)
     assert rows == [{"n": 1}, {"n": 2}, {"n": 3}]
 

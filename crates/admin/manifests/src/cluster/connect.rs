@@ -76,6 +76,13 @@ impl ConnectClient {
         self.call(Method::GET, &["connectors", name, "config"], "", None).await
     }
 
+    /// Whether the worker has stored offsets for a connector, which may be those of an earlier one with its name.
+    pub async fn has_offsets(&self, name: &str) -> Result<bool, Problem> {
+        let stored = self.call(Method::GET, &["connectors", name, "offsets"], "", None).await?;
+        let stored = stored.ok_or_else(|| Problem::new(format!("the Connect worker has no connector {name}")))?;
+        Ok(stored["offsets"].as_array().is_none_or(|offsets| !offsets.is_empty()))
+    }
+
     /// Creates a connector, or replaces its configuration.
     pub async fn put_config(&self, name: &str, config: &BTreeMap<String, String>) -> Result<(), Problem> {
         self.require(Method::PUT, &["connectors", name, "config"], Some(to_json(config))).await

@@ -20,8 +20,8 @@ const REGISTRY_LOGIN_KEYS: [&str; 2] = ["basic.auth.user.info", "bearer.auth.tok
 const START_WORKER: &str = "a node has a worker with `--set vltava.connect.listener=localhost:8083`";
 
 /// What `--replace` sets or removes. The other keys stay, such as credentials, converters and transforms.
-const QUERY_KEYS: [&str; 8] =
-    ["query", "every.ms", "window.ms", "delay.ms", "topic", "from", "text.columns", "errors.tolerance"];
+const QUERY_KEYS: [&str; 9] =
+    ["query", "every.ms", "window.ms", "delay.ms", "topic", "from", "alert", "text.columns", "errors.tolerance"];
 
 /// The worker shows secrets as `[hidden]`, and keeps the stored ones when it gets that back.
 fn replace_query(existing: &serde_json::Value, mut new: BTreeMap<String, String>) -> BTreeMap<String, String> {
@@ -79,6 +79,9 @@ impl Sql {
         let inputs = self.check_query(settings, options, &text, schedule, topic).await?;
         let worker = self.worker_of_cluster(settings).await?;
         let existing = worker.config(name).await.map_err(explain_denial)?;
+        if self.alert {
+            config.insert("alert".to_owned(), "true".to_owned());
+        }
         if let Some(existing) = &existing {
             if existing.get("query").is_none() || existing.get("every.ms").is_none() {
                 return Err(Failure::new(format!("a connector {name} of another kind exists; choose another --name")));
@@ -87,9 +90,12 @@ impl Sql {
                 return Err(Failure::new(format!("the connector {name} exists; --replace replaces its query")));
             }
             config = replace_query(existing, config);
-            for (key, flag) in
-                [("delay.ms", "--delay"), ("text.columns", "--text"), ("errors.tolerance", "--skip-errors")]
-            {
+            for (key, flag) in [
+                ("delay.ms", "--delay"),
+                ("alert", "--alert"),
+                ("text.columns", "--text"),
+                ("errors.tolerance", "--skip-errors"),
+            ] {
                 if existing.get(key).is_some() && !config.contains_key(key) {
                     terminal::warn(&format!("the connector's `{key}` is removed; {flag} sets it"));
                 }
@@ -113,16 +119,18 @@ impl Sql {
         let verb = if existing.is_some() { "Updated" } else { "Created" };
         report.line(format!("{verb} connector {name}, which writes to {topic}."));
         report.line(format!("`vltava connect status {name}` shows how far it is."));
-        report.line(needed_grants(&inputs, topic));
-        if schedule.from_ms.is_some() {
-            report.line(format!(
-                "If a connector {name} has run before, --from has no effect until you stop it and run \
-                 `vltava connect offsets {name} --reset`."
-            ));
-        } else if existing.is_none() {
-            report.line(format!("If a connector {name} has run before, this one continues at its offsets."));
+        // These notes are left out only if they are known not to apply.
+        let acls = self.connect.admin()?.describe_acls(&vltava_client::AclFilter::default()).await;
+        if !acls.is_err_and(|error| error.code() == Some(ErrorCode::SecurityDisabled)) {
+            report.line(needed_grants(&inputs, topic));
         }
-        report.line("A restart can repeat rows, unless the worker has exactly.once.source.support=enabled.");
+        let expects_new_start = existing.is_none() || schedule.from_ms.is_some();
+        if expects_new_start && !matches!(worker.has_offsets(name).await, Ok(false)) {
+            report.line(format!(
+                "If a connector {name} has run before, this one continues at its offsets. To start again, stop it and \
+                 run `vltava connect offsets {name} --reset`."
+            ));
+        }
         report.set("connector", name);
         report.set("config", serde_json::json!(config));
         Ok(report.print(self.connect.json)?)
