@@ -130,7 +130,7 @@ def test_a_query_reports_silence_and_its_delay(sql):
 
 
 def test_a_past_that_is_out_of_order_gets_a_warning(sql):
-    sql.fill("shuffled", [Record(None, "x", START_MS + it * 60_000) for it in (0, 1, 0)])
+    sql.fill("shuffled", [Record(None, "x", START_MS + it * 90_000) for it in (0, 1, 0)])
     done = sql.run("SELECT count(*) AS n FROM shuffled", "--every", "1m", "--from", "earliest", "--count", "2", "--csv")
     assert done.stdout == '"n",":end"\n1,"2026-01-01T00:01:00.000Z"\n2,"2026-01-01T00:02:00.000Z"\n'
     assert "out of order" in done.stderr
