@@ -11,8 +11,8 @@ const LEVELS: &[(u8, &[&str])] = &[
     (2, &["wire", "balancing", "security", "tls", "streams-plan", "conditions", "activity-reports"]),
     (3, &["http-client"]),
     (4, &["internal-records", "replication", "storage", "bucket-client", "net", "oauth", "aws", "kerberos", "issuer"]),
-    (5, &["quorum", "metadata", "groups", "transactions", "shares", "tiering", "client"]),
-    (6, &["formats", "http-server", "activity", "health", "redrive", "record-filter"]),
+    (5, &["quorum", "metadata", "groups", "transactions", "shares", "tiering", "client", "formats"]),
+    (6, &["record-types", "http-server", "activity", "health", "redrive", "record-filter"]),
     (
         7,
         &[

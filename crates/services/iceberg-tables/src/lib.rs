@@ -12,7 +12,7 @@
 //! |---|---|
 //! | Which topics have a table, and which process writes it? | `topics.rs`, `service_topics.rs`, `group.rs` |
 //! | When does a table flush or commit, and what limits memory? | `engine/` |
-//! | Which columns does a value get? | `values/`, `rows/` |
+//! | Which columns does a value get? | The crate `record-types`; `values/`, `rows/` |
 //! | What if a type or a name changes? | `rows/binding.rs`, `rows/evolve.rs`, `rows/sources.rs` |
 //! | How is a table created, emptied or rebuilt? | `writer/create.rs`, `api/reset.rs` |
 //! | Why is each record written once? When does a table stop? | `writer/commit.rs`, `progress.rs` |

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 
 use data::time::{Temporal, TimeUnit};
 use iceberg::{Column, Kind};
+use record_types::time_text;
 
 use super::scalar::{push_datum, push_number, push_time};
-use super::time_text::time_text;
 use crate::values::{Datum, Encoding, Shape, scanner};
 
 /// How a value has arrived in its column.
@@ -71,8 +71,8 @@ pub(crate) fn text_of<'a>(shape: &Shape, datum: &'a Datum<'_>) -> Option<Cow<'a,
 }
 
 fn as_time(shape: &Shape, count: Option<i64>) -> Option<String> {
-    let unit_micros = if shape.encoding == Encoding::Millis { 1000 } else { 1 };
-    time_text(shape.kind.filter(|kind| is_temporal(*kind))?, count?, unit_micros)
+    let unit_nanos = if shape.encoding == Encoding::Millis { 1_000_000 } else { 1000 };
+    time_text(shape.kind.filter(|kind| is_temporal(*kind))?, count?, unit_nanos)
 }
 
 fn temporal(kind: Kind) -> Temporal {

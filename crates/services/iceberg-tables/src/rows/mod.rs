@@ -20,7 +20,6 @@ mod replaced;
 mod scalar;
 mod sources;
 mod strays;
-mod time_text;
 mod typed;
 
 use std::borrow::Cow;

@@ -6,16 +6,6 @@ use std::iter::repeat_n;
 use super::debezium::Placeholder;
 use super::{Datum, Shape};
 
-/// A longer bit string gets no leading zero bytes, because a schema could make each value of any size.
-const MAX_PADDED_BITS: usize = 4096;
-
-/// The bytes of each value of a `bit(n)`, or 0 if that varies. `parameter` looks up those of the field's schema.
-pub(super) fn width(parameter: &dyn Fn(&str) -> Option<String>) -> usize {
-    let is_varying = parameter("__debezium.source.column.type").is_some_and(|name| name == "VARBIT");
-    let length = parameter("length").and_then(|text| text.parse::<usize>().ok());
-    length.filter(|length| !is_varying && *length <= MAX_PADDED_BITS).map_or(0, |length| length.div_ceil(8))
-}
-
 /// Puts the highest byte of each bit string first.
 pub(crate) fn reorder(shape: &Shape, datum: &mut Datum<'_>, placeholder: &Placeholder) {
     match (datum, shape.bits_width) {

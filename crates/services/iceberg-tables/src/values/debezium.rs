@@ -2,17 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use formats::wire::Guid;
 use iceberg::{Column, Field, Kind};
-use md5::{Digest, Md5};
+use record_types::debezium::{members, placeholder_forms};
+pub(crate) use record_types::key_payload;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use vltava_client::ConsumerRecord;
 
-use super::{Datum, Value, payload_of, scanner, split_envelope};
+use super::{Datum, Value};
 use crate::options::Mode;
 
 /// Vltava's connectors add this header once a column has been renamed, or has taken the name of another.
@@ -79,25 +77,6 @@ fn event<'a>(operation: &str, after: Option<Value<'a>>) -> Event<'a> {
         ("t", _) => Event::Truncate,
         _ => Event::Row(Value::Invalid("the change event has an unknown operation, or no row".to_owned())),
     }
-}
-
-/// The JSON of `op` and `after`, if the text is an envelope.
-fn members(text: &str) -> Option<(&str, &str)> {
-    let mut scanner = scanner(text);
-    let (mut operation, mut after, mut has_source) = (None, "null", false);
-    let mut has_more = scanner.peek() == Some(b'{') && scanner.open(b'}').ok()?;
-    while has_more {
-        let (name, value) = (scanner.name().ok()?, scanner.skip().ok()?);
-        match &*name {
-            "op" => operation = Some(value),
-            "after" => after = value,
-            "source" => has_source = value.starts_with('{'),
-            _ => {}
-        }
-        has_more = scanner.more(b'}').ok()?;
-    }
-    scanner.finish().ok()?;
-    Some((operation.filter(|_| has_source)?, after))
 }
 
 #[inline]
@@ -171,17 +150,6 @@ pub(crate) fn has_field(row: &Value<'_>, name: &str) -> bool {
     }
 }
 
-/// A key without its schema, so that a row keeps its identity when the key's schema changes.
-pub(crate) fn key_payload(key: &[u8]) -> &[u8] {
-    let in_envelope = || payload_of(split_envelope(std::str::from_utf8(key).ok()?)?.1);
-    match key {
-        // Ids start at 1, so a key that starts with five zeros is a number.
-        [0, a, b, c, d, rest @ ..] if [*a, *b, *c, *d] != [0; 4] && !rest.is_empty() => rest,
-        [b'{', ..] => in_envelope().map_or(key, str::as_bytes),
-        _ => key,
-    }
-}
-
 /// Whether an event's key is a number as `LongConverter` writes it. One that could also be a schema id with three more
 /// bytes is a number only if the event has it too.
 pub(crate) fn is_number(key: &[u8], event: &Value<'_>) -> bool {
@@ -205,18 +173,12 @@ pub(crate) fn is_number(key: &[u8], event: &Value<'_>) -> bool {
 
 /// Recognizes the value that stands for a TOAST column which an update has not changed.
 pub(crate) struct Placeholder {
-    /// The text, and its other forms: base64, hex, the JSON of an hstore, and the UUID in an array of UUIDs.
     variants: [String; 5],
 }
 
 impl Placeholder {
     pub(crate) fn new(text: &str) -> Placeholder {
-        let mut uuid: [u8; 16] = Md5::digest(text).into();
-        uuid[6] = uuid[6] & 0x0f | 0x30;
-        uuid[8] = uuid[8] & 0x3f | 0x80;
-        let hex = text.bytes().map(|byte| format!("{byte:02x}")).collect();
-        let hstore = serde_json::json!({text: text}).to_string();
-        Placeholder { variants: [text.to_owned(), STANDARD.encode(text), hex, hstore, Guid(uuid).to_string()] }
+        Placeholder { variants: placeholder_forms(text) }
     }
 
     pub(super) fn is_bytes(&self, bytes: &[u8]) -> bool {

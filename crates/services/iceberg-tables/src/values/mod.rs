@@ -3,105 +3,23 @@
 //! JSON without a schema stays text, which `rows` scans straight into columns. The other formats become a [`Datum`] with
 //! a [`Shape`], so that one set of rules puts them into columns.
 
-mod avro;
 pub(crate) mod bits;
-mod connect;
 pub(crate) mod debezium;
-mod json_schema;
-mod protobuf;
 
-use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use data::json::{Scanner, Syntax};
 use formats::schema::Schema as Registered;
 use formats::wire::{SchemaId, VALUE_HEADER, seems_framed};
 use formats::{Lookup, Payload};
-use iceberg::Kind;
+pub(crate) use record_types::{Datum, Encoding, MAX_DEPTH, Shape, VALUE_COLUMN, scanner, split_envelope};
+use record_types::{avro, connect, may_be_envelope, payload_of, protobuf};
 use vltava_client::ConsumerRecord;
 
 use crate::options::Format;
 
-/// The deepest nesting of a value that gets columns.
-pub(crate) const MAX_DEPTH: usize = 24;
-/// The most types of one shape. Named types can double it at each level.
-const MAX_SHAPE_TYPES: usize = 4000;
 /// The schemas that one table remembers.
 pub(crate) const MAX_CACHED_SHAPES: usize = 16;
-/// The column of a value that is no struct.
-pub(crate) const VALUE_COLUMN: &str = "value";
-
-/// A declared type.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Shape {
-    pub(crate) name: String,
-    /// `None` if no column can hold it, as for a type that is nested too deeply.
-    pub(crate) kind: Option<Kind>,
-    pub(crate) encoding: Encoding,
-    /// Identifies a Protobuf field whatever its name. It is stored as the column's description.
-    pub(crate) number: Option<String>,
-    /// The earlier names of an Avro field.
-    pub(crate) aliases: Vec<String>,
-    pub(crate) children: Vec<Arc<Shape>>,
-    /// The types of a union in JSON, whose values do not name their branch.
-    pub(crate) alternatives: Vec<Arc<Shape>>,
-    /// It repeats another member in the form of an earlier version, and fills only columns that exist.
-    pub(crate) is_copy: bool,
-    /// It is from a JSON Schema with open types. Its field keeps a column whose type was inferred from the values.
-    pub(crate) is_inferred_too: bool,
-    /// For Debezium's `Bits`, their [`bits::width`].
-    pub(crate) bits_width: Option<usize>,
-    /// Whether it or one of its parts has that.
-    pub(crate) has_bits: bool,
-}
-
-/// How a datum differs from the column's values.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Encoding {
-    #[default]
-    Plain,
-    Millis,
-    /// A timestamp in ISO 8601.
-    Iso,
-    /// The unscaled value of a decimal with this scale, as bytes.
-    Unscaled(i32),
-    /// Debezium's struct of a scale and an unscaled value.
-    VariableScale,
-}
-
-/// A decoded value.
-#[derive(Clone, Debug)]
-pub(crate) enum Datum<'a> {
-    Null,
-    Boolean(bool),
-    Integer(i128),
-    Float(f64),
-    /// A JSON number.
-    Number(&'a str),
-    Text(Cow<'a, str>),
-    Bytes(Cow<'a, [u8]>),
-    /// The fields of a struct in the order of its shape, the elements of a list, or a map's keys and values in turn.
-    Items(Vec<Datum<'a>>),
-    /// The microseconds of a time that also has nanoseconds.
-    Rounded(i128),
-    /// As much as could be decoded, and what is missing.
-    Incomplete(Box<Datum<'a>>, &'static str),
-}
-
-impl Datum<'_> {
-    /// Whether it has no value that would need a column.
-    pub(crate) fn is_empty(&self) -> bool {
-        match self {
-            Datum::Items(items) => items.iter().all(Datum::is_empty),
-            other => matches!(other, Datum::Null),
-        }
-    }
-
-    fn unfit(cause: &'static str) -> Self {
-        Datum::Incomplete(Box::new(Datum::Null), cause)
-    }
-}
 
 /// A record's value.
 pub(crate) enum Value<'a> {
@@ -115,53 +33,6 @@ pub(crate) enum Value<'a> {
     Typed(Datum<'a>, Arc<Shape>),
     /// It cannot be decoded, for this reason.
     Invalid(String),
-}
-
-impl Shape {
-    fn of(kind: Kind) -> Shape {
-        Shape { kind: Some(kind), ..Shape::default() }
-    }
-
-    fn encoded(kind: Kind, encoding: Encoding) -> Shape {
-        Shape { encoding, ..Shape::of(kind) }
-    }
-
-    fn nested(kind: Kind, children: impl IntoIterator<Item = Shape>) -> Shape {
-        let children = Vec::from_iter(children.into_iter().map(Arc::new));
-        Shape { has_bits: children.iter().any(|child| child.has_bits), children, ..Shape::of(kind) }
-    }
-
-    fn named(self, name: &str) -> Shape {
-        Shape { name: name.to_owned(), ..self }
-    }
-
-    /// A decimal that Iceberg cannot hold becomes its text.
-    fn decimal(precision: Option<u32>, scale: i32) -> Shape {
-        let max = u32::from(Kind::MAX_PRECISION);
-        let precision = precision.unwrap_or(max).max(scale.max(1).cast_unsigned());
-        let kind = match u8::try_from(scale) {
-            Ok(scale) if precision <= max => Kind::Decimal { precision: precision as u8, scale },
-            _ => Kind::String,
-        };
-        Shape::encoded(kind, Encoding::Unscaled(scale))
-    }
-
-    fn position(&self, name: &str) -> Option<usize> {
-        self.children.iter().position(|child| child.name == name)
-    }
-}
-
-/// Bounds the translation of a schema.
-#[derive(Default)]
-struct Budget {
-    types: usize,
-}
-
-impl Budget {
-    fn allows(&mut self, depth: usize) -> bool {
-        self.types += 1;
-        self.types <= MAX_SHAPE_TYPES && depth < MAX_DEPTH
-    }
 }
 
 #[derive(PartialEq)]
@@ -226,18 +97,7 @@ impl Decoder {
         let (shape, is_connect) = match self.shapes.iter().find(|(key, ..)| is_key(key)) {
             Some((_, shape, is_connect)) => (shape.clone(), *is_connect),
             None => {
-                let (shape, is_connect) = match (&schema, message) {
-                    (Registered::Avro(avro), _) => (avro::shape(avro), false),
-                    (_, Some(message)) => (protobuf::shape(message), false),
-                    _ => {
-                        let mapped = formats::values::schema_of(&payload.codec, Default::default());
-                        let text = schema.stored_text(false);
-                        match mapped {
-                            Some(mapped) => (connect::shape(&mapped), text.contains("\"connect.index\"")),
-                            None => (json_schema::shape(&text), false),
-                        }
-                    }
-                };
+                let (shape, is_connect) = Shape::of_codec(&payload.codec);
                 self.remember(ShapeKey::Registered(payload.id, name.to_owned()), shape, is_connect)
             }
         };
@@ -254,7 +114,7 @@ impl Decoder {
 
     /// Unwraps `{"schema": …, "payload": …}`, which Connect's `JsonConverter` writes. `None` for other JSON.
     pub(crate) fn envelope<'a>(&mut self, text: &'a str) -> Option<Value<'a>> {
-        if !text.strip_prefix('{')?.trim_ascii_start().starts_with("\"schema\"") {
+        if !may_be_envelope(text) {
             return None;
         }
         // The schema is most of the text and rarely changes, so it is compared instead of scanned.
@@ -282,23 +142,4 @@ impl Decoder {
 
 fn utf8(bytes: &[u8]) -> Result<&str, String> {
     std::str::from_utf8(bytes).map_err(|_| "invalid JSON: it is not UTF-8".to_owned())
-}
-
-pub(crate) fn scanner(text: &str) -> Scanner<'_> {
-    Scanner::new(text, Syntax::Strict, data::json::MAX_DEPTH)
-}
-
-/// The schema of an envelope, and all text from its payload on.
-pub(crate) fn split_envelope(text: &str) -> Option<(&str, &str)> {
-    let mut scanner = scanner(text);
-    let has_schema = scanner.peek() == Some(b'{') && scanner.open(b'}').ok()? && scanner.name().ok()? == "schema";
-    let schema = has_schema.then(|| scanner.skip().ok())??;
-    (scanner.more(b'}').ok()? && scanner.name().ok()? == "payload").then(|| (schema, &text[scanner.position()..]))
-}
-
-/// The payload, if nothing but the envelope's end follows it.
-fn payload_of(rest: &str) -> Option<&str> {
-    let mut scanner = scanner(rest);
-    let payload = scanner.skip().ok()?;
-    (rest[scanner.position()..].trim_ascii() == "}").then_some(payload)
 }

@@ -2,9 +2,10 @@
 
 use std::fmt::Write;
 
-use iceberg::Kind;
+use crate::Kind;
 
-const DAY_MICROS: i128 = 86_400_000_000;
+const SECOND_NANOS: i128 = 1_000_000_000;
+const DAY_NANOS: i128 = 86_400 * SECOND_NANOS;
 /// Debezium's days for PostgreSQL's `infinity` and `-infinity`.
 const INFINITE_DAYS: [i64; 2] = [2_146_033_979, -2_147_472_691];
 /// Its timestamps for them are at least this far from 0, in any unit.
@@ -13,8 +14,8 @@ const MIN_INFINITE_COUNT: u64 = 9_223_372_036_825_200_000;
 const CYCLE_DAYS: i128 = 146_097;
 
 /// ISO 8601, in which a year beyond 0 to 9999 has a sign, and the year 0 is 1 BC. A time beyond the day is a duration,
-/// such as `25:00:00`. `count` has days for a date, and otherwise units of `unit_micros`.
-pub(super) fn time_text(kind: Kind, count: i64, unit_micros: i64) -> Option<String> {
+/// such as `25:00:00`. `count` has days for a date, and otherwise units of `unit_nanos`.
+pub fn time_text(kind: Kind, count: i64, unit_nanos: i64) -> Option<String> {
     let is_infinite =
         if kind == Kind::Date { INFINITE_DAYS.contains(&count) } else { count.unsigned_abs() >= MIN_INFINITE_COUNT };
     let mut text = String::from(if count < 0 && (is_infinite || kind == Kind::Time) { "-" } else { "" });
@@ -22,14 +23,14 @@ pub(super) fn time_text(kind: Kind, count: i64, unit_micros: i64) -> Option<Stri
         return Some(text + "infinity");
     }
 
-    let micros = i128::from(count) * i128::from(unit_micros);
+    let nanos = i128::from(count) * i128::from(unit_nanos);
     match kind {
         Kind::Date => write_date(count.into(), &mut text)?,
-        Kind::Time => write_clock(micros.abs(), &mut text)?,
+        Kind::Time => write_clock(nanos.abs(), &mut text)?,
         _ => {
-            write_date(micros.div_euclid(DAY_MICROS), &mut text)?;
+            write_date(nanos.div_euclid(DAY_NANOS), &mut text)?;
             text.push('T');
-            write_clock(micros.rem_euclid(DAY_MICROS), &mut text)?;
+            write_clock(nanos.rem_euclid(DAY_NANOS), &mut text)?;
             text.extend((kind == Kind::TimestampTz).then_some('Z'));
         }
     }
@@ -47,10 +48,10 @@ fn write_date(days: i128, text: &mut String) -> Option<()> {
     write!(text, "{sign}{:04}-{month:02}-{day:02}", year.abs()).ok()
 }
 
-fn write_clock(micros: i128, text: &mut String) -> Option<()> {
-    let seconds = micros / 1_000_000;
+fn write_clock(nanos: i128, text: &mut String) -> Option<()> {
+    let seconds = nanos / SECOND_NANOS;
     let mut fraction = Vec::new();
-    data::time::write_fraction((micros % 1_000_000) as i64 * 1000, &mut fraction);
+    data::time::write_fraction((nanos % SECOND_NANOS) as i64, &mut fraction);
     let fraction = String::from_utf8_lossy(&fraction);
     write!(text, "{:02}:{:02}:{:02}{fraction}", seconds / 3600, seconds / 60 % 60, seconds % 60).ok()
 }

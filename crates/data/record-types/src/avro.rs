@@ -6,15 +6,15 @@ use formats::DataError;
 use formats::avro::binary::Reader;
 use formats::avro::{AvroSchema, Kind as Avro, Logical, Name, Node, NodeId, TimeUnit};
 use formats::wire::Guid;
-use iceberg::Kind;
 use serde_json::Value as Json;
 
-use super::{Budget, Datum, Encoding, Shape, connect};
+use crate::shape::Budget;
+use crate::{Datum, Detail, Encoding, Kind, Shape, connect};
 
 /// Empty records and nulls take no bytes, so a short payload can claim many values.
 const MAX_VALUES: usize = 1 << 20;
 
-pub(super) fn shape(schema: &AvroSchema) -> Shape {
+pub(crate) fn shape(schema: &AvroSchema) -> Shape {
     shape_of(schema, schema.root(), &mut Vec::new(), &mut Budget::default())
 }
 
@@ -30,7 +30,7 @@ fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mu
     let node = schema.node(id);
     // Columns cannot nest without end, so a record within itself becomes JSON text.
     if matches!(node.kind, Avro::Record(_)) && path.contains(&id) {
-        return Shape::of(Kind::String);
+        return Shape::of(Kind::String).with_detail(Detail::Substitute);
     }
     let is_root = path.is_empty();
     if let Some(shape) = logical(node) {
@@ -50,10 +50,15 @@ fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mu
         Avro::Array(item) => Shape::nested(Kind::List, [inner(*item)]),
         Avro::Map(value) => Shape::nested(Kind::Map, [Shape::of(Kind::String), inner(*value)]),
         // Only its presence carries information, as in a union of markers.
-        Avro::Record(record) if record.fields.is_empty() && !is_root => Shape::of(Kind::Boolean),
+        Avro::Record(record) if record.fields.is_empty() && !is_root => {
+            Shape::of(Kind::Boolean).with_detail(Detail::Substitute)
+        }
         Avro::Record(record) => {
-            let fields =
-                record.fields.iter().map(|it| Shape { aliases: it.aliases.clone(), ..inner(it.node).named(&it.name) });
+            let fields = record.fields.iter().map(|it| Shape {
+                aliases: it.aliases.clone(),
+                default: it.default_json(),
+                ..inner(it.node).named(&it.name)
+            });
             Shape::nested(Kind::Struct, fields)
         }
         Avro::Union(branches) => {
@@ -61,7 +66,8 @@ fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mu
             let name = |id: NodeId| schema.node(id).name().map_or(schema.node(id).label(), Name::short);
             match others[..] {
                 [only] => inner(only),
-                _ => Shape::nested(Kind::Struct, others.into_iter().map(|id| inner(id).named(name(id)))),
+                _ => Shape::nested(Kind::Struct, others.into_iter().map(|id| inner(id).named(name(id))))
+                    .with_detail(Detail::Substitute),
             }
         }
     };
@@ -94,11 +100,12 @@ fn logical(node: &Node) -> Option<Shape> {
     match unit {
         TimeUnit::Millis => Some(Shape::encoded(kind, Encoding::Millis)),
         TimeUnit::Micros => Some(Shape::of(kind)),
-        TimeUnit::Nanos => None,
+        TimeUnit::Nanos => Some(Shape::of(Kind::Long).with_detail(Detail::Nanos(kind))),
     }
 }
 
-pub(super) fn decode<'a>(schema: &AvroSchema, payload: &'a [u8]) -> Result<Datum<'a>, DataError> {
+/// Decodes a payload to the values of its schema's shape.
+pub fn decode<'a>(schema: &AvroSchema, payload: &'a [u8]) -> Result<Datum<'a>, DataError> {
     // Confluent's serializers write top-level bytes without their length.
     if matches!(schema.node(schema.root()), Node { kind: Avro::Bytes, .. }) {
         return Ok(Datum::Bytes(payload.into()));

@@ -4,11 +4,15 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use data::json::{Scanner, UNION};
 use data::{Logical, Result, Schema, Type};
-use iceberg::Kind;
 
-use super::{Budget, Datum, Encoding, Shape, bits, scanner};
+use crate::shape::Budget;
+use crate::{Datum, Detail, Encoding, Kind, Shape, scanner};
 
-pub(super) fn shape(schema: &Schema) -> Shape {
+/// A longer bit string gets no leading zero bytes, because a schema could make each value of any size.
+const MAX_PADDED_BITS: usize = 4096;
+
+/// The shape of a schema.
+pub fn shape(schema: &Schema) -> Shape {
     shape_of(schema, 0, &mut Budget::default())
 }
 
@@ -42,11 +46,18 @@ fn shape_of(schema: &Schema, depth: usize, budget: &mut Budget) -> Shape {
             Shape::nested(Kind::Struct, fields.iter().map(|it| inner(&it.schema).named(&it.name)))
         }
     };
-    with_logical_name(shape, name, &|key| schema.parameter(key).map(str::to_owned))
+    let shape = with_logical_name(shape, name, &|key| schema.parameter(key).map(str::to_owned));
+    Shape { default: default_json(schema), ..shape }
+}
+
+fn default_json(schema: &Schema) -> Option<String> {
+    let mut json = Vec::new();
+    data::json::write_payload(&mut json, Some(schema), schema.default.as_ref()?, Default::default()).ok()?;
+    String::from_utf8(json).ok()
 }
 
 /// Applies Debezium's logical types, which every format carries as a name and parameters.
-pub(super) fn with_logical_name(shape: Shape, name: &str, parameter: &dyn Fn(&str) -> Option<String>) -> Shape {
+pub(crate) fn with_logical_name(shape: Shape, name: &str, parameter: &dyn Fn(&str) -> Option<String>) -> Shape {
     let is_variable_scale = name.ends_with("VariableScaleDecimal")
         && (shape.position("scale"), shape.position("value"), shape.children.len()) == (Some(0), Some(1), 2);
     match (name.strip_prefix("io.debezium.time.").unwrap_or_default(), shape.kind) {
@@ -56,8 +67,14 @@ pub(super) fn with_logical_name(shape: Shape, name: &str, parameter: &dyn Fn(&st
         ("MicroTimestamp", Some(Kind::Long)) => Shape::of(Kind::Timestamp),
         ("MicroTime", Some(Kind::Long)) => Shape::of(Kind::Time),
         ("ZonedTimestamp", Some(Kind::String)) => Shape::encoded(Kind::TimestampTz, Encoding::Iso),
+        ("NanoTime", Some(Kind::Long)) => shape.with_detail(Detail::Nanos(Kind::Time)),
+        ("NanoTimestamp", Some(Kind::Long)) => shape.with_detail(Detail::Nanos(Kind::Timestamp)),
+        ("IsoDate", Some(Kind::String)) => shape.with_detail(Detail::Iso(Kind::Date)),
+        ("IsoTime", Some(Kind::String)) => shape.with_detail(Detail::Iso(Kind::Time)),
+        ("IsoTimestamp", Some(Kind::String)) => shape.with_detail(Detail::Iso(Kind::Timestamp)),
+        ("MicroDuration", Some(Kind::Long)) => shape.with_detail(Detail::Duration),
         (_, Some(Kind::Binary)) if name == "io.debezium.data.Bits" => {
-            Shape { bits_width: Some(bits::width(parameter)), has_bits: true, ..shape }
+            Shape { bits_width: Some(bits_width(parameter)), has_bits: true, ..shape }
         }
         // Each value has its own scale, so only text can hold them all.
         _ if is_variable_scale => Shape { kind: Some(Kind::String), encoding: Encoding::VariableScale, ..shape },
@@ -65,7 +82,15 @@ pub(super) fn with_logical_name(shape: Shape, name: &str, parameter: &dyn Fn(&st
     }
 }
 
-pub(super) fn decode<'a>(shape: &Shape, text: &'a str) -> Result<Datum<'a>> {
+/// The bytes of each value of a `bit(n)`, or 0 if that varies. `parameter` looks up those of the field's schema.
+fn bits_width(parameter: &dyn Fn(&str) -> Option<String>) -> usize {
+    let is_varying = parameter("__debezium.source.column.type").is_some_and(|name| name == "VARBIT");
+    let length = parameter("length").and_then(|text| text.parse::<usize>().ok());
+    length.filter(|length| !is_varying && *length <= MAX_PADDED_BITS).map_or(0, |length| length.div_ceil(8))
+}
+
+/// Decodes the JSON of a value of this shape.
+pub fn decode<'a>(shape: &Shape, text: &'a str) -> Result<Datum<'a>> {
     let mut scanner = scanner(text);
     let datum = read(shape, &mut scanner)?;
     scanner.finish().map(|()| datum)

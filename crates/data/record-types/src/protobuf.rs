@@ -6,9 +6,9 @@ use formats::protobuf::has_presence;
 use formats::protobuf::prost_reflect::{
     DynamicMessage, FieldDescriptor, Kind as Proto, MapKey, MessageDescriptor, ReflectMessage, Value,
 };
-use iceberg::Kind;
 
-use super::{Budget, Datum, Encoding, Shape, VALUE_COLUMN, connect};
+use crate::shape::Budget;
+use crate::{Datum, Detail, Encoding, Kind, Shape, VALUE_COLUMN, connect};
 
 /// A message that stands for one value.
 #[derive(Clone, Copy)]
@@ -42,10 +42,11 @@ fn is_json(message: &MessageDescriptor) -> bool {
     matches!(well_known(message), Some(WellKnown::Json))
 }
 
-pub(super) fn shape(message: &MessageDescriptor) -> Shape {
+pub(crate) fn shape(message: &MessageDescriptor) -> Shape {
     if is_json(message) {
         let text = Shape::of(Kind::String).named(VALUE_COLUMN);
-        return Shape::nested(Kind::Struct, [text].into_iter().chain(nested::shapes(message)));
+        return Shape::nested(Kind::Struct, [text].into_iter().chain(nested::shapes(message)))
+            .with_detail(Detail::Substitute);
     }
     message_shape(message, None, &mut Vec::new(), &mut Budget::default())
 }
@@ -67,17 +68,24 @@ fn message_shape(
             Shape { encoding: Encoding::VariableScale, ..shape.unwrap_or(Shape::of(Kind::String)) }
         }
         Some(WellKnown::Wrapper) => message.fields().map(|it| item_shape(&it, path, budget)).next().unwrap_or_default(),
-        Some(WellKnown::Json) => Shape::of(Kind::String),
+        Some(WellKnown::Json) => Shape::of(Kind::String).with_detail(Detail::Substitute),
         // Columns cannot nest without end.
-        None if path.contains(message) => Shape::of(Kind::String),
+        None if path.contains(message) => Shape::of(Kind::String).with_detail(Detail::Substitute),
         // Only its presence carries information, as in the arms of a `oneof`.
-        None if message.fields().len() == 0 && !path.is_empty() => Shape::of(Kind::Boolean),
+        None if message.fields().len() == 0 && !path.is_empty() => {
+            Shape::of(Kind::Boolean).with_detail(Detail::Substitute)
+        }
         None => {
             path.push(message.clone());
             let mut fields: Vec<Shape> = message.fields().map(|field| field_shape(&field, path, budget)).collect();
             path.pop();
             fields.extend(nested::shapes(message));
-            Shape::nested(Kind::Struct, fields)
+            let detail = match message.full_name() {
+                "google.protobuf.Duration" => Some(Detail::Duration),
+                "google.protobuf.Any" | "google.protobuf.FieldMask" => Some(Detail::Substitute),
+                _ => None,
+            };
+            Shape { detail, ..Shape::nested(Kind::Struct, fields) }
         }
     }
 }
@@ -93,7 +101,22 @@ fn field_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>, budge
         _ if field.is_list() => Shape::nested(Kind::List, [item_shape(field, path, budget)]),
         _ => item_shape(field, path, budget),
     };
-    with_identity(shape, field)
+    Shape { default: default_json(field), ..with_identity(shape, field) }
+}
+
+/// A field with presence has no default: it is absent.
+fn default_json(field: &FieldDescriptor) -> Option<String> {
+    let json = match field.kind() {
+        _ if field.is_map() => "{}",
+        _ if field.is_list() => "[]",
+        _ if has_presence(field) => return None,
+        Proto::Enum(symbols) => return Some(format!("\"{}\"", symbols.default_value().name())),
+        Proto::Bool => "false",
+        Proto::String | Proto::Bytes => "\"\"",
+        Proto::Float | Proto::Double => "0.0",
+        _ => "0",
+    };
+    Some(json.to_owned())
 }
 
 fn with_identity(shape: Shape, field: &FieldDescriptor) -> Shape {
@@ -126,7 +149,8 @@ fn parameter(field: &FieldDescriptor, key: &str) -> Option<String> {
     Some(parameters.as_map()?.get(&MapKey::String(key.to_owned()))?.as_str()?.to_owned())
 }
 
-pub(super) fn decode(message: &MessageDescriptor, payload: &[u8]) -> Result<Datum<'static>, String> {
+/// Decodes a payload to the values of its message's shape.
+pub fn decode(message: &MessageDescriptor, payload: &[u8]) -> Result<Datum<'static>, String> {
     let message = DynamicMessage::decode(message.clone(), payload).map_err(|it| format!("invalid Protobuf: {it}"))?;
     if is_json(&message.descriptor()) {
         let copies = nested::data(&message);

@@ -6,10 +6,10 @@ use formats::protobuf::has_presence;
 use formats::protobuf::prost_reflect::{
     DynamicMessage, FieldDescriptor, Kind as Proto, MessageDescriptor, ReflectMessage, Value,
 };
-use iceberg::Kind;
 
 use super::{is_json, item_shape, value_datum, with_identity};
-use crate::values::{Budget, Datum, Shape};
+use crate::shape::Budget;
+use crate::{Datum, Kind, Shape};
 
 /// The field that has the type of a field's items.
 fn item_of(field: &FieldDescriptor) -> FieldDescriptor {

@@ -1,11 +1,11 @@
 //! The shape of a JSON Schema that Connect cannot express. Each type that it leaves open is inferred from the values.
 
-use iceberg::Kind;
 use serde_json::Value as Json;
 
-use super::{Budget, Shape};
+use crate::shape::Budget;
+use crate::{Kind, Shape};
 
-pub(super) fn shape(text: &str) -> Shape {
+pub(crate) fn shape(text: &str) -> Shape {
     let Ok(root) = serde_json::from_str::<Json>(text) else { return Shape::default() };
     let shape = Mapper { root: &root, references: Vec::new(), budget: Budget::default() }.shape_of(&root, 0);
     // The members of the top-level object are columns, also where it is a map.

@@ -1,0 +1,45 @@
+//! What tables and SQL both need to know of Debezium's change events.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use formats::wire::Guid;
+use md5::{Digest, Md5};
+
+use crate::scanner;
+
+/// The default of `unavailable.value.placeholder`.
+pub const PLACEHOLDER: &str = "__debezium_unavailable_value";
+
+/// The JSON of `op` and `after`, if the text is a change event.
+pub fn members(text: &str) -> Option<(&str, &str)> {
+    let mut scanner = scanner(text);
+    let mut operation = None;
+    let mut after = "null";
+    let mut has_source = false;
+
+    let mut has_more = scanner.peek() == Some(b'{') && scanner.open(b'}').ok()?;
+    while has_more {
+        let name = scanner.name().ok()?;
+        let value = scanner.skip().ok()?;
+        match &*name {
+            "op" => operation = Some(value),
+            "after" => after = value,
+            "source" => has_source = value.starts_with('{'),
+            _ => {}
+        }
+        has_more = scanner.more(b'}').ok()?;
+    }
+    scanner.finish().ok()?;
+    Some((operation.filter(|_| has_source)?, after))
+}
+
+/// The text that stands for an unchanged TOAST value, and its other forms: base64, hex, the JSON of an hstore, and the
+/// UUID in an array of UUIDs.
+pub fn placeholder_forms(text: &str) -> [String; 5] {
+    let mut uuid: [u8; 16] = Md5::digest(text).into();
+    uuid[6] = uuid[6] & 0x0f | 0x30;
+    uuid[8] = uuid[8] & 0x3f | 0x80;
+    let hex = text.bytes().map(|byte| format!("{byte:02x}")).collect();
+    let hstore = serde_json::json!({text: text}).to_string();
+    [text.to_owned(), STANDARD.encode(text), hex, hstore, Guid(uuid).to_string()]
+}
