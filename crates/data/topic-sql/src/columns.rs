@@ -1,7 +1,12 @@
 //! The columns of a table: those that every record has, and the fields of its values.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use crate::declared::Declared;
+pub(crate) use crate::declared::Meaning;
+use crate::fields::Layer;
 use crate::functions::TIME_COLLATION;
 use crate::operand::Sort;
 
@@ -14,6 +19,9 @@ pub(crate) const VALUE: usize = 4;
 pub(crate) const HEADERS: usize = 5;
 pub(crate) const NEW: usize = 6;
 pub(crate) const FIRST_FIELD: usize = 7;
+
+/// Starts the stored name of a field in the inner layer.
+const INNER_PREFIX: &str = "@inner.";
 
 const COMMON: [(&str, Type); FIRST_FIELD] = [
     ("_partition", Type::Integer),
@@ -113,40 +121,87 @@ pub struct Column {
     pub(crate) is_forced_to_text: bool,
     /// What the sample's texts are.
     pub(crate) texts: Option<Sort>,
+    pub(crate) layer: Layer,
+    /// What the newest schema with its field says.
+    pub(crate) declared: Option<Arc<Declared>>,
 }
 
-/// The columns for these fields. `part_types` are the types of the whole key and value.
-pub(crate) fn of_fields(part_types: [Type; 2], fields: Vec<(String, Type)>, text_columns: &[String]) -> Vec<Column> {
-    let has_fields = !fields.is_empty();
+impl Column {
+    /// A column whose name is still that of its field, and whose values are not known yet.
+    pub(crate) fn of_field(layer: Layer, name: &str) -> Column {
+        Column {
+            name: name.to_owned(),
+            kind: Type::Unknown,
+            is_hidden: true,
+            field: Some(name.to_owned()),
+            is_forced_to_text: false,
+            texts: None,
+            layer,
+            declared: None,
+        }
+    }
+
+    pub(crate) fn meaning(&self) -> Option<Meaning> {
+        self.declared_at(&[]).filter(|(kind, _)| *kind == self.kind)?.1
+    }
+
+    /// What the schema says about the values at a path. Any name stands for an index or for the key of a map.
+    pub(crate) fn declared_at(&self, members: &[&str]) -> Option<(Type, Option<Meaning>)> {
+        let declared = members.iter().try_fold(self.declared.as_deref()?, |declared, name| declared.part(name))?;
+        (declared.kind != Type::Unknown).then_some((declared.kind, declared.meaning))
+    }
+
+    /// Whether its texts are compared by the times or the durations that they stand for.
+    pub(crate) fn is_ordered_by_time(&self) -> bool {
+        self.kind == Type::Text && (self.meaning().is_some() || matches!(self.texts, Some(Sort::Time(_))))
+    }
+
+    /// How a standing query stores the column's field.
+    pub(crate) fn stored_field(&self) -> Option<String> {
+        let prefix = if self.layer == Layer::Inner { INNER_PREFIX } else { "" };
+        Some(format!("{prefix}{}", self.field.as_ref()?))
+    }
+}
+
+/// The inverse of [`Column::stored_field`].
+pub(crate) fn parse_stored_field(stored: &str) -> (Layer, &str) {
+    stored.strip_prefix(INNER_PREFIX).map_or((Layer::Outer, stored), |name| (Layer::Inner, name))
+}
+
+/// The columns of a table with these fields. `part_types` are the types of the whole key and value.
+pub(crate) fn of_fields(part_types: [Type; 2], mut fields: Vec<Column>, text_columns: &[String]) -> Vec<Column> {
+    let has_fields = fields.iter().any(|field| !field.is_hidden);
     let common = COMMON.into_iter().enumerate().map(|(index, (name, kind))| {
         let kind = if matches!(index, KEY | VALUE) { part_types[index - KEY] } else { kind };
         let is_shown = matches!(index, TIMESTAMP | KEY) || (index == VALUE && !has_fields);
-        (name.to_owned(), kind, !is_shown, None)
+        Column { kind, is_hidden: !is_shown, field: None, ..Column::of_field(Layer::Outer, name) }
     });
 
     // Which of two similar fields keeps its name must not depend on the order in the sample.
     let mut unique = UniqueNames::default();
     COMMON.iter().for_each(|(name, _)| _ = unique.add(name));
-    let sorted: BTreeSet<String> = fields.iter().map(|(field, _)| field.clone()).collect();
-    let names: BTreeMap<String, String> =
-        sorted.into_iter().rev().map(|field| (field.clone(), unique.add(&field))).collect();
-    let fields = fields.into_iter().map(|(field, kind)| (names[&field].clone(), kind, false, Some(field)));
+    let sorted: BTreeMap<_, _> = fields.iter_mut().map(|it| ((it.layer, Reverse(it.name.clone())), it)).collect();
+    for field in sorted.into_values() {
+        field.name = unique.add(&field.name);
+    }
 
-    let column = |(index, (name, kind, is_hidden, field)): (usize, (String, Type, bool, Option<String>))| {
-        let may_be_forced = field.is_some() || matches!(index, KEY | VALUE);
-        let is_forced_to_text = may_be_forced && text_columns.iter().any(|it| it.eq_ignore_ascii_case(&name));
-        let kind = if is_forced_to_text { Type::Text } else { kind };
-        Column { name, kind, is_hidden, field, is_forced_to_text, texts: None }
-    };
-    common.chain(fields).enumerate().map(column).collect()
+    let (hidden, shown): (Vec<_>, Vec<_>) = fields.into_iter().partition(|field| field.is_hidden);
+    let mut columns: Vec<Column> = common.chain(shown).chain(hidden).collect();
+    for (index, column) in columns.iter_mut().enumerate() {
+        let may_be_forced = column.field.is_some() || matches!(index, KEY | VALUE);
+        if may_be_forced && text_columns.iter().any(|name| name.eq_ignore_ascii_case(&column.name)) {
+            column.is_forced_to_text = true;
+            column.kind = Type::Text;
+        }
+    }
+    columns
 }
 
 /// The statement that tells SQLite the columns.
 pub(crate) fn declaration(columns: &[Column]) -> String {
     let declare = |column: &Column| {
         let hidden = if column.is_hidden { " HIDDEN" } else { "" };
-        let is_time = column.kind == Type::Text && matches!(column.texts, Some(Sort::Time(_)));
-        let collation = if is_time { TIME_COLLATION } else { "BINARY" };
+        let collation = if column.is_ordered_by_time() { TIME_COLLATION } else { "BINARY" };
         format!("{} {}{hidden} COLLATE {collation}", quoted(&column.name), column.kind.declared())
     };
     format!("CREATE TABLE x({})", columns.iter().map(declare).collect::<Vec<_>>().join(","))

@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 
 use formats::wire::{KEY_HEADER, SchemaId, VALUE_HEADER, seems_framed};
-use formats::{Codec, Decoder, Lookup};
+use formats::{Decoder, Lookup};
+use types::Offset;
 use vltava_client::ConsumerRecord;
 
 use crate::error::{NO_REGISTRY, Result};
+use crate::schemas::Written;
 use crate::session::Session;
 use crate::{Error, ErrorKind, Mask, Value};
 
 const ID_HEADERS: [&str; 2] = [KEY_HEADER, VALUE_HEADER];
-const MAX_JSON_BYTES: usize = 16 << 20;
+pub(crate) const MAX_JSON_BYTES: usize = 16 << 20;
 /// Binary data can look like the wire format, with another id in each record. After this many failed lookups, bytes that
 /// may be something else cause no more.
 const MAX_FAILED_LOOKUPS: u32 = 20;
@@ -23,7 +25,7 @@ pub(crate) enum Part {
     #[default]
     Raw,
     /// The JSON text of what a schema has encoded.
-    Decoded(String, Codec),
+    Decoded(String, Written),
     /// It is in the wire format, and cannot be decoded for this reason.
     Undecodable(String),
 }
@@ -40,6 +42,8 @@ pub(crate) struct Decoding {
     mask: Option<Box<dyn Mask>>,
     /// The mask's text, once it has changed a record.
     mask_text: Option<&'static str>,
+    /// The schemas of the values that the last masking has changed, by partition and offset. Those values are plain JSON.
+    masked_schemas: BTreeMap<(i32, Offset), Written>,
     decoder: Option<Decoder>,
     failed_lookups: u32,
     /// For a part and a schema id, whether bytes that could be something else are decoded with it.
@@ -50,22 +54,49 @@ impl Decoding {
     /// Clones of one `decoder` share their schemas.
     pub(crate) fn new(session: &Session, topic: &str, decoder: Option<Decoder>) -> Decoding {
         let mask = session.cluster.masks.as_ref().map(|masks| masks(topic));
-        Decoding { mask, mask_text: None, decoder, failed_lookups: 0, trusted: BTreeMap::new() }
+        Decoding {
+            mask,
+            mask_text: None,
+            masked_schemas: BTreeMap::new(),
+            decoder,
+            failed_lookups: 0,
+            trusted: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn mask(&mut self, session: &Session, records: &mut [ConsumerRecord]) -> Result<()> {
         let Some(mask) = &mut self.mask else { return Ok(()) };
+        let mut originals = Vec::new();
         session.wait(async {
             for record in records {
+                let original = record.clone();
                 if mask.apply(record).await {
                     self.mask_text = Some(mask.text());
+                    originals.push(original);
                 }
                 if let Some(error) = mask.decoding_errors().into_iter().find_map(failure_of_registry) {
                     return Err(error);
                 }
             }
             Ok(())
-        })
+        })?;
+
+        self.masked_schemas.clear();
+        for original in originals {
+            if let Part::Decoded(_, written) = self.decode(session, &original, 1)? {
+                self.masked_schemas.insert((original.partition.partition, original.offset), written);
+            }
+        }
+        Ok(())
+    }
+
+    /// The registered schema of a record's value, which has been decoded to `part`.
+    #[inline]
+    pub(crate) fn schema_of<'a>(&'a self, record: &ConsumerRecord, part: &'a Part) -> Option<&'a Written> {
+        match part {
+            Part::Decoded(_, written) => Some(written),
+            _ => self.masked_schemas.get(&(record.partition.partition, record.offset)),
+        }
     }
 
     pub(crate) fn has_masked(&self) -> bool {
@@ -131,7 +162,8 @@ impl Decoding {
                 )));
             }
         }
-        Ok(String::from_utf8(json).map_or_else(|error| failed(&error), |json| Part::Decoded(json, payload.codec)))
+        let written = Written { id: payload.id, codec: payload.codec };
+        Ok(String::from_utf8(json).map_or_else(|error| failed(&error), |json| Part::Decoded(json, written)))
     }
 }
 

@@ -46,10 +46,6 @@ pub(crate) struct Engine {
 impl Engine {
     pub(crate) fn new(session: &Arc<Session>, text: String) -> Result<Engine> {
         advice::check_text(&text)?;
-        // These functions of SQLite return numbers that nothing here has seen.
-        let lower_case = text.to_ascii_lowercase();
-        let reads_numbers = ["json_each", "json_tree", "jsonb_"].iter().any(|name| lower_case.contains(name));
-        session.has_long_numbers.fetch_or(reads_numbers, Relaxed);
         session.divides.store(text.contains('/'), Relaxed);
 
         let open = || {
@@ -178,8 +174,9 @@ impl Engine {
             [Type::Boolean, Type::Json].into_iter().find(|kind| column.decl_type() == Some(kind.declared()))
         };
         let kinds = statement.columns().map(declared).collect();
+        let is_computed = statement.columns().map(|column| column.decl_type().is_none()).collect();
         self.session.send(Ok(Event::Columns(names)))?;
-        Ok(Prepared { engine: self, statement, kinds })
+        Ok(Prepared { engine: self, statement, kinds, is_computed })
     }
 }
 
@@ -201,6 +198,7 @@ pub(crate) struct Prepared<'a> {
     statement: Statement<'a>,
     /// For each column of the result, its type if it comes unchanged from a table and SQLite lacks that type.
     kinds: Vec<Option<Type>>,
+    is_computed: Vec<bool>,
 }
 
 impl Prepared<'_> {
@@ -227,10 +225,8 @@ impl Prepared<'_> {
             }
             cells.iter().filter_map(|cell| cell.as_f64().ok()).try_for_each(|real| session.check_magnitude(real))?;
 
-            let rounds = !session.has_long_numbers.load(Relaxed);
-            session.send_row(
-                cells.into_iter().zip(&self.kinds).map(|(cell, kind)| result(cell, *kind, rounds)).collect(),
-            )?;
+            let columns = cells.into_iter().zip(&self.kinds).zip(&self.is_computed);
+            session.send_row(columns.map(|((cell, kind), is_computed)| result(cell, *kind, *is_computed)).collect())?;
             count += 1;
         }
         drop(rows);
@@ -243,12 +239,12 @@ impl Prepared<'_> {
     }
 }
 
-/// With `rounds`, no input has more than 15 digits, so further ones are only the error of arithmetic with doubles.
-fn result(value: ValueRef<'_>, kind: Option<Type>, rounds: bool) -> Value {
+/// The digits of a computed number beyond the 15th are only the error of arithmetic with doubles.
+fn result(value: ValueRef<'_>, kind: Option<Type>, is_computed: bool) -> Value {
     let is_structure =
         |text: &str| text.starts_with(['{', '[']) && serde_json::from_str::<serde_json::Value>(text).is_ok();
     match (Value::of_sql(value), kind) {
-        (Value::Real(real), _) if rounds => Value::Real(functions::to_15_digits(real)),
+        (Value::Real(real), _) if is_computed => Value::Real(functions::without_noise(real)),
         (Value::Integer(integer @ (0 | 1)), Some(Type::Boolean)) => Value::Boolean(integer == 1),
         // A UNION has the declared types of its first part only.
         (Value::Text(text), Some(Type::Json)) if is_structure(&text) => Value::Json(text),

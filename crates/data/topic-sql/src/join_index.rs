@@ -6,8 +6,8 @@ use std::ops::Range;
 use types::SharedSort;
 
 use crate::Value;
+use crate::collation::Measure;
 use crate::error::Result;
-use crate::functions::nanos_of;
 use crate::plan::{Bounds, Plan};
 use crate::scan::{Row, Scan};
 use crate::session::Session;
@@ -65,7 +65,7 @@ fn hash<'a>(values: impl Iterator<Item = &'a Value>) -> u64 {
             Value::Text(text) | Value::Json(text) => match text.trim().parse::<f64>() {
                 Ok(number) => number,
                 Err(_) => {
-                    nanos_of(text).ok_or(text).hash(&mut hasher);
+                    Measure::of(text).ok_or(text).hash(&mut hasher);
                     continue;
                 }
             },

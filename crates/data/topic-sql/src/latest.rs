@@ -2,16 +2,23 @@
 //!
 //! For a standing query, a record takes effect in the step of its timestamp, by the rules in `steps.rs`. So a step that
 //! runs late gets the values that it would have got on time.
+//!
+//! For a captured table, it has the table's current rows: a delete event and a truncate event remove rows too.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
+use formats::Decoder;
+use parking_lot::Mutex;
 use types::Offset;
 use vltava_client::ConsumerRecord;
 
+use crate::decode::Decoding;
 use crate::error::Result;
+use crate::fields::Opened;
+use crate::row;
 use crate::session::Session;
 use crate::steps::{MAX_CLOCK_SKEW_MS, lookahead_ms};
 use crate::topic::{Ranges, Records, Topic};
@@ -33,6 +40,11 @@ pub(crate) type Key = (u64, Bytes);
 #[derive(Default)]
 pub(crate) struct Latest {
     pub(crate) topic_id: String,
+    /// Whether the topic has Debezium's change events. Their keys, and the values without a key, are decoded.
+    is_captured: bool,
+    decoder: Option<Decoder>,
+    /// The offset of each partition's last truncate event.
+    truncated: BTreeMap<i32, Offset>,
     /// Tombstones stay, because another partition may have an older record of their key.
     records: BTreeMap<Key, ConsumerRecord>,
     hasher: RandomState,
@@ -59,6 +71,10 @@ pub(crate) struct Latest {
 }
 
 impl Latest {
+    pub(crate) fn new(is_captured: bool, decoder: Option<Decoder>) -> Latest {
+        Latest { is_captured, decoder, ..Latest::default() }
+    }
+
     /// Reads the records before `step_end_ms` that the table lacks, and returns the topic as it is now.
     pub(crate) fn update(&mut self, session: &Session, topic: &Topic, step_end_ms: i64) -> Result<Topic> {
         // During the long first read, compaction may remove a key's record for one beyond the read's end.
@@ -67,6 +83,15 @@ impl Latest {
         }
         let topic = topic.refreshed(session)?;
         self.read(session, &topic, step_end_ms)?;
+
+        // Debezium itself writes a truncate event to only one partition.
+        let is_missed = |record: &ConsumerRecord| !self.truncated.contains_key(&record.partition.partition);
+        if (1..topic.ranges.len()).contains(&self.truncated.len()) && self.records.values().any(is_missed) {
+            session.warn(format!(
+                "only some partitions of {0} have a truncate event, so {0}@latest may have rows that the table has lost",
+                topic.name
+            ))?;
+        }
         Ok(topic)
     }
 
@@ -117,16 +142,22 @@ impl Latest {
         if self.topic_id != topic.id || self.positions.iter().any(is_behind) || self.has_deleted_records(topic) {
             session.release(self.reserved_bytes);
             let lookahead_ms = self.lookahead_ms;
-            *self = Latest { topic_id: topic.id.clone(), lookahead_ms, has_changed: true, ..Latest::default() };
+            *self = Latest {
+                topic_id: topic.id.clone(),
+                lookahead_ms,
+                has_changed: true,
+                ..Latest::new(self.is_captured, self.decoder.take())
+            };
         }
         self.starts = topic.ranges.iter().map(|(partition, range)| (*partition, range.start)).collect();
         self.pending_ms.retain(|_, time_ms| *time_ms >= step_end_ms);
+        let mut decoding = self.decoding(session, topic);
         while let Some(entry) = self.early.first_entry().filter(|entry| entry.key().0 < step_end_ms) {
             let record = entry.remove();
             self.early_bytes -= size(&record);
             self.reserved_bytes -= size(&record);
             session.release(size(&record));
-            self.add(session, record)?;
+            self.add(session, record, decoding.as_mut())?;
         }
 
         let end_offset = session.options.offsets().end;
@@ -150,6 +181,10 @@ impl Latest {
         }
     }
 
+    fn decoding(&self, session: &Session, topic: &Topic) -> Option<Decoding> {
+        self.is_captured.then(|| Decoding::new(session, &topic.name, self.decoder.clone()))
+    }
+
     /// Whether it has a record that retention or DeleteRecords has removed since the last update. A restart would not
     /// find that record.
     fn has_deleted_records(&self, topic: &Topic) -> bool {
@@ -166,6 +201,7 @@ impl Latest {
         let end_ms = session.options.times_ms().end;
 
         let mut ignored = 0;
+        let mut decoding = self.decoding(session, topic);
         let mut records = Records::new(session, &topic.name, ranges);
         while let Some(chunk) = records.next_chunk(session)? {
             for record in chunk {
@@ -184,7 +220,7 @@ impl Latest {
                 } else if is_later {
                     self.keep_early(session, record)?;
                 } else if record.timestamp_ms < end_ms {
-                    self.add(session, record)?;
+                    self.add(session, record, decoding.as_mut())?;
                 }
             }
             if ignored > MAX_IGNORED_RECORDS {
@@ -220,13 +256,23 @@ impl Latest {
         session.reserve(bytes, || format!("the keys of {topic}@latest"))
     }
 
-    fn add(&mut self, session: &Session, record: ConsumerRecord) -> Result<()> {
+    /// `decoding` is given for a captured table.
+    fn add(&mut self, session: &Session, record: ConsumerRecord, decoding: Option<&mut Decoding>) -> Result<()> {
         self.has_changed = true;
+        if self.truncated.get(&record.partition.partition).is_some_and(|offset| record.offset < *offset) {
+            return Ok(());
+        }
         let record = detached(record);
         let topic = record.partition.topic.clone();
-        let Some(key) = record.key.clone() else {
+        let Some(written_key) = record.key.clone() else {
+            if decoding.map_or(Ok(false), |decoding| is_truncate(session, decoding, &record))? {
+                self.truncate(session, &record);
+                return Ok(());
+            }
             return session.warn(format!("{topic}@latest leaves out the records without a key"));
         };
+        let identity = decoding.map_or(Ok(None), |decoding| row_identity(session, decoding, &record))?;
+        let key = identity.unwrap_or(written_key);
         let key = (session.cluster.masks.as_ref().map_or(0, |_| self.hasher.hash_one(&key)), key);
         // A key moves to another partition when the topic gets more. Only the timestamps order the two.
         let order = |it: &ConsumerRecord| (it.timestamp_ms, it.partition.partition);
@@ -243,6 +289,15 @@ impl Latest {
         self.reserved_bytes = self.reserved_bytes + added - freed;
         session.release(freed);
         session.reserve(added, || format!("the keys of {topic}@latest"))
+    }
+
+    fn truncate(&mut self, session: &Session, event: &ConsumerRecord) {
+        let is_earlier = |record: &ConsumerRecord| record.partition == event.partition && record.offset < event.offset;
+        let removed = self.records.extract_if(.., |_, record| is_earlier(record));
+        let freed: usize = removed.map(|(_, record)| size(&record)).sum();
+        self.reserved_bytes -= freed;
+        session.release(freed);
+        self.truncated.insert(event.partition.partition, event.offset);
     }
 
     /// The records of the next `count` keys after `after`, which moves on, without tombstones. `None` after the last key.
@@ -267,4 +322,22 @@ fn detached(mut record: ConsumerRecord) -> ConsumerRecord {
         header.value = header.value.as_deref().map(Bytes::copy_from_slice);
     }
     record
+}
+
+fn is_truncate(session: &Session, decoding: &mut Decoding, record: &ConsumerRecord) -> Result<bool> {
+    let value = decoding.decode(session, record, 1)?;
+    let Ok(Some(text)) = row::object_text(&value, record.value.as_deref()) else { return Ok(false) };
+    Ok(Opened::new(text, None, &Mutex::default(), true).is_truncate())
+}
+
+/// The values of a row's primary key, so that the row stays one when the key gets another schema, as from `int` to
+/// `bigint`. `None` if the key has no fields.
+fn row_identity(session: &Session, decoding: &mut Decoding, record: &ConsumerRecord) -> Result<Option<Bytes>> {
+    let key = decoding.decode(session, record, 0)?;
+    let Ok(Some(text)) = row::object_text(&key, record.key.as_deref()) else { return Ok(None) };
+    let payload = record_types::split_envelope(text).and_then(|(_, rest)| record_types::payload_of(rest));
+
+    let mut values = Vec::new();
+    let read = row::members(payload.unwrap_or(text), &mut |_, json| values.push(json));
+    Ok(read.is_ok().then(|| format!("[{}]", values.join(",")).into()))
 }

@@ -9,7 +9,8 @@
 //! | What do all parts of one query share? | `session.rs` |
 //! | How is a statement checked, bound to topics and run? | `engine.rs`, `sandbox.rs`, `heap.rs`, `advice.rs` |
 //! | Which comparisons would mislead, and where does a statement have them? | `operand.rs`; `usages.rs`, `expressions.rs`, `tokens.rs` |
-//! | Which columns does a topic have? | `columns.rs`, `sample.rs` |
+//! | Which columns does a topic have? | `columns.rs`, `sample.rs`, `declared.rs` |
+//! | How does a schema give a value its type? | `schemas.rs`, `conversion.rs`; for envelopes `fields.rs`; for the order of times `collation.rs` |
 //! | How does a record become a row? | `topic.rs`, `decode.rs`, `scan.rs`, `row.rs`, `skipped.rs` |
 //! | How does SQLite read a table? | `virtual_table.rs`, `plan.rs`, `table.rs`; for joins `join_index.rs` |
 //! | What is in `TOPIC@latest`? | `latest.rs` |
@@ -22,13 +23,17 @@
 
 mod advice;
 mod alerts;
+mod collation;
 mod columns;
 pub mod connector;
+mod conversion;
+mod declared;
 mod decode;
 pub mod demo;
 mod engine;
 mod error;
 mod expressions;
+mod fields;
 mod functions;
 mod heap;
 mod held_rows;
@@ -42,6 +47,7 @@ mod run;
 mod sample;
 mod sandbox;
 mod scan;
+mod schemas;
 mod session;
 mod skipped;
 mod standing;

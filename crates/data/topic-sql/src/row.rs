@@ -1,7 +1,6 @@
 //! Turns the parts of a record into values. No value is rounded or converted in silence.
 
 use std::borrow::Cow;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use formats::data::decimal;
 use formats::data::json::{MAX_DEPTH, Scanner, Syntax};
@@ -12,7 +11,7 @@ use crate::decode::Part;
 use crate::{Column, Type, Value};
 
 /// The integers that a double holds exactly.
-const MAX_EXACT_INTEGER: u64 = 1 << f64::MANTISSA_DIGITS;
+pub(crate) const MAX_EXACT_INTEGER: u64 = 1 << f64::MANTISSA_DIGITS;
 
 /// Passes the name and the JSON text of each member to `take`. Fails unless all of `json` is a valid object.
 pub(crate) fn members<'a>(json: &'a str, take: &mut dyn FnMut(Cow<'a, str>, &'a str)) -> Result<(), String> {
@@ -42,15 +41,15 @@ pub(crate) fn object_text<'a>(part: &'a Part, raw: Option<&'a [u8]>) -> Result<O
     }
 }
 
-/// The value of valid JSON text. `has_long_numbers` is set for a number with more than 15 digits.
-pub(crate) fn of_json(json: &str, has_long_numbers: &AtomicBool) -> Result<Value, String> {
+/// The value of valid JSON text.
+pub(crate) fn of_json(json: &str) -> Result<Value, String> {
     Ok(match Type::of_json(json) {
         Type::Unknown => Value::Null,
         Type::Boolean => Value::Boolean(json == "true"),
         Type::Json => Value::Json(json.to_owned()),
         Type::Text => Value::Text(unquoted(json)?),
         Type::Integer => Value::Integer(json.parse().map_err(|_| "it is an integer beyond 64 bits".to_owned())?),
-        Type::Real => Value::Real(real(json, has_long_numbers)?),
+        Type::Real => Value::Real(real(json)?),
     })
 }
 
@@ -58,22 +57,13 @@ fn unquoted(json: &str) -> Result<String, String> {
     Scanner::new(json, Syntax::Strict, MAX_DEPTH).string().map(Cow::into_owned).map_err(|error| error.to_string())
 }
 
-fn real(text: &str, has_long_numbers: &AtomicBool) -> Result<f64, String> {
+fn real(text: &str) -> Result<f64, String> {
     let real = text.parse::<f64>().ok().filter(|real| decimal::keeps_digits(text, *real));
-    let real = real.ok_or_else(|| "it has more digits than a double keeps".to_owned())?;
-    if text.len() > f64::DIGITS as usize && crate::functions::to_15_digits(real) != real {
-        has_long_numbers.store(true, Relaxed);
-    }
-    Ok(real)
+    real.ok_or_else(|| "it has more digits than a double keeps".to_owned())
 }
 
 /// The value of a field in its column. `kind` is the column's type, which the first value decides if it is unknown.
-pub(crate) fn of_field(
-    json: &str,
-    column: &Column,
-    kind: &mut Type,
-    has_long_numbers: &AtomicBool,
-) -> Result<Value, String> {
+pub(crate) fn of_field(json: &str, column: &Column, kind: &mut Type) -> Result<Value, String> {
     let found = Type::of_json(json);
     match (*kind, found) {
         (_, Type::Unknown) => Ok(Value::Null),
@@ -81,32 +71,26 @@ pub(crate) fn of_field(
         _ if column.is_forced_to_text => Ok(Value::Text(json.to_owned())),
         (Type::Unknown, _) => {
             *kind = found;
-            of_json(json, has_long_numbers)
+            of_json(json)
         }
         (Type::Real, Type::Integer) if !json.parse::<i64>().is_ok_and(|it| it.unsigned_abs() <= MAX_EXACT_INTEGER) => {
             Err("it is an integer that a double would round, among numbers with fractions".to_owned())
         }
-        (Type::Real, Type::Integer) | (Type::Integer, Type::Real) => real(json, has_long_numbers).map(Value::Real),
+        (Type::Real, Type::Integer) | (Type::Integer, Type::Real) => real(json).map(Value::Real),
         // The decoders write these floats as strings.
         (Type::Real, Type::Text) if json == "\"Infinity\"" => Ok(Value::Real(f64::INFINITY)),
         (Type::Real, Type::Text) if json == "\"-Infinity\"" => Ok(Value::Real(f64::NEG_INFINITY)),
         (Type::Real, Type::Text) if json.starts_with("\"NaN") => Err("it is NaN, which SQLite lacks".to_owned()),
-        _ if *kind == found => of_json(json, has_long_numbers),
+        _ if *kind == found => of_json(json),
         _ => Err(format!("it is {}, and in other records {}", found.noun(), kind.noun())),
     }
 }
 
 /// The whole key or value: what its schema says, text, a binary integer, or bytes. `kind` is the type of its column.
-pub(crate) fn of_part(
-    part: &Part,
-    raw: Option<&[u8]>,
-    kind: Type,
-    is_key: bool,
-    has_long_numbers: &AtomicBool,
-) -> Result<Value, String> {
+pub(crate) fn of_part(part: &Part, raw: Option<&[u8]>, kind: Type, is_key: bool) -> Result<Value, String> {
     let bytes = match (part, raw) {
         (Part::Undecodable(reason), _) => return Err(reason.clone()),
-        (Part::Decoded(json, _), _) => return of_json(json, has_long_numbers),
+        (Part::Decoded(json, _), _) => return of_json(json),
         (Part::Raw, None) => return Ok(Value::Null),
         (Part::Raw, Some(bytes)) => bytes,
     };

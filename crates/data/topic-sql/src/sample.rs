@@ -1,17 +1,22 @@
 //! Finds a topic's fields and their types in its schemas and in a sample of its records.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
+use std::sync::Arc;
 
-use formats::schema::Schema;
+use formats::schema::Schema as Registered;
 use formats::wire::SchemaId;
-use formats::{Codec, Decoder, avro};
+use formats::{Codec, Decoder};
+use parking_lot::Mutex;
+use record_types::Shape;
 use vltava_client::ConsumerRecord;
 
-use crate::columns::{KEY, VALUE};
+use crate::columns::{self, KEY, Meaning, VALUE};
+use crate::declared::Declared;
 use crate::decode::{Decoding, Part};
 use crate::error::Result;
+use crate::fields::{self, Layer, Opened, Place};
 use crate::operand::Sort;
+use crate::schemas::{Schema, Schemas, Written};
 use crate::session::Session;
 use crate::topic::{Ranges, Records, Topic};
 use crate::{Column, ErrorKind, Type, Value, row};
@@ -26,21 +31,28 @@ const MAX_FIELDS: usize = 1_000;
 /// What a sample has shown.
 #[derive(Default)]
 pub(crate) struct Sample {
-    /// The fields in the order of their first appearance, with the number of their values of each type.
-    fields: Vec<(String, BTreeMap<Type, u64>)>,
-    positions: BTreeMap<String, usize>,
-    /// The same counts for the whole key and value.
+    /// The fields in the order of their first appearance.
+    fields: Vec<SampledField>,
+    positions: BTreeMap<(Layer, String), usize>,
+    /// For the whole key and value, the number of their values of each type, and what their texts are.
     parts: [BTreeMap<Type, u64>; 2],
-    /// What the texts of each field are, and those of the whole key and value.
-    field_texts: BTreeMap<String, Option<Sort>>,
     part_texts: [Option<Sort>; 2],
     /// The number of values, and of those that are objects.
     pub(crate) values: u64,
     objects: u64,
-    /// The schema id, timestamp and offset, the JSON and the codec of the newest value with the newest schema.
-    newest: Option<((u32, i64, i64), String, Codec)>,
+    pub(crate) schemas: Mutex<Schemas>,
+    /// Whether the topic has Debezium's change events.
+    pub(crate) is_captured: bool,
     /// Why a value could not be decoded.
     pub(crate) failure: Option<String>,
+}
+
+struct SampledField {
+    column: Column,
+    /// The number of its values of each type.
+    counts: BTreeMap<Type, u64>,
+    /// Whether it has an integer that a double would round.
+    has_large_integer: bool,
 }
 
 impl Sample {
@@ -51,17 +63,37 @@ impl Sample {
         selected: &Ranges,
         decoder: Option<&Decoder>,
     ) -> Result<Sample> {
-        let mut sample = Sample::default();
-        let mut decoding = Decoding::new(session, &topic.name, decoder.cloned());
-
+        let mut records = Vec::new();
         // Compaction and aborted transactions can leave long ranges without records.
-        for records in [RECORDS, RECORDS * 100, i64::MAX] {
-            sample.read(session, topic, &ends(&topic.ranges, records, true), &mut decoding)?;
-            if sample.values > 0 {
+        for count in [RECORDS, RECORDS * 100, i64::MAX] {
+            read(session, topic, &ends(&topic.ranges, count, true), &mut records)?;
+            if records.iter().any(|record| record.value.is_some()) {
                 break;
             }
         }
-        sample.read(session, topic, &ends(selected, RECORDS, false), &mut decoding)?;
+        read(session, topic, &ends(selected, RECORDS, false), &mut records)?;
+
+        let mut decoding = Decoding::new(session, &topic.name, decoder.cloned());
+        decoding.mask(session, &mut records)?;
+
+        // The fields of a record depend on the newest schema of its type, so those come first.
+        let mut sample = Sample::default();
+        for record in &records {
+            let value = decoding.decode(session, record, 1)?;
+            sample.note_schema(record, &value, decoding.schema_of(record, &value));
+        }
+        let newest = sample.schemas.lock().end_sample();
+
+        let mut last_schema = None;
+        for record in &records {
+            let parts = [decoding.decode(session, record, 0)?, decoding.decode(session, record, 1)?];
+            sample.add_parts(record, &parts);
+            sample.add_value(record, &parts[1], decoding.schema_of(record, &parts[1]), &mut last_schema);
+        }
+        // Of several schemas with one field, the newest has the last word.
+        for schema in newest {
+            sample.add_declared(&schema, None, true);
+        }
 
         if sample.values == 0 {
             sample.add_subject(session, topic, decoder)?;
@@ -69,29 +101,18 @@ impl Sample {
         Ok(sample)
     }
 
-    fn read(&mut self, session: &Session, topic: &Topic, ranges: &Ranges, decoding: &mut Decoding) -> Result<()> {
-        let mut records = Records::new(session, &topic.name, ranges);
-        let mut bytes = 0;
-        while bytes < MAX_BYTES {
-            let mut chunk = match records.next_chunk(session) {
-                Ok(Some(chunk)) => chunk,
-                // The query itself may not need the deleted records.
-                Err(error) if error.kind != ErrorKind::Deleted => return Err(error),
-                _ => break,
-            };
-            decoding.mask(session, &mut chunk)?;
-            for record in &chunk {
-                bytes += record_filter::reader::size(record);
-                self.add(record, &[decoding.decode(session, record, 0)?, decoding.decode(session, record, 1)?]);
-            }
+    fn note_schema(&mut self, record: &ConsumerRecord, value: &Part, written: Option<&Written>) {
+        let Ok(Some(text)) = row::object_text(value, record.value.as_deref()) else { return };
+        let opened = Opened::new(text, written, &self.schemas, true);
+        self.is_captured |= opened.is_of_captured_table();
+        if let Some(schema) = &opened.schema {
+            self.schemas.lock().note(schema, written.map(|written| written.id), record);
         }
-        Ok(())
     }
 
-    fn add(&mut self, record: &ConsumerRecord, parts: &[Part; 2]) {
+    fn add_parts(&mut self, record: &ConsumerRecord, parts: &[Part; 2]) {
         for (index, raw) in [&record.key, &record.value].into_iter().enumerate() {
-            let value = row::of_part(&parts[index], raw.as_deref(), Type::Text, index == 0, &AtomicBool::default());
-            let kind = match value {
+            let kind = match row::of_part(&parts[index], raw.as_deref(), Type::Text, index == 0) {
                 Ok(Value::Null) | Err(_) => continue,
                 Ok(Value::Boolean(_)) => Type::Boolean,
                 Ok(Value::Integer(_)) => Type::Integer,
@@ -105,142 +126,172 @@ impl Sample {
             };
             *self.parts[index].entry(kind).or_default() += 1;
         }
+    }
 
+    /// `last_schema` is that of the previous value, whose fields have been added.
+    fn add_value(
+        &mut self,
+        record: &ConsumerRecord,
+        value: &Part,
+        written: Option<&Written>,
+        last_schema: &mut Option<Arc<Schema>>,
+    ) {
         self.values += u64::from(record.value.is_some());
-        match &parts[1] {
-            Part::Decoded(json, codec) => {
-                self.add_schema(codec);
-                // During a deployment, old and new producers alternate. The registry's ids ascend.
-                let schema_id = match record.value.as_deref() {
-                    Some(&[0, a, b, c, d, ..]) => u32::from_be_bytes([a, b, c, d]),
-                    _ => 0,
-                };
-                let position = (schema_id, record.timestamp_ms, record.offset);
-                if self.newest.as_ref().is_none_or(|(newest, ..)| *newest < position) {
-                    self.newest = Some((position, json.clone(), codec.clone()));
-                }
-            }
-            Part::Undecodable(reason) => self.failure = Some(reason.clone()),
-            Part::Raw => {}
+        if let Part::Undecodable(reason) = value {
+            self.failure = Some(reason.clone());
         }
-        let Ok(Some(text)) = row::object_text(&parts[1], record.value.as_deref()) else { return };
-        let mut found = Vec::new();
-        if row::members(text, &mut |name, json| found.push((name, json))).is_err() {
+        let Ok(Some(text)) = row::object_text(value, record.value.as_deref()) else { return };
+        let opened = Opened::new(text, written, &self.schemas, self.is_captured);
+
+        if let Some(schema) = &opened.schema
+            && last_schema.replace(schema.clone()).is_none_or(|last| !Arc::ptr_eq(&last, schema))
+        {
+            self.add_declared(schema, written, false);
+        }
+
+        // Text that turns out to be invalid must add no fields.
+        if opened.for_each_field(true, |_| {}).is_err() {
             return;
         }
         self.objects += 1;
-        for (name, json) in found {
-            let kind = Type::of_json(json);
-            self.add_field(&name, kind);
-            // A column of numbers can be forced to text.
-            if matches!(kind, Type::Text | Type::Integer | Type::Real) && self.positions.contains_key(&*name) {
-                Sort::add_text(self.field_texts.entry(name.into_owned()).or_default(), json.trim_matches('"'));
+        let _ = opened.for_each_field(true, |field| {
+            let Some(sampled) = self.field(field.place) else { return };
+            // A scan reports a value that cannot be read, if the query uses it.
+            if let Ok(json) = opened.check_presence(&field).and_then(|()| field.typed()) {
+                sampled.add(&json);
             }
-        }
+        });
     }
 
-    /// An object with the default values of the newest schema. The codec fills them in for a value that lacks them.
-    pub(crate) fn defaults(&self) -> Option<String> {
-        let (_, json, codec) = self.newest.as_ref()?;
-        let required: Vec<String> = match codec.schema() {
-            Schema::Avro(schema) => {
-                let avro::Kind::Record(record) = &schema.node(schema.root()).kind else { return None };
-                record.fields.iter().filter(|it| it.default_json().is_none()).map(|it| it.name.clone()).collect()
+    /// A schema also names the fields that no sampled record has. `is_newest` replaces what other schemas have said.
+    fn add_declared(&mut self, schema: &Schema, written: Option<&Written>, is_newest: bool) {
+        // A shape lacks the properties behind a reference to another schema.
+        if let Some(Registered::Json(json_schema)) = written.map(|written| written.codec.schema()) {
+            let is_shown = fields::row_shape(&schema.shape).is_none();
+            for name in json_schema.property_names() {
+                self.field(Place { layer: Layer::Outer, name, is_shown });
             }
-            Schema::Json(_) => return None,
-            _ => Vec::new(),
-        };
-        let object = |json: &str, keeps_required: bool| {
-            let mut members = Vec::new();
-            let read = row::members(json, &mut |name, value| {
-                if required.iter().any(|it| *it == name) == keeps_required {
-                    members.push(format!("{}:{value}", serde_json::Value::from(name)));
-                }
-            });
-            read.ok().map(|()| format!("{{{}}}", members.join(",")))
-        };
-
-        let mut payload = Vec::new();
-        codec.encode_json(&object(json, true)?, &mut payload).ok()?;
-        let mut filled = Vec::new();
-        codec.decode_json(&payload, &mut filled).ok()?;
-        object(str::from_utf8(&filled).ok()?, false)
-    }
-
-    /// Tells the columns what their texts are.
-    pub(crate) fn describe_texts(&self, columns: &mut [Column]) {
-        for column in columns.iter_mut() {
-            column.texts = column.field.as_ref().and_then(|field| self.field_texts.get(field)?.clone());
         }
-        [columns[KEY].texts, columns[VALUE].texts] = self.part_texts.clone();
+        fields::for_each_declared(schema, |place: Place<'_>, shape: &Shape| {
+            // The newest schemas have not been resolved, so they do not know which of their names are former ones.
+            let Some(field) = self.field(Place { is_shown: place.is_shown && !is_newest, ..place }) else { return };
+            if is_newest || field.column.declared.is_none() {
+                field.column.declared = Some(Arc::new(Declared::of(shape)));
+            }
+        });
     }
 
     /// Adds a field that an earlier run has used, if this sample lacks it. A field that had fractions stays a
     /// double, or `/` would truncate after a restart.
-    pub(crate) fn add_known(&mut self, name: &str, kind: Type) {
-        let has_values = self.positions.get(name).is_some_and(|position| !self.fields[*position].1.is_empty());
-        if !has_values || kind == Type::Real {
-            self.add_field(name, kind);
+    pub(crate) fn add_known(&mut self, stored: &str, kind: Type) {
+        let (layer, name) = columns::parse_stored_field(stored);
+        self.is_captured |= layer == Layer::Inner && self.values == 0;
+
+        let is_shown = !self.positions.contains_key(&(layer, name.to_owned()));
+        let Some(field) = self.field(Place { layer, name, is_shown }) else { return };
+        // The schema overrules what an earlier run has guessed.
+        let is_guessed = field.counts.is_empty() && field.column.declared_at(&[]).is_none();
+        if (is_guessed && kind != Type::Unknown) || kind == Type::Real {
+            *field.counts.entry(kind).or_default() += 1;
         }
     }
 
-    fn add_field(&mut self, name: &str, kind: Type) {
-        let position = match self.positions.get(name) {
+    /// Adds the field if it is new. `None` if there are too many.
+    fn field(&mut self, place: Place<'_>) -> Option<&mut SampledField> {
+        let key = (place.layer, place.name.to_owned());
+        let position = match self.positions.get(&key) {
             Some(position) => *position,
-            None if self.fields.len() >= MAX_FIELDS => return,
+            None if self.fields.len() >= MAX_FIELDS => return None,
             None => {
-                self.positions.insert(name.to_owned(), self.fields.len());
-                self.fields.push((name.to_owned(), BTreeMap::new()));
+                self.positions.insert(key, self.fields.len());
+                let column = Column::of_field(place.layer, place.name);
+                self.fields.push(SampledField { column, counts: BTreeMap::new(), has_large_integer: false });
                 self.fields.len() - 1
             }
         };
-        if kind != Type::Unknown {
-            *self.fields[position].1.entry(kind).or_default() += 1;
-        }
-    }
-
-    /// A schema also names the fields that no sampled record has.
-    fn add_schema(&mut self, codec: &Codec) {
-        match (codec.schema(), codec.message()) {
-            (_, Some(message)) => message.fields().for_each(|field| self.add_field(field.name(), Type::Unknown)),
-            (Schema::Json(schema), _) => {
-                schema.property_names().into_iter().for_each(|name| self.add_field(name, Type::Unknown));
-            }
-            (Schema::Avro(schema), _) => {
-                if let avro::Kind::Record(record) = &schema.node(schema.root()).kind {
-                    record.fields.iter().for_each(|field| self.add_field(&field.name, Type::Unknown));
-                }
-            }
-            _ => {}
-        }
+        let field = &mut self.fields[position];
+        field.column.is_hidden &= !place.is_shown;
+        Some(field)
     }
 
     /// A topic without records may have a schema already. Any failure only means that its fields are not known yet.
     fn add_subject(&mut self, session: &Session, topic: &Topic, decoder: Option<&Decoder>) -> Result<()> {
         let Some((registry, decoder)) = session.cluster.registry.as_ref().zip(decoder) else { return Ok(()) };
         let latest = async {
-            let version = registry.version(&format!("{}-value", topic.name), None, false).await.ok()?;
-            Codec::new(&decoder.fetch(SchemaId::Id(version.id)).await.ok()?, None).ok()
+            let id = SchemaId::Id(registry.version(&format!("{}-value", topic.name), None, false).await.ok()?.id);
+            Some(Written { id, codec: Codec::new(&decoder.fetch(id).await.ok()?, None).ok()? })
         };
-        if let Some(codec) = session.wait(async { Ok(latest.await) })? {
-            self.add_schema(&codec);
+        if let Some(written) = session.wait(async { Ok(latest.await) })? {
+            let schema = self.schemas.lock().of_registered(&written);
+            self.is_captured = fields::row_shape(&schema.shape).is_some();
+            self.add_declared(&schema, Some(&written), false);
         }
         Ok(())
     }
 
-    /// Whether some values are objects, and others are not.
-    pub(crate) fn is_mixed(&self) -> bool {
-        (1..self.values).contains(&self.objects)
+    /// All columns of the table. `text_columns` are the names of those that the user wants as text.
+    pub(crate) fn columns(&self, text_columns: &[String]) -> Vec<Column> {
+        let part_type = |counts| Some(usual_type(counts)).filter(|it| *it != Type::Unknown).unwrap_or(Type::Text);
+        let fields = self.fields.iter().map(SampledField::to_column).collect();
+        let mut columns = columns::of_fields(self.parts.each_ref().map(part_type), fields, text_columns);
+        [columns[KEY].texts, columns[VALUE].texts] = self.part_texts.clone();
+
+        // `*` must show something of the values that have no fields.
+        let is_mixed = (1..self.values).contains(&self.objects);
+        columns[VALUE].is_hidden &= !is_mixed;
+        columns
+    }
+}
+
+impl SampledField {
+    fn add(&mut self, json: &str) {
+        let kind = Type::of_json(json);
+        if kind != Type::Unknown {
+            *self.counts.entry(kind).or_default() += 1;
+        }
+        let is_exact = || json.parse::<i64>().is_ok_and(|integer| integer.unsigned_abs() <= row::MAX_EXACT_INTEGER);
+        self.has_large_integer |= kind == Type::Integer && !is_exact();
+        // A column of numbers can be forced to text.
+        if matches!(kind, Type::Text | Type::Integer | Type::Real) {
+            Sort::add_text(&mut self.column.texts, json.trim_matches('"'));
+        }
     }
 
-    pub(crate) fn part_types(&self) -> [Type; 2] {
-        let kind = |counts| Some(usual_type(counts)).filter(|it| *it != Type::Unknown).unwrap_or(Type::Text);
-        self.parts.each_ref().map(kind)
-    }
+    fn to_column(&self) -> Column {
+        let mut column = self.column.clone();
+        let declared = column.declared_at(&[]).map_or(Type::Unknown, |(kind, _)| kind);
+        // The values differ from their schema if they are masked, or if nothing has checked them against a JSON Schema.
+        column.kind = match (usual_type(&self.counts), declared) {
+            (Type::Unknown, declared) => declared,
+            // JSON Schema's `number` also serves for ids.
+            (Type::Integer, Type::Real) if !self.has_large_integer => Type::Real,
+            (sampled, _) => sampled,
+        };
 
-    pub(crate) fn field_types(&self) -> Vec<(String, Type)> {
-        self.fields.iter().map(|(name, counts)| (name.clone(), usual_type(counts))).collect()
+        // The sample may have no time, or `infinity`.
+        let is_time = matches!(column.meaning(), Some(Meaning::Date | Meaning::Timestamp));
+        if is_time && !matches!(column.texts, Some(Sort::Time(_))) {
+            column.texts = Some(Sort::Time(None));
+        }
+        column
     }
+}
+
+/// Appends the records in the ranges, up to a limit on their size.
+fn read(session: &Session, topic: &Topic, ranges: &Ranges, sampled: &mut Vec<ConsumerRecord>) -> Result<()> {
+    let mut records = Records::new(session, &topic.name, ranges);
+    let mut bytes = 0;
+    while bytes < MAX_BYTES {
+        let chunk = match records.next_chunk(session) {
+            Ok(Some(chunk)) => chunk,
+            // The query itself may not need the deleted records.
+            Err(error) if error.kind != ErrorKind::Deleted => return Err(error),
+            _ => break,
+        };
+        bytes += chunk.iter().map(record_filter::reader::size).sum::<usize>();
+        sampled.extend(chunk);
+    }
+    Ok(())
 }
 
 /// The most frequent type. Integers count as numbers with fractions if there is one of those.
@@ -271,8 +322,8 @@ mod tests {
     #[test]
     fn a_field_that_had_fractions_stays_a_double() {
         let mut sample = Sample::default();
-        sample.add_field("used", Type::Integer);
+        sample.field(Place { layer: Layer::Outer, name: "used", is_shown: true }).unwrap().add("1");
         sample.add_known("used", Type::Real);
-        assert_eq!(sample.field_types(), [("used".to_owned(), Type::Real)]);
+        assert_eq!(sample.columns(&[]).pop().map(|it| (it.name, it.kind)), Some(("used".to_owned(), Type::Real)));
     }
 }

@@ -9,6 +9,7 @@ use vltava_client::ConsumerRecord;
 use crate::columns::{FIRST_FIELD, HEADERS, KEY, NEW, OFFSET, PARTITION, TIMESTAMP, VALUE};
 use crate::decode::{Decoding, Part};
 use crate::error::Result;
+use crate::fields::{Layer, Opened};
 use crate::plan::{Bounds, Plan};
 use crate::steps::Selection;
 use crate::table::Table;
@@ -42,7 +43,9 @@ pub(crate) struct Scan<'a> {
     slots: Vec<Option<usize>>,
     /// Whether the key and the value are decoded.
     decodes: [bool; 2],
-    uses_fields: bool,
+    /// Whether the value is opened, and whether the plan uses a field of the outer layer.
+    opens_value: bool,
+    uses_outer_fields: bool,
     /// Whether the plan uses the columns that `*` stands for, and not the whole value.
     may_be_star: bool,
     selection: Selection,
@@ -50,8 +53,6 @@ pub(crate) struct Scan<'a> {
     times_ms: std::ops::Range<i64>,
     /// Whether it has no bounds of its own, and has found no record in `times_ms` yet.
     is_empty: bool,
-    /// The values of the used fields that a record of an older schema lacks, with their positions in a row.
-    defaults: Vec<(usize, Value)>,
     /// What the last record has shown.
     warnings: Vec<String>,
     /// The columns that it has reported as masked.
@@ -88,18 +89,14 @@ impl<'a> Scan<'a> {
 
         let columns = &table.columns;
         let slots: Vec<_> = (0..columns.len()).map(|column| plan.used.iter().position(|it| *it == column)).collect();
-        let uses_fields = plan.used.iter().any(|column| *column >= FIRST_FIELD);
+        let used_fields = || plan.used.iter().filter(|column| **column >= FIRST_FIELD).map(|column| &columns[*column]);
+        let uses_outer_fields = used_fields().any(|column| column.layer == Layer::Outer);
+        // Only its value shows that a key's last change event has deleted the row.
+        let opens_value = used_fields().next().is_some() || (table.is_latest() && table.is_captured);
         let decodes = |part: usize| {
             let is_whole_decoded = slots[KEY + part].is_some() && !columns[KEY + part].is_forced_to_text;
-            is_whole_decoded || session.options.filter.reads()[part] || (part == 1 && uses_fields)
+            is_whole_decoded || session.options.filter.reads()[part] || (part == 1 && opens_value)
         };
-        let mut defaults = Vec::new();
-        // Without a schema there is no object.
-        let _ = row::members(&table.defaults, &mut |name, json| {
-            let Some(&column) = table.positions.get(&*name) else { return };
-            let value = row::of_field(json, &columns[column], &mut { columns[column].kind }, &session.has_long_numbers);
-            defaults.extend(slots[column].zip(value.ok()));
-        });
 
         Ok(Scan {
             table,
@@ -108,7 +105,8 @@ impl<'a> Scan<'a> {
             decoding: Decoding::new(session, &table.topic.name, table.decoder.clone()),
             kinds: columns.iter().map(|column| column.kind).collect(),
             decodes: [0, 1].map(decodes),
-            uses_fields,
+            opens_value,
+            uses_outer_fields,
             may_be_star: slots[VALUE].is_none()
                 && columns.iter().zip(&slots).all(|(it, at)| it.is_hidden || at.is_some()),
             slots,
@@ -118,7 +116,6 @@ impl<'a> Scan<'a> {
             is_empty: [&bounds.partitions, &bounds.offsets, &bounds.times_ms]
                 .iter()
                 .all(|it| **it == (i64::MIN..i64::MAX)),
-            defaults,
             warnings: Vec::new(),
             masked: BTreeSet::new(),
         })
@@ -149,8 +146,9 @@ impl<'a> Scan<'a> {
             };
             self.warnings.drain(..).try_for_each(|text| session.warn(text))?;
             match row {
-                Ok(row) if self.decoding.has_masked() => return self.report_masks(&row).map(|()| Some(row)),
-                Ok(row) => return Ok(Some(row)),
+                Ok(None) => {}
+                Ok(Some(row)) if self.decoding.has_masked() => return self.report_masks(&row).map(|()| Some(row)),
+                Ok(row) => return Ok(row),
                 Err((column, reason)) => self.reject(&record, column, &reason)?,
             }
         }
@@ -191,10 +189,9 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// An error has the position of the column, and the reason.
-    fn row(&mut self, record: &ConsumerRecord, parts: &[Part; 2]) -> Result<Row, (usize, String)> {
+    /// `None` for a deleted row of an `@latest` table. An error has the position of the column, and the reason.
+    fn row(&mut self, record: &ConsumerRecord, parts: &[Part; 2]) -> Result<Option<Row>, (usize, String)> {
         let table = self.table;
-        let has_long_numbers = &table.session.has_long_numbers;
         let partition = record.partition.partition;
 
         let mut values = Vec::with_capacity(self.plan.used.len());
@@ -208,7 +205,7 @@ impl<'a> Scan<'a> {
                     let part = &parts[column - KEY];
                     match table.columns[column].is_forced_to_text {
                         true => raw.map_or(Value::Null, row::text_or_bytes),
-                        false => row::of_part(part, raw, self.kinds[column], column == KEY, has_long_numbers)
+                        false => row::of_part(part, raw, self.kinds[column], column == KEY)
                             .map_err(|reason| (column, reason))?,
                     }
                 }
@@ -217,46 +214,42 @@ impl<'a> Scan<'a> {
                 _ => Value::Null,
             });
         }
-        if self.uses_fields {
-            self.read_fields(record, &parts[1], &mut values)?;
+        if self.opens_value
+            && let Some(text) =
+                row::object_text(&parts[1], record.value.as_deref()).map_err(|reason| (VALUE, reason))?
+        {
+            let opened =
+                Opened::new(text, self.decoding.schema_of(record, &parts[1]), &table.schemas, table.is_captured);
+            if table.is_captured && table.is_latest() && opened.is_delete() {
+                return Ok(None);
+            }
+            match self.read_fields(&opened, &mut values) {
+                // A statement that also uses the whole value can tell such records from the others.
+                Err((VALUE, _)) if self.slots[VALUE].is_some() && !text.trim_start().starts_with('{') => {}
+                read => read?,
+            }
         }
 
         // An offset has fewer than 44 bits in practice, and a partition fewer than 20.
         let id = (i64::from(partition) << 44) ^ record.offset;
-        Ok(Row { id, timestamp_ms: record.timestamp_ms, values })
+        Ok(Some(Row { id, timestamp_ms: record.timestamp_ms, values }))
     }
 
-    fn read_fields(
-        &mut self,
-        record: &ConsumerRecord,
-        part: &Part,
-        values: &mut [Value],
-    ) -> Result<(), (usize, String)> {
+    fn read_fields(&mut self, opened: &Opened<'_>, values: &mut [Value]) -> Result<(), (usize, String)> {
         let table = self.table;
-        let Some(text) = row::object_text(part, record.value.as_deref()).map_err(|reason| (VALUE, reason))? else {
-            return Ok(());
-        };
-        if matches!(part, Part::Decoded(..)) {
-            self.defaults.iter().for_each(|(slot, value)| values[*slot] = value.clone());
-        }
         let mut fault = None;
-        let read = row::members(text, &mut |name, json| {
-            let Some(&column) = table.positions.get(&*name) else {
-                if self.may_be_star {
-                    let name: String = name.chars().take(MAX_NAME_CHARACTERS).collect();
-                    let unknown = &mut table.state.lock().unknown_fields;
-                    if unknown.len() < MAX_UNKNOWN_FIELDS && unknown.insert(name.clone()) {
-                        let topic = &table.name;
-                        self.warnings.push(format!(
-                            "* leaves out the field {name}, which the sample of {topic} lacks; read it with _value ->> '{name}'"
-                        ));
-                    }
+        let read = opened.for_each_field(self.uses_outer_fields, |field| {
+            let Some(column) = table.position(field.place.layer, field.place.name) else {
+                if self.may_be_star && field.place.is_shown {
+                    self.warn_of_unknown_field(opened, field.place.name);
                 }
                 return;
             };
             let Some(slot) = self.slots[column] else { return };
             let kind = &mut self.kinds[column];
-            match row::of_field(json, &table.columns[column], kind, &table.session.has_long_numbers) {
+            let presence = if table.columns[column].is_forced_to_text { Ok(()) } else { opened.check_presence(&field) };
+            let json = presence.and_then(|()| field.typed());
+            match json.and_then(|json| row::of_field(&json, &table.columns[column], kind)) {
                 Ok(value) => {
                     // From here on the scan's integers are converted too, so it warns once.
                     if *kind == Type::Integer && matches!(value, Value::Real(_)) && table.session.divides.load(Relaxed)
@@ -272,11 +265,20 @@ impl<'a> Scan<'a> {
                 Err(reason) => _ = fault.get_or_insert((column, reason)),
             }
         });
-        match read {
-            // A statement that also uses the whole value can tell such records from the others.
-            Err(_) if self.slots[VALUE].is_some() && !text.trim_start().starts_with('{') => Ok(()),
-            Err(reason) => Err((VALUE, reason)),
-            Ok(()) => fault.map_or(Ok(()), Err),
+        read.map_err(|reason| (VALUE, reason))?;
+        fault.map_or(Ok(()), Err)
+    }
+
+    #[cold]
+    fn warn_of_unknown_field(&mut self, opened: &Opened<'_>, name: &str) {
+        let name: String = name.chars().take(MAX_NAME_CHARACTERS).collect();
+        let unknown = &mut self.table.state.lock().unknown_fields;
+        if unknown.len() < MAX_UNKNOWN_FIELDS && unknown.insert(name.clone()) {
+            let topic = &self.table.name;
+            let path = opened.path(&name);
+            self.warnings.push(format!(
+                "* leaves out the field {name}, which the sample of {topic} lacks; read it with _value ->> '{path}'"
+            ));
         }
     }
 

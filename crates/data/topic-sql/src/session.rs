@@ -38,8 +38,6 @@ pub(crate) struct Session {
     pub(crate) first_ms: AtomicI64,
     /// The length of the window, if a standing query uses `_timestamp`. Otherwise it is the largest number.
     pub(crate) max_age_ms: AtomicI64,
-    /// Whether a number with more than 15 digits has come from the input. Results are then no longer rounded to 15.
-    pub(crate) has_long_numbers: AtomicBool,
     /// Whether the statement may have a division.
     pub(crate) divides: AtomicBool,
     /// The records that this run has read, and the offsets that its scans cover.
@@ -76,7 +74,6 @@ impl Session {
             clock,
             first_ms: AtomicI64::default(),
             max_age_ms: i64::MAX.into(),
-            has_long_numbers: AtomicBool::default(),
             divides: AtomicBool::default(),
             records: AtomicU64::default(),
             offsets: AtomicU64::default(),

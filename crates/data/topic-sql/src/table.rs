@@ -8,13 +8,15 @@ use formats::Decoder;
 use parking_lot::Mutex;
 use types::Offset;
 
-use crate::columns::{self, FIRST_FIELD, NEW, TIMESTAMP, VALUE};
+use crate::columns::{FIRST_FIELD, NEW, TIMESTAMP};
 use crate::error::Result;
+use crate::fields::Layer;
 use crate::join_index::JoinIndex;
 use crate::latest::Latest;
 use crate::plan::Plan;
 use crate::sample::Sample;
 use crate::scan::Scan;
+use crate::schemas::Schemas;
 use crate::session::Session;
 use crate::skipped::Skipped;
 use crate::steps::Selection;
@@ -33,10 +35,11 @@ pub(crate) struct Table {
     /// Whether the sample had a value, and why one could not be decoded.
     pub(crate) has_values: bool,
     pub(crate) decoding_failure: Option<String>,
-    /// The position of each field's column.
-    pub(crate) positions: BTreeMap<String, usize>,
-    /// The JSON of the fields that the newest schema gives a record of an older one.
-    pub(crate) defaults: String,
+    /// For each layer, the position of each field's column.
+    positions: [BTreeMap<String, usize>; 2],
+    pub(crate) schemas: Mutex<Schemas>,
+    /// Whether the topic has Debezium's change events.
+    pub(crate) is_captured: bool,
     pub(crate) decoder: Option<Decoder>,
     /// `None` unless it is an `@latest` table.
     pub(crate) latest: Option<Mutex<Latest>>,
@@ -96,34 +99,44 @@ impl Table {
         let mut sample =
             Sample::take(session, &topic, if is_latest { &topic.ranges } else { &ranges }, decoder.as_ref())?;
         known_fields.iter().for_each(|(field, kind)| sample.add_known(field, *kind));
-        let mut columns = columns::of_fields(sample.part_types(), sample.field_types(), &session.options.text_columns);
-        sample.describe_texts(&mut columns);
-        // `*` must show something of the values that have no fields.
-        columns[VALUE].is_hidden &= !sample.is_mixed();
+        let columns = sample.columns(&session.options.text_columns);
         if let Some(reason) = sample.failure.as_ref().filter(|_| columns.len() == FIRST_FIELD) {
             session.warn(format!("{name} has no fields, because its values cannot be decoded: {reason}"))?;
         }
         session.send(Ok(Event::Table { topic: topic_name.to_owned(), columns: columns.clone() }))?;
 
-        let fields = columns.iter().enumerate().filter_map(|(position, it)| Some((it.field.clone()?, position)));
+        let mut positions = <[BTreeMap<String, usize>; 2]>::default();
+        for (position, column) in columns.iter().enumerate() {
+            if let Some(field) = &column.field {
+                positions[column.layer as usize].insert(field.clone(), position);
+            }
+        }
+        let latest = is_latest.then(|| Mutex::new(Latest::new(sample.is_captured, decoder.clone())));
         let state = State { topic_id: topic.id.clone(), ranges, ..State::default() };
         Ok(Table {
             session: session.clone(),
             name: name.to_owned(),
             topic,
             has_values: sample.values > 0,
-            defaults: sample.defaults().unwrap_or_default(),
+            schemas: sample.schemas,
+            is_captured: sample.is_captured,
             decoding_failure: sample.failure,
-            positions: fields.collect(),
+            positions,
             columns,
             decoder,
-            latest: is_latest.then(Mutex::default),
+            latest,
             state: Mutex::new(state),
         })
     }
 
     pub(crate) fn is_latest(&self) -> bool {
         self.latest.is_some()
+    }
+
+    /// The position of a field's column.
+    #[inline]
+    pub(crate) fn position(&self, layer: Layer, field: &str) -> Option<usize> {
+        self.positions[layer as usize].get(field).copied()
     }
 
     /// Returns the plan's number.
@@ -136,10 +149,18 @@ impl Table {
                 other.name != column.name
                     && other.field.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(&column.name))
             };
-            if let Some(Column { name, field: Some(field), .. }) = self.columns.iter().find(is_twin) {
-                self.session
-                    .warn(format!("SQL ignores case, so the field {field} of {} is the column {name}", self.name))?;
-            }
+            let Some(Column { name, field: Some(field), layer, .. }) = self.columns.iter().find(is_twin) else {
+                continue;
+            };
+            let table = &self.name;
+            self.session.warn(if *layer == column.layer {
+                format!("SQL ignores case, so the field {field} of {table} is the column {name}")
+            } else {
+                format!(
+                    "{} of {table} belongs to the envelope; the field {field} inside it is the column {name}",
+                    column.name
+                )
+            })?;
         }
         let mut state = self.state.lock();
         state.uses.push(Use { plan: Arc::new(plan), first_arguments: None, varying: None, index: None });
@@ -149,7 +170,7 @@ impl Table {
     /// The fields that the statement uses.
     pub(crate) fn used_fields(&self) -> Vec<(String, Type)> {
         let used: BTreeSet<usize> = self.state.lock().uses.iter().flat_map(|it| it.plan.used.clone()).collect();
-        used.into_iter().filter_map(|it| Some((self.columns[it].field.clone()?, self.columns[it].kind))).collect()
+        used.into_iter().filter_map(|it| Some((self.columns[it].stored_field()?, self.columns[it].kind))).collect()
     }
 
     pub(crate) fn uses_timestamp(&self) -> bool {

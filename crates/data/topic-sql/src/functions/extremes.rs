@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use rusqlite::Connection;
 
 use super::statistics::Number;
-use super::{FLAGS, Outcome, failure, times};
+use super::{FLAGS, Outcome, failure};
 use crate::Value;
 
 pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
@@ -38,7 +38,7 @@ fn extreme(arguments: impl Iterator<Item = Value>, wanted: Ordering) -> Outcome 
 
 fn compare(left: &Value, right: &Value) -> Result<Ordering, String> {
     match (left, right) {
-        (Value::Text(left), Value::Text(right)) => Ok(times::compare(left, right)),
+        (Value::Text(left), Value::Text(right)) => Ok(crate::collation::compare(left, right)),
         (Value::Bytes(left), Value::Bytes(right)) => Ok(left.cmp(right)),
         _ => match Number::of(left).zip(Number::of(right)) {
             Some((left, right)) => Ok(left.compare(&right)),

@@ -42,7 +42,7 @@ fn extract(session: &Session, json: &Value, path: &Value) -> Outcome {
         },
         _ => return Err(INVALID_PATH.to_owned()),
     };
-    let value = found.map_or(Ok(Value::Null), |json| row::of_json(json, &session.has_long_numbers));
+    let value = found.map_or(Ok(Value::Null), row::of_json);
     let value = value.map_err(|reason| format!("cannot read a number, because {reason}; `->` returns its text"))?;
 
     // Only a warning, because the values at a path may have several types on purpose.

@@ -4,7 +4,6 @@
 //! added exactly, and other numbers as doubles.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use formats::data::decimal;
 use rusqlite::Connection;
@@ -244,11 +243,7 @@ impl Sum {
         if self.name == "avg" {
             return Ok(Value::Real(total.approximate() / total.count as f64));
         }
-        let sum = total.sum().map_err(|reason| failure(self.name, &reason))?;
-        if matches!(sum, Value::Real(real) if total.others == 0 && to_15_digits(real) != real) {
-            self.session.has_long_numbers.store(true, Relaxed);
-        }
-        Ok(sum)
+        total.sum().map_err(|reason| failure(self.name, &reason))
     }
 }
 

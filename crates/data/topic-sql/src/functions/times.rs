@@ -1,6 +1,5 @@
 //! Times and durations. A *time* is milliseconds since 1970, as in `_timestamp`, or text in ISO 8601.
 
-use std::cmp::Ordering;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -32,7 +31,7 @@ const BUILT_IN: [(&str, usize); 6] =
     [("date", 0), ("time", 0), ("datetime", 0), ("julianday", 0), ("unixepoch", 0), ("strftime", 1)];
 
 pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
-    connection.create_collation(TIME_COLLATION, compare)?;
+    connection.create_collation(TIME_COLLATION, crate::collation::compare)?;
 
     let shared = session.clone();
     super::add(connection, "ago", 1..=1, move |arguments| {
@@ -91,17 +90,6 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
 pub(crate) fn nanos_of(text: &str) -> Option<i128> {
     let starts_with_date = matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _, ..]);
     starts_with_date.then(|| WrittenTime::parse(text, &[])).flatten().map(|time| time.nanos)
-}
-
-/// Orders times by their instants, whatever their forms are, and other texts by their bytes.
-pub(super) fn compare(left: &str, right: &str) -> Ordering {
-    let has_same_form = left.len() == right.len()
-        && left.bytes().zip(right.bytes()).all(|(a, b)| a == b || (a.is_ascii_digit() && b.is_ascii_digit()));
-    let is_in_utc = left.rfind(['+', '-']) < Some("2026-01-31".len());
-    if has_same_form && is_in_utc {
-        return left.cmp(right);
-    }
-    nanos_of(left).zip(nanos_of(right)).map_or_else(|| left.cmp(right), |(left, right)| left.cmp(&right))
 }
 
 fn warn_of_seconds(session: &Session, value: &Value) -> Result<(), String> {

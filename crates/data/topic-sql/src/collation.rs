@@ -1,0 +1,120 @@
+//! The order of times, times of day and durations, which SQLite has as text.
+
+use std::cmp::Ordering;
+
+use crate::functions::nanos_of;
+
+const SECOND_NANOS: i128 = 1_000_000_000;
+/// The calendar repeats after 400 years.
+const CYCLE_YEARS: i128 = 400;
+const CYCLE_NANOS: i128 = 146_097 * 86_400 * SECOND_NANOS;
+
+/// What a text stands for, in nanoseconds. Texts that the collation finds equal have the same measure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Measure {
+    Instant(i128),
+    TimeOfDay(i128),
+    Duration(i128),
+}
+
+impl Measure {
+    pub(crate) fn of(text: &str) -> Option<Measure> {
+        match text.as_bytes() {
+            b"infinity" => Some(Measure::Instant(i128::MAX)),
+            b"-infinity" => Some(Measure::Instant(i128::MIN)),
+            [b'0'..=b'9' | b'+' | b'-', .., b's' | b'm' | b'h' | b'd'] => duration(text).map(Measure::Duration),
+            [b'0'..=b'9' | b'+' | b'-', ..] => {
+                let instant = nanos_of(text).or_else(|| distant_instant(text));
+                instant.map(Measure::Instant).or_else(|| time_of_day(text).map(Measure::TimeOfDay))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Orders times by their instants and durations by their lengths, whatever their forms are, and other texts by their bytes.
+pub(crate) fn compare(left: &str, right: &str) -> Ordering {
+    let has_same_form = left.len() == right.len()
+        && left.bytes().zip(right.bytes()).all(|(a, b)| a == b || (a.is_ascii_digit() && b.is_ascii_digit()));
+    let is_in_utc = left.rfind(['+', '-']) < Some("2026-01-31".len());
+    if has_same_form && is_in_utc && !left.starts_with('-') {
+        return left.cmp(right);
+    }
+
+    match (Measure::of(left), Measure::of(right)) {
+        (Some(Measure::Instant(left)), Some(Measure::Instant(right)))
+        | (Some(Measure::TimeOfDay(left)), Some(Measure::TimeOfDay(right)))
+        | (Some(Measure::Duration(left)), Some(Measure::Duration(right))) => left.cmp(&right),
+        _ => left.cmp(right),
+    }
+}
+
+/// A time whose year has a sign, because it is not between 0 and 9999.
+fn distant_instant(text: &str) -> Option<i128> {
+    let digits = text.strip_prefix(['+', '-'])?.find('-').filter(|digits| *digits >= 4)?;
+    let (year, rest) = text.split_at(1 + digits);
+    let year = i128::from(year.parse::<i32>().ok()?);
+    let cycles = (year - 2000).div_euclid(CYCLE_YEARS);
+    Some(nanos_of(&format!("{}{rest}", year - cycles * CYCLE_YEARS))? + cycles * CYCLE_NANOS)
+}
+
+/// `HH:MM[:SS[.fff]]`. MySQL's times can be negative, and longer than a day.
+fn time_of_day(text: &str) -> Option<i128> {
+    let (sign, text) = signed(text);
+    let (hours, rest) = text.split_once(':')?;
+    let (minutes, seconds) = rest.split_once(':').unwrap_or((rest, "0"));
+    Some(sign * ((integer(hours)? * 60 + integer(minutes)?) * 60 * SECOND_NANOS + seconds_nanos(seconds)?))
+}
+
+/// `9.500s`, as schemas have it, or `1h30m`, as users write it.
+fn duration(text: &str) -> Option<i128> {
+    let (sign, text) = signed(text);
+    let of_user = || Some(i128::from(config::units::duration_ms(text)?) * 1_000_000);
+    Some(sign * text.strip_suffix('s').and_then(seconds_nanos).or_else(of_user)?)
+}
+
+fn signed(text: &str) -> (i128, &str) {
+    text.strip_prefix('-').map_or((1, text), |rest| (-1, rest))
+}
+
+fn seconds_nanos(text: &str) -> Option<i128> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
+    let missing_digits = 9_u32.checked_sub(fraction.len().try_into().ok()?)?;
+    Some(integer(whole)? * SECOND_NANOS + integer(fraction)? * 10_i128.pow(missing_digits))
+}
+
+fn integer(digits: &str) -> Option<i128> {
+    digits.parse::<u64>().ok().filter(|_| !digits.starts_with('+')).map(i128::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_type_is_ordered_by_its_values() {
+        let times = [
+            "-infinity",
+            "-4712-01-01",
+            "-0043-03-15T12:00:00",
+            "-0042-03-15T11:00:00",
+            "2026-01-31",
+            "2026-01-31T00:00:00.500Z",
+            "2026-01-31 02:00+01:00",
+            "9999-12-31",
+            "+10000-01-01",
+            "infinity",
+        ];
+        let times_of_day =
+            ["-838:59:59", "-02:00:00", "-01:00:00", "09:00", "09:00:00.000001", "24:00:00", "100:00:00"];
+        let durations = ["-10s", "-9s", "-8s", "0.000001s", "0.030s", "500ms", "9.500s", "10s", "1m", "120s", "1d"];
+        for texts in [&times[..], &times_of_day, &durations] {
+            for (left_position, left) in texts.iter().enumerate() {
+                for (right_position, right) in texts.iter().enumerate() {
+                    assert_eq!(compare(left, right), left_position.cmp(&right_position), "{left} and {right}");
+                }
+            }
+        }
+        assert_eq!([compare("120s", "2m"), compare("09:00", "09:00:00")], [Ordering::Equal; 2]);
+    }
+}

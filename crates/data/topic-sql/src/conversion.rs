@@ -1,0 +1,466 @@
+//! Rewrites the JSON of a record, so that each value has the one form of its type, and the fields of the newest schema.
+//!
+//! A decimal becomes a number, a date or a time becomes text in ISO 8601, and a duration becomes text such as `9.500s`.
+//! That holds at any depth, so `->>` and `json_each` need no schema. A value that does not have the form that its schema
+//! promises, such as a masked one, stays as it is. Its column then rejects it.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::io::Write;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use formats::data::json::{write_base64, write_utf8_string};
+use formats::data::{decimal, time};
+use record_types::{Detail, Encoding, Kind, Shape, scanner, time_text};
+
+use crate::decode::MAX_JSON_BYTES;
+use crate::row;
+
+/// The limit on the bytes and on the scale of a decimal. Its conversion takes quadratic time.
+const MAX_DECIMAL_SIZE: usize = 16_384;
+const SECOND_NANOS: i64 = 1_000_000_000;
+
+/// How a format writes bytes in JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ByteText {
+    Base64,
+    /// Avro has a character for each byte.
+    Characters,
+}
+
+/// What to do with the values that one schema has written.
+#[derive(Debug)]
+pub(crate) enum Conversion {
+    Unchanged,
+    /// The bytes of an unscaled value with this scale.
+    Decimal(i32, ByteText),
+    /// An object with the members `scale` and `value`.
+    ScaledDecimal(ByteText),
+    /// A number of days, or else of units with this many nanoseconds. Protobuf has objects for dates and times of day.
+    Time(Kind, i64),
+    Microseconds,
+    WithoutZone,
+    BytesToText(ByteText),
+    TextToBytes(ByteText),
+    Struct(Members),
+    List(Box<Conversion>),
+    Map(Box<[Conversion; 2]>),
+}
+
+/// The differences between the members of a written struct and those that a query sees.
+#[derive(Debug, Default)]
+pub(crate) struct Members {
+    changed: BTreeMap<String, Member>,
+    /// The name and the converted JSON of each field that only the newest schema has.
+    pub(crate) defaults: Vec<(String, String)>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub(crate) conversion: Conversion,
+    /// Its name in the newest schema, if that differs. The value is available under both names.
+    pub(crate) new_name: Option<String>,
+}
+
+impl Conversion {
+    /// Resolves the shape with which values were `written` against the `newest` one of their type.
+    pub(crate) fn between(written: &Shape, newest: &Shape, bytes: ByteText) -> Conversion {
+        if let Some(conversion) = Conversion::of_logical_type(written, bytes) {
+            return conversion;
+        }
+        let part = |index: usize| {
+            let written_part = &written.children[index];
+            let newest_part = newest.children.get(index).filter(|_| newest.kind == written.kind);
+            Conversion::between(written_part, newest_part.unwrap_or(written_part), bytes)
+        };
+        let is_plain = |shape: &Shape| shape.detail.is_none() && shape.encoding == Encoding::Plain;
+
+        match (written.kind, newest.kind) {
+            _ if written.detail.is_some() => Conversion::Unchanged,
+            (Some(Kind::Struct), Some(Kind::Struct)) if is_plain(newest) => Members::between(written, newest, bytes),
+            (Some(Kind::Struct), _) => Members::between(written, written, bytes),
+            (Some(Kind::List), _) => match part(0) {
+                Conversion::Unchanged => Conversion::Unchanged,
+                element => Conversion::List(Box::new(element)),
+            },
+            (Some(Kind::Map), _) => match [part(0), part(1)] {
+                [Conversion::Unchanged, Conversion::Unchanged] => Conversion::Unchanged,
+                parts => Conversion::Map(Box::new(parts)),
+            },
+            (Some(Kind::Binary), Some(Kind::String)) if is_plain(newest) => Conversion::BytesToText(bytes),
+            (Some(Kind::String), Some(Kind::Binary)) => Conversion::TextToBytes(bytes),
+            // A later schema has said what the number counts.
+            (Some(Kind::Int | Kind::Long), _) => match Conversion::of_logical_type(newest, bytes) {
+                Some(conversion @ (Conversion::Time(..) | Conversion::Microseconds)) => conversion,
+                _ => Conversion::Unchanged,
+            },
+            _ => Conversion::Unchanged,
+        }
+    }
+
+    fn of_logical_type(shape: &Shape, bytes: ByteText) -> Option<Conversion> {
+        Some(match (shape.detail, shape.encoding, shape.kind?) {
+            (Some(Detail::Nanos(kind)), ..) => Conversion::Time(kind, 1),
+            (Some(Detail::Iso(_)), ..) => Conversion::WithoutZone,
+            (Some(Detail::Duration), _, Kind::Long) => Conversion::Microseconds,
+            (_, Encoding::Unscaled(scale), _) => Conversion::Decimal(scale, bytes),
+            (_, Encoding::VariableScale, _) => Conversion::ScaledDecimal(bytes),
+            (_, Encoding::Millis, kind) => Conversion::Time(kind, 1_000_000),
+            (_, Encoding::Plain, kind @ (Kind::Date | Kind::Time | Kind::Timestamp | Kind::TimestampTz)) => {
+                Conversion::Time(kind, 1_000)
+            }
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn members(&self) -> Option<&Members> {
+        if let Conversion::Struct(members) = self { Some(members) } else { None }
+    }
+
+    /// Converts a valid JSON value.
+    #[inline]
+    pub(crate) fn apply<'a>(&self, json: &'a str) -> Result<Cow<'a, str>, String> {
+        if matches!(self, Conversion::Unchanged) {
+            return Ok(Cow::Borrowed(json));
+        }
+        let mut out = Vec::new();
+        self.write(json, &mut out)?;
+        String::from_utf8(out).map(Cow::Owned).map_err(|error| error.to_string())
+    }
+
+    fn write(&self, json: &str, out: &mut Vec<u8>) -> Result<(), String> {
+        // Defaults and scales can make a short record long.
+        if out.len() > MAX_JSON_BYTES {
+            return Err(format!("it is longer than {MAX_JSON_BYTES} bytes as JSON"));
+        }
+        let is_written = match (self, json.as_bytes().first()) {
+            (Conversion::Struct(members), Some(b'{')) => return members.write(json, out),
+            (Conversion::List(element), Some(b'[')) => {
+                return write_array(json, out, |_, item, out| element.write(item, out));
+            }
+            (Conversion::Map(parts), Some(b'{')) => return write_object(json, out, |_| &parts[1]),
+            (Conversion::Map(parts), Some(b'[')) => {
+                return write_array(json, out, |_, entry, out| write_entry(parts, entry, out));
+            }
+            // The characters of a mask would be read as bytes.
+            _ if json.contains(config::secrets::MASK) => None,
+            (Conversion::Decimal(scale, bytes), _) => match bytes.decode(json) {
+                Some(unscaled) => Some(write_decimal(&unscaled, *scale, out)?),
+                None => None,
+            },
+            (Conversion::ScaledDecimal(bytes), _) => match scaled_decimal(json, *bytes) {
+                Some((unscaled, scale)) => Some(write_decimal(&unscaled, scale, out)?),
+                None => None,
+            },
+            (Conversion::Time(kind, unit_nanos), _) => {
+                time_of(json, *kind, *unit_nanos).map(|text| write_utf8_string(out, &text))
+            }
+            (Conversion::Microseconds, _) => json.parse().ok().map(|micros| write_duration(micros, out)),
+            (Conversion::WithoutZone, _) => json.strip_suffix("Z\"").and_then(|start| write!(out, "{start}\"").ok()),
+            (Conversion::BytesToText(bytes), _) => match bytes.decode(json).map(String::from_utf8) {
+                Some(Err(_)) => return Err("its bytes are not text, as the newest schema says".to_owned()),
+                text => text.and_then(Result::ok).map(|text| write_utf8_string(out, &text)),
+            },
+            (Conversion::TextToBytes(bytes), _) => string(json).map(|text| bytes.write(text.as_bytes(), out)),
+            _ => None,
+        };
+        if is_written.is_none() {
+            out.extend_from_slice(json.as_bytes());
+        }
+        Ok(())
+    }
+}
+
+impl Members {
+    fn between(written: &Shape, newest: &Shape, bytes: ByteText) -> Conversion {
+        let written_fields = fields_by_name(written);
+        let newest_fields = fields_by_name(newest);
+        let mut added: Vec<&Shape> = fields(newest).filter(|it| !written_fields.contains_key(&*it.name)).collect();
+
+        let mut members = Members::default();
+        for field in fields(written) {
+            // A name counts before a number, because Confluent's converter numbers the fields by their positions.
+            let namesake = newest_fields.get(&*field.name).copied();
+            let position = added.iter().position(|other| namesake.is_none() && is_renamed(field, other));
+            let renamed = position.map(|position| added.remove(position));
+
+            let conversion = Conversion::between(field, namesake.or(renamed).unwrap_or(field), bytes);
+            let new_name = renamed.map(|other| other.name.clone());
+            if new_name.is_some() || !matches!(conversion, Conversion::Unchanged) {
+                members.changed.insert(field.name.clone(), Member { conversion, new_name });
+            }
+        }
+
+        for field in added {
+            let Some(default) = field.default.as_deref().filter(|json| *json != "null") else { continue };
+            // Its column rejects a default that cannot be converted.
+            let converted = Conversion::between(field, field, bytes).apply(default).unwrap_or(Cow::Borrowed(default));
+            members.defaults.push((field.name.clone(), converted.into_owned()));
+        }
+        let is_same = members.changed.is_empty() && members.defaults.is_empty();
+        if is_same { Conversion::Unchanged } else { Conversion::Struct(members) }
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&Member> {
+        self.changed.get(name)
+    }
+
+    fn write(&self, json: &str, out: &mut Vec<u8>) -> Result<(), String> {
+        out.push(b'{');
+        for (name, value) in members_of(json)? {
+            let member = self.get(&name);
+            let conversion = member.map_or(&Conversion::Unchanged, |member| &member.conversion);
+            write_member(&name, value, conversion, out)?;
+            if let Some(new_name) = member.and_then(|member| member.new_name.as_ref()) {
+                write_member(new_name, value, conversion, out)?;
+            }
+        }
+        for (name, default) in &self.defaults {
+            write_member(name, default, &Conversion::Unchanged, out)?;
+        }
+        close(b'}', out);
+        Ok(())
+    }
+}
+
+/// The fields of a struct as its schema has them.
+pub(crate) fn fields(shape: &Shape) -> impl Iterator<Item = &Shape> {
+    let is_struct = shape.kind == Some(Kind::Struct) && shape.detail.is_none();
+    shape.children.iter().map(|child| &**child).filter(move |child| is_struct && !child.is_copy)
+}
+
+fn fields_by_name(shape: &Shape) -> BTreeMap<&str, &Shape> {
+    fields(shape).map(|field| (field.name.as_str(), field)).collect()
+}
+
+/// Avro identifies a renamed field by an alias, and Protobuf by its number. A standing query can meet a schema that is
+/// newer than its own, so the written field may have the alias too.
+fn is_renamed(written: &Shape, newest: &Shape) -> bool {
+    let is_integer = |shape: &Shape| matches!(shape.kind, Some(Kind::Int | Kind::Long));
+    let has_same_type = written.kind == newest.kind || (is_integer(written) && is_integer(newest));
+    let has_same_number = written.number.is_some() && written.number == newest.number;
+    newest.aliases.contains(&written.name)
+        || written.aliases.contains(&newest.name)
+        || (has_same_number && has_same_type)
+}
+
+impl ByteText {
+    /// `None` unless the JSON is a string of bytes.
+    fn decode(self, json: &str) -> Option<Vec<u8>> {
+        let text = string(json)?;
+        match self {
+            ByteText::Base64 => STANDARD.decode(&*text).ok(),
+            ByteText::Characters => text.chars().map(|character| u8::try_from(character).ok()).collect(),
+        }
+    }
+
+    fn write(self, bytes: &[u8], out: &mut Vec<u8>) {
+        match self {
+            ByteText::Base64 => write_base64(out, bytes),
+            ByteText::Characters => write_utf8_string(out, &bytes.iter().copied().map(char::from).collect::<String>()),
+        }
+    }
+}
+
+fn string(json: &str) -> Option<Cow<'_, str>> {
+    json.starts_with('"').then(|| scanner(json).string().ok())?
+}
+
+fn members_of(json: &str) -> Result<Vec<(Cow<'_, str>, &str)>, String> {
+    let mut members = Vec::new();
+    row::members(json, &mut |name, value| members.push((name, value)))?;
+    Ok(members)
+}
+
+/// The JSON of these members of an object.
+fn named_members<'a, const N: usize>(json: &'a str, names: [&str; N]) -> Option<[&'a str; N]> {
+    let members = json.starts_with('{').then(|| members_of(json).ok())??;
+    let mut found = [""; N];
+    for (value, wanted) in found.iter_mut().zip(names) {
+        *value = members.iter().find(|(name, _)| name == wanted)?.1;
+    }
+    Some(found)
+}
+
+fn scaled_decimal(json: &str, bytes: ByteText) -> Option<(Vec<u8>, i32)> {
+    let [value, scale] = named_members(json, ["value", "scale"])?;
+    Some((bytes.decode(value)?, scale.parse().ok()?))
+}
+
+fn write_decimal(unscaled: &[u8], scale: i32, out: &mut Vec<u8>) -> Result<(), String> {
+    if unscaled.len().max(scale.unsigned_abs() as usize) > MAX_DECIMAL_SIZE {
+        return Err(format!("it is a decimal with more than {MAX_DECIMAL_SIZE} digits"));
+    }
+    decimal::write_plain(unscaled, scale, out);
+    Ok(())
+}
+
+fn time_of(json: &str, kind: Kind, unit_nanos: i64) -> Option<String> {
+    if !json.starts_with('{') {
+        return time_text(kind, json.parse().ok()?, unit_nanos);
+    }
+    let integer = |json: &str| json.parse::<i32>().ok().map(i64::from);
+    if kind == Kind::Date {
+        let [year, month, day] = named_members(json, ["year", "month", "day"])?.map(integer);
+        // The year 0 stands for any year, as in a birthday.
+        let days = time::days_of([year.filter(|year| *year != 0)?, month?, day?])?;
+        return time_text(kind, days.into(), unit_nanos);
+    }
+    let [hours, minutes, seconds, nanos] = named_members(json, ["hours", "minutes", "seconds", "nanos"])?.map(integer);
+    let seconds = hours? * 3600 + minutes? * 60 + seconds?;
+    time_text(kind, seconds.checked_mul(SECOND_NANOS)?.checked_add(nanos?)?, 1)
+}
+
+/// The form is that of Protobuf's JSON mapping.
+fn write_duration(micros: i64, out: &mut Vec<u8>) {
+    let sign = if micros < 0 { "-" } else { "" };
+    out.extend_from_slice(format!("\"{sign}{}", (micros / 1_000_000).abs()).as_bytes());
+    time::write_fraction((micros % 1_000_000).abs() * 1_000, out);
+    out.extend_from_slice(b"s\"");
+}
+
+/// Connect writes a map whose keys are no strings as an array of pairs, or of objects with a key and a value.
+fn write_entry(parts: &[Conversion; 2], json: &str, out: &mut Vec<u8>) -> Result<(), String> {
+    match json.as_bytes().first() {
+        Some(b'[') => write_array(json, out, |index, item, out| parts[index.min(1)].write(item, out)),
+        Some(b'{') => write_object(json, out, |name| &parts[usize::from(name != "key")]),
+        _ => Conversion::Unchanged.write(json, out),
+    }
+}
+
+fn write_object<'a>(json: &str, out: &mut Vec<u8>, conversion: impl Fn(&str) -> &'a Conversion) -> Result<(), String> {
+    out.push(b'{');
+    for (name, value) in members_of(json)? {
+        write_member(&name, value, conversion(&name), out)?;
+    }
+    close(b'}', out);
+    Ok(())
+}
+
+fn write_member(name: &str, json: &str, conversion: &Conversion, out: &mut Vec<u8>) -> Result<(), String> {
+    write_utf8_string(out, name);
+    out.push(b':');
+    conversion.write(json, out)?;
+    out.push(b',');
+    Ok(())
+}
+
+fn write_array(
+    json: &str,
+    out: &mut Vec<u8>,
+    write_item: impl Fn(usize, &str, &mut Vec<u8>) -> Result<(), String>,
+) -> Result<(), String> {
+    let reason = |error: formats::data::Error| error.to_string();
+    let mut scanner = scanner(json);
+    let mut has_more = scanner.open(b']').map_err(reason)?;
+    let mut index = 0;
+
+    out.push(b'[');
+    while has_more {
+        write_item(index, scanner.skip().map_err(reason)?, out)?;
+        out.push(b',');
+        index += 1;
+        has_more = scanner.more(b']').map_err(reason)?;
+    }
+    close(b']', out);
+    Ok(())
+}
+
+fn close(bracket: u8, out: &mut Vec<u8>) {
+    out.pop_if(|last| *last == b',');
+    out.push(bracket);
+}
+
+#[cfg(test)]
+mod tests {
+    use formats::Codec;
+    use formats::schema::{Schema, SchemaType};
+
+    use super::*;
+
+    fn convert(format: SchemaType, written: &str, newest: &str, json: &str) -> Result<String, String> {
+        let shape =
+            |text: &str| Shape::of_codec(&Codec::new(&Schema::parse(format, text, &[]).unwrap(), None).unwrap()).0;
+        let bytes = if format == SchemaType::Avro { ByteText::Characters } else { ByteText::Base64 };
+        Conversion::between(&shape(written), &shape(newest), bytes).apply(json).map(Cow::into_owned)
+    }
+
+    fn of_connect(schema: &str, json: &str) -> Result<String, String> {
+        let schema = formats::data::json::parse_schema(&schema.to_owned().into()).unwrap().unwrap();
+        let shape = record_types::connect::shape(&schema);
+        Conversion::between(&shape, &shape, ByteText::Base64).apply(json).map(Cow::into_owned)
+    }
+
+    #[test]
+    fn each_time_of_debezium_has_its_text() {
+        let cases = [
+            ("int32", "Date", "-1", "1969-12-31"),
+            ("int32", "Date", "2146033979", "infinity"),
+            ("int32", "Time", "1500", "00:00:01.500"),
+            ("int64", "MicroTime", "-90000000000", "-25:00:00"),
+            ("int64", "NanoTime", "1", "00:00:00.000000001"),
+            ("int64", "Timestamp", "253402300800000", "+10000-01-01T00:00:00"),
+            ("int64", "MicroTimestamp", "-1", "1969-12-31T23:59:59.999999"),
+            ("int64", "NanoTimestamp", "1000000001", "1970-01-01T00:00:01.000000001"),
+            ("int64", "MicroDuration", "-500000", "-0.500s"),
+            ("string", "IsoDate", "\"2026-01-31Z\"", "2026-01-31"),
+            ("string", "ZonedTimestamp", "\"2026-01-31T12:00:00Z\"", "2026-01-31T12:00:00Z"),
+        ];
+        for (kind, name, json, expected) in cases {
+            let schema = format!(r#"{{"type": "{kind}", "name": "io.debezium.time.{name}"}}"#);
+            assert_eq!(of_connect(&schema, json), Ok(format!("\"{expected}\"")), "{name}");
+            assert_eq!(of_connect(&schema, "null").as_deref(), Ok("null"));
+        }
+    }
+
+    #[test]
+    fn decimals_are_numbers_in_maps_and_masks_stay() {
+        let decimal =
+            r#"{"type": "bytes", "name": "org.apache.kafka.connect.data.Decimal", "parameters": {"scale": "2"}}"#;
+        let map = format!(r#"{{"type": "map", "keys": {decimal}, "values": {decimal}}}"#);
+        assert_eq!(of_connect(&map, r#"[ [ "BBo=", "/w==" ], ["AA==", 1.5] ]"#).unwrap(), "[[10.50,-0.01],[0.00,1.5]]");
+
+        let mask = format!("\"{}\"", config::secrets::MASK);
+        assert_eq!(of_connect(decimal, &mask), Ok(mask));
+    }
+
+    #[test]
+    fn a_huge_scale_is_an_error() {
+        let schema = r#"{"type": "struct", "name": "io.debezium.data.VariableScaleDecimal", "fields": [
+            {"field": "scale", "type": "int32"}, {"field": "value", "type": "bytes"}]}"#;
+        assert_eq!(of_connect(schema, r#"{"scale": 1, "value": "Dw=="}"#).unwrap(), "1.5");
+        assert!(of_connect(schema, r#"{"scale": 2000000000, "value": "Dw=="}"#).is_err());
+    }
+
+    #[test]
+    fn avro_has_aliases_defaults_and_promotions_at_any_depth() {
+        let schema = |fields: &str| {
+            let line = format!(r#"{{"type": "record", "name": "Line", "fields": [{fields}]}}"#);
+            let lines = format!(r#"{{"name": "lines", "type": {{"type": "array", "items": {line}}}}}"#);
+            format!(r#"{{"type": "record", "name": "Order", "fields": [{lines}]}}"#)
+        };
+        let written = schema(r#"{"name": "at", "type": "long"}, {"name": "sku", "type": "bytes"}"#);
+        let newest = schema(
+            r#"{"name": "time", "aliases": ["at"], "type": {"type": "long", "logicalType": "timestamp-millis"}},
+            {"name": "sku", "type": "string"},
+            {"name": "fee", "type": {"type": "bytes", "logicalType": "decimal", "precision": 4, "scale": 2},
+             "default": "\u0000\u00fa"}"#,
+        );
+        assert_eq!(
+            convert(SchemaType::Avro, &written, &newest, r#"{"lines":[{"at":0,"sku":"\u00c3\u00a9"}]}"#).unwrap(),
+            r#"{"lines":[{"at":"1970-01-01T00:00:00Z","time":"1970-01-01T00:00:00Z","sku":"é","fee":2.50}]}"#
+        );
+    }
+
+    #[test]
+    fn a_protobuf_field_follows_its_name_and_then_its_number() {
+        let schema = |fields: &str| format!("syntax = 'proto3'; message Order {{ {fields} }}");
+        let written = schema("int32 a = 1; int32 b = 2; int32 c = 3;");
+        let newest = schema("int32 b = 1; int64 d = 3; string e = 4; optional int32 f = 5;");
+        assert_eq!(
+            convert(SchemaType::Protobuf, &written, &newest, r#"{"a":1,"b":2,"c":3}"#).unwrap(),
+            r#"{"a":1,"b":2,"c":3,"d":3,"e":""}"#
+        );
+    }
+}

@@ -1,0 +1,232 @@
+//! Finds the fields of a value. It opens Connect's envelope, and then Debezium's change event.
+//!
+//! The members of both stay fields too, so `total`, `after ->> 'total'` and `payload ->> 'after.total'` are one value.
+
+use std::borrow::Cow;
+use std::sync::{Arc, LazyLock};
+
+use parking_lot::Mutex;
+use record_types::{Kind, Shape, debezium, may_be_envelope, payload_of};
+
+use crate::conversion::{self, Conversion};
+use crate::row;
+use crate::schemas::{Schema, Schemas, Written};
+
+/// The members of Connect's envelope.
+const SCHEMA: &str = "schema";
+const PAYLOAD: &str = "payload";
+const AFTER: &str = "after";
+const LACKS_VALUE: &str = "the change event has only a placeholder, because the update did not change this large \
+     value. After ALTER TABLE … REPLICA IDENTITY FULL, new events have all values";
+
+/// The forms of Debezium's placeholder, also that in an array of integers.
+static PLACEHOLDERS: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let integers: Vec<String> = debezium::PLACEHOLDER.bytes().map(|byte| byte.to_string()).collect();
+    debezium::placeholder_forms(debezium::PLACEHOLDER).into_iter().chain([integers.join(",")]).collect()
+});
+
+/// The names of the two layers are independent. If both have a name, the outer field keeps it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Layer {
+    /// The members of the value, and of its payload.
+    Outer,
+    /// The columns of a captured table, and a payload's members that are named like those of its envelope.
+    Inner,
+}
+
+/// Where a field is.
+#[derive(Clone, Copy)]
+pub(crate) struct Place<'a> {
+    pub(crate) layer: Layer,
+    pub(crate) name: &'a str,
+    /// Whether `*` has it. It leaves out the members of an envelope, and the former name of a field.
+    pub(crate) is_shown: bool,
+}
+
+/// A field of one record.
+pub(crate) struct Field<'a> {
+    pub(crate) place: Place<'a>,
+    json: &'a str,
+    conversion: &'a Conversion,
+}
+
+impl<'a> Field<'a> {
+    /// Its JSON in the form of its type.
+    #[inline]
+    pub(crate) fn typed(&self) -> Result<Cow<'a, str>, String> {
+        self.conversion.apply(self.json)
+    }
+}
+
+/// A value without its envelopes.
+pub(crate) struct Opened<'a> {
+    pub(crate) schema: Option<Arc<Schema>>,
+    /// The text before the payload, if the value is in Connect's envelope.
+    envelope_start: Option<&'a str>,
+    /// The payload, or else the whole value.
+    json: &'a str,
+    /// The JSON of a change event's `op` and `after`.
+    change: Option<(&'a str, &'a str)>,
+}
+
+impl<'a> Opened<'a> {
+    /// The search for a change event costs a scan of the value, so it needs `is_captured`.
+    #[inline]
+    pub(crate) fn new(text: &'a str, written: Option<&Written>, schemas: &Mutex<Schemas>, is_captured: bool) -> Self {
+        let mut opened = Opened { schema: None, envelope_start: None, json: text, change: None };
+        if let Some(written) = written {
+            opened.schema = Some(schemas.lock().of_registered(written));
+        } else if may_be_envelope(text)
+            && let Some((schema, rest)) = schemas.lock().of_envelope(text)
+            && let Some(payload) = payload_of(rest)
+        {
+            opened.schema = Some(schema);
+            opened.envelope_start = Some(&text[..text.len() - rest.len()]);
+            opened.json = payload;
+        }
+
+        if is_captured {
+            let is_change = |(operation, after): &(&str, &str)| {
+                let is_known = matches!(operation.trim_matches('"'), "c" | "r" | "u" | "d" | "t");
+                is_known && after.starts_with(['{', 'n'])
+            };
+            opened.change = debezium::members(opened.json).filter(is_change);
+        }
+        opened
+    }
+
+    /// Whether it shows that its topic is a captured table. MongoDB's events do not, because their rows are text.
+    pub(crate) fn is_of_captured_table(&self) -> bool {
+        let has_row = self.change.is_some_and(|(_, after)| after != "null");
+        has_row || self.schema.as_ref().is_some_and(|schema| row_shape(&schema.shape).is_some())
+    }
+
+    /// Whether it says that its key has no row, as a delete event or a null payload does.
+    pub(crate) fn is_delete(&self) -> bool {
+        self.change.is_some_and(|(operation, _)| operation == "\"d\"") || self.json == "null"
+    }
+
+    pub(crate) fn is_truncate(&self) -> bool {
+        self.change.is_some_and(|(operation, _)| operation == "\"t\"")
+    }
+
+    /// Fails for a column whose value the change event lacks. A snapshot has all values.
+    #[inline]
+    pub(crate) fn check_presence(&self, field: &Field<'_>) -> Result<(), String> {
+        let may_lack = field.place.layer == Layer::Inner && self.change.is_some_and(|(it, _)| it != "\"r\"");
+        let is_placeholder = |form: &String| field.json.trim_matches(['[', ']', '"']) == form;
+        // An hstore has it as a key and a value.
+        let is_pair =
+            || field.json.len() < 4 * debezium::PLACEHOLDER.len() && field.json.contains(debezium::PLACEHOLDER);
+        if may_lack && (PLACEHOLDERS.iter().any(is_placeholder) || is_pair()) {
+            return Err(LACKS_VALUE.to_owned());
+        }
+        Ok(())
+    }
+
+    /// The path of a shown field in the whole value.
+    pub(crate) fn path(&self, name: &str) -> String {
+        let payload = if self.envelope_start.is_some() { "payload." } else { "" };
+        let after = if self.change.is_some() { "after." } else { "" };
+        format!("{payload}{after}{name}")
+    }
+
+    /// Passes each field to `take`. Without `needs_outer`, it skips the outer fields of a change event.
+    /// It fails unless the value is a valid object.
+    #[inline]
+    pub(crate) fn for_each_field(&self, needs_outer: bool, mut take: impl FnMut(Field<'_>)) -> Result<(), String> {
+        let conversion = self.schema.as_ref().map_or(&Conversion::Unchanged, |schema| &schema.conversion);
+        if let Some((_, after)) = self.change.filter(|(_, after)| *after != "null") {
+            for_each_member(after, member(conversion, AFTER), |_| Layer::Inner, true, &mut take)?;
+        }
+        if self.change.is_some() && !needs_outer {
+            return Ok(());
+        }
+
+        let Some(start) = self.envelope_start else {
+            return for_each_member(self.json, conversion, |_| Layer::Outer, self.change.is_none(), &mut take);
+        };
+        // Without its members, `*` would show nothing of a payload that is a string or an array.
+        let place = |name, is_shown| Place { layer: Layer::Outer, name, is_shown };
+        take(Field { place: place(SCHEMA, false), json: schema_json(start), conversion: &Conversion::Unchanged });
+        take(Field { place: place(PAYLOAD, !self.json.starts_with(['{', 'n'])), json: self.json, conversion });
+        if !self.json.starts_with('{') {
+            return Ok(());
+        }
+        for_each_member(self.json, conversion, layer_in_payload, self.change.is_none(), &mut take)
+    }
+}
+
+/// Passes each field that a schema declares to `take`. Those are the fields of its values.
+pub(crate) fn for_each_declared(schema: &Schema, mut take: impl FnMut(Place<'_>, &Shape)) {
+    let mut take_all = |shape: &Shape, conversion: &Conversion, layer: fn(&str) -> Layer, is_shown: bool| {
+        for field in conversion::fields(shape) {
+            let member = conversion.members().and_then(|members| members.get(&field.name));
+            let is_renamed = member.is_some_and(|member| member.new_name.is_some());
+            take(Place { layer: layer(&field.name), name: &field.name, is_shown: is_shown && !is_renamed }, field);
+        }
+    };
+    let row = row_shape(&schema.shape);
+    if let Some(row) = row {
+        take_all(row, member(&schema.conversion, AFTER), |_| Layer::Inner, true);
+    }
+    let layer = if schema.has_envelope { layer_in_payload } else { |_: &str| Layer::Outer };
+    take_all(&schema.shape, &schema.conversion, layer, row.is_none());
+
+    if schema.has_envelope {
+        take(Place { layer: Layer::Outer, name: PAYLOAD, is_shown: false }, &schema.shape);
+    }
+}
+
+/// The shape of the row, if this is the shape of a change event.
+pub(crate) fn row_shape(shape: &Shape) -> Option<&Shape> {
+    let field = |name: &str, kind| conversion::fields(shape).find(|it| it.name == name && it.kind == Some(kind));
+    field("op", Kind::String)?;
+    field("source", Kind::Struct)?;
+    field(AFTER, Kind::Struct)
+}
+
+fn layer_in_payload(name: &str) -> Layer {
+    if [SCHEMA, PAYLOAD].contains(&name) { Layer::Inner } else { Layer::Outer }
+}
+
+fn member<'a>(conversion: &'a Conversion, name: &str) -> &'a Conversion {
+    let member = conversion.members().and_then(|members| members.get(name));
+    member.map_or(&Conversion::Unchanged, |member| &member.conversion)
+}
+
+/// The schema in the valid text `{"schema": SCHEMA, "payload":`.
+fn schema_json(envelope_start: &str) -> &str {
+    let after_name = envelope_start.split_once(':').map_or("", |(_, rest)| rest);
+    after_name.rsplit_once(',').map_or("null", |(schema, _)| schema.trim_ascii())
+}
+
+#[inline]
+fn for_each_member(
+    json: &str,
+    conversion: &Conversion,
+    layer: impl Fn(&str) -> Layer,
+    is_shown: bool,
+    take: &mut impl FnMut(Field<'_>),
+) -> Result<(), String> {
+    let mut take_named = |name: &str, json: &str, conversion: &Conversion, is_shown: bool| {
+        take(Field { place: Place { layer: layer(name), name, is_shown }, json, conversion });
+    };
+    let Some(members) = conversion.members() else {
+        return row::members(json, &mut |name, json| take_named(&name, json, &Conversion::Unchanged, is_shown));
+    };
+
+    // The defaults come first, so that a member which its JSON Schema does not declare replaces them.
+    for (name, default) in &members.defaults {
+        take_named(name, default, &Conversion::Unchanged, is_shown);
+    }
+    row::members(json, &mut |name, json| {
+        let member = members.get(&name);
+        let conversion = member.map_or(&Conversion::Unchanged, |member| &member.conversion);
+        let new_name = member.and_then(|member| member.new_name.as_deref());
+        take_named(&name, json, conversion, is_shown && new_name.is_none());
+        if let Some(new_name) = new_name {
+            take_named(new_name, json, conversion, is_shown);
+        }
+    })
+}

@@ -1,0 +1,164 @@
+//! The schemas of one topic's values, each with its conversion to the newest schema of its own type.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use formats::Codec;
+use formats::schema::{Schema as Registered, SchemaType};
+use formats::wire::SchemaId;
+use record_types::{Shape, connect, split_envelope};
+use vltava_client::ConsumerRecord;
+
+use crate::conversion::{ByteText, Conversion};
+
+/// The schemas that one table remembers.
+const MAX_CACHED: usize = 64;
+/// The text of a longer schema in an envelope is not kept.
+const MAX_CACHED_BYTES: usize = 256 << 10;
+
+/// The registered schema with which a value was written.
+#[derive(Clone)]
+pub(crate) struct Written {
+    pub(crate) id: SchemaId,
+    pub(crate) codec: Codec,
+}
+
+/// A schema of any format.
+pub(crate) struct Schema {
+    pub(crate) shape: Shape,
+    /// Whether it is from Connect's envelope.
+    pub(crate) has_envelope: bool,
+    /// From its values to those that a query sees.
+    pub(crate) conversion: Conversion,
+    /// `None` if the type has no name, or its format has no rules of evolution.
+    type_name: Option<TypeName>,
+    /// The earlier names of an Avro record.
+    aliases: Vec<String>,
+}
+
+/// The format is `None` for Connect's envelope.
+type TypeName = (Option<SchemaType>, String);
+/// A schema id, and a record's timestamp and offset. During a deployment, old and new producers alternate, but the
+/// registry's ids ascend.
+type Age = (i32, i64, i64);
+
+enum Key {
+    /// With the name of the Protobuf message.
+    Registered(SchemaId, String),
+    /// The text before the payload.
+    Envelope(String),
+}
+
+#[derive(Default)]
+pub(crate) struct Schemas {
+    /// The newest schema of each type in the sample.
+    newest: Vec<(Age, Arc<Schema>)>,
+    /// The last added is first. `None` stands for JSON that only looks like an envelope.
+    cache: VecDeque<(Key, Option<Arc<Schema>>)>,
+}
+
+impl Schemas {
+    pub(crate) fn of_registered(&mut self, written: &Written) -> Arc<Schema> {
+        let codec = &written.codec;
+        let message = codec.message().map_or("", |message| message.full_name());
+        let is_key = |key: &Key| matches!(key, Key::Registered(id, name) if *id == written.id && name == message);
+        if let Some((_, Some(schema))) = self.cache.iter().find(|(key, _)| is_key(key)) {
+            return schema.clone();
+        }
+
+        let (shape, is_from_connect) = Shape::of_codec(codec);
+        let registered = codec.schema();
+        let mut aliases = Vec::new();
+        let (format, name) = match &registered {
+            Registered::Avro(avro) => {
+                aliases.extend(avro.node(avro.root()).aliases().iter().map(|alias| alias.full().to_owned()));
+                (SchemaType::Avro, registered.record_name())
+            }
+            _ if codec.message().is_some() => (SchemaType::Protobuf, Some(message.to_owned())),
+            // In JSON Schema itself, a default is only a comment.
+            _ => (SchemaType::Json, registered.record_name().filter(|_| is_from_connect)),
+        };
+
+        let schema = self.resolve(shape, Some(format), name, aliases);
+        self.remember(Key::Registered(written.id, message.to_owned()), Some(schema.clone()));
+        schema
+    }
+
+    /// The schema in one of Connect's envelopes, and all text from the payload on. `None` for other JSON.
+    pub(crate) fn of_envelope<'a>(&mut self, text: &'a str) -> Option<(Arc<Schema>, &'a str)> {
+        // The schema is most of the text and rarely changes, so it is compared instead of scanned.
+        let known = self.cache.iter().find_map(|(key, schema)| match key {
+            Key::Envelope(start) => Some((schema, text.strip_prefix(start.as_str())?)),
+            Key::Registered(..) => None,
+        });
+        if let Some((schema, rest)) = known {
+            return Some((schema.clone()?, rest));
+        }
+
+        let (json, rest) = split_envelope(text).filter(|(json, _)| json.starts_with(['{', 'n']))?;
+        let schema = match formats::data::json::parse_schema(&json.to_owned().into()) {
+            Ok(Some(schema)) => {
+                let name = schema.name.as_deref().map(str::to_owned);
+                Some(self.resolve(connect::shape(&schema), None, name, Vec::new()))
+            }
+            Ok(None) => Some(self.resolve(Shape::default(), None, None, Vec::new())),
+            Err(_) => None,
+        };
+        let start = &text[..text.len() - rest.len()];
+        if start.len() <= MAX_CACHED_BYTES {
+            self.remember(Key::Envelope(start.to_owned()), schema.clone());
+        }
+        Some((schema?, rest))
+    }
+
+    fn resolve(
+        &self,
+        shape: Shape,
+        format: Option<SchemaType>,
+        name: Option<String>,
+        aliases: Vec<String>,
+    ) -> Arc<Schema> {
+        let type_name = name.map(|name| (format, name));
+        let bytes = if format == Some(SchemaType::Avro) { ByteText::Characters } else { ByteText::Base64 };
+
+        let of_type = self.newest.iter().filter(|(_, other)| type_name.as_ref().is_some_and(|it| other.reads(it)));
+        let newest = of_type.max_by_key(|(age, _)| *age).map_or(&shape, |(_, newest)| &newest.shape);
+        let conversion = Conversion::between(&shape, newest, bytes);
+        Arc::new(Schema { shape, has_envelope: format.is_none(), conversion, type_name, aliases })
+    }
+
+    fn remember(&mut self, key: Key, schema: Option<Arc<Schema>>) {
+        self.cache.truncate(MAX_CACHED - 1);
+        self.cache.push_front((key, schema));
+    }
+
+    /// Notes that a sampled record has this schema. Call [`Schemas::end_sample`] after the last.
+    pub(crate) fn note(&mut self, schema: &Arc<Schema>, id: Option<SchemaId>, record: &ConsumerRecord) {
+        if schema.type_name.is_none() {
+            return;
+        }
+        let id = if let Some(SchemaId::Id(id)) = id { id } else { 0 };
+        let age = (id, record.timestamp_ms, record.offset);
+        let has_room = self.newest.len() < MAX_CACHED;
+        match self.newest.iter_mut().find(|(_, known)| known.type_name == schema.type_name) {
+            Some(known) if known.0 < age => *known = (age, schema.clone()),
+            None if has_room => self.newest.push((age, schema.clone())),
+            _ => {}
+        }
+    }
+
+    /// Forgets the conversions that were made before the newest schemas were known. Returns those, the oldest first.
+    pub(crate) fn end_sample(&mut self) -> Vec<Arc<Schema>> {
+        self.cache.clear();
+        self.newest.sort_by_key(|(age, _)| *age);
+        self.newest.iter().map(|(_, schema)| schema.clone()).collect()
+    }
+}
+
+impl Schema {
+    /// Whether it is a version of the type with this name.
+    fn reads(&self, (format, name): &TypeName) -> bool {
+        let is_named = |own: &String| own == name || self.aliases.contains(name);
+        self.type_name.as_ref().is_some_and(|(own_format, own)| own_format == format && is_named(own))
+    }
+}
