@@ -25,6 +25,9 @@ pub fn config(text: &str, schedule: &Schedule, options: &Options, topic: &str) -
         Some(0) => keys.push(("from", "earliest".to_owned())),
         Some(from_ms) => keys.push(("from", record_filter::time::format(from_ms))),
     }
+    if options.is_alert {
+        keys.push(("alert", "true".to_owned()));
+    }
     if schedule.delay_ms != Schedule::DEFAULT_DELAY_MS {
         keys.push(("delay.ms", schedule.delay_ms.to_string()));
     }

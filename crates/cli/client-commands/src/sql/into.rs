@@ -12,6 +12,7 @@ use terminal::pairs;
 use topic_sql::connector::{self, Check, without_credentials};
 use topic_sql::{Options, Schedule};
 use types::ErrorCode;
+use vltava_client::AclFilter;
 
 use super::{Sql, explain};
 use crate::schemas::connection;
@@ -79,9 +80,6 @@ impl Sql {
         let inputs = self.check_query(settings, options, &text, schedule, topic).await?;
         let worker = self.worker_of_cluster(settings).await?;
         let existing = worker.config(name).await.map_err(explain_denial)?;
-        if self.alert {
-            config.insert("alert".to_owned(), "true".to_owned());
-        }
         if let Some(existing) = &existing {
             if existing.get("query").is_none() || existing.get("every.ms").is_none() {
                 return Err(Failure::new(format!("a connector {name} of another kind exists; choose another --name")));
@@ -120,7 +118,7 @@ impl Sql {
         report.line(format!("{verb} connector {name}, which writes to {topic}."));
         report.line(format!("`vltava connect status {name}` shows how far it is."));
         // These notes are left out only if they are known not to apply.
-        let acls = self.connect.admin()?.describe_acls(&vltava_client::AclFilter::default()).await;
+        let acls = self.connect.admin()?.describe_acls(&AclFilter::default()).await;
         if !acls.is_err_and(|error| error.code() == Some(ErrorCode::SecurityDisabled)) {
             report.line(needed_grants(&inputs, topic));
         }
