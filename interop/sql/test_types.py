@@ -1,0 +1,167 @@
+"""A schema gives each value its type at any depth, in each format and through each version of the schema."""
+
+import itertools
+import json
+import random
+import subprocess
+from decimal import Decimal
+
+import duckdb
+import pytest
+
+from harness.environment import IS_LONG, VLTAVA
+from harness.topics import create_topic
+from harness.waiting import wait_for
+from sql.evolutions import FORMATS, PARTS, resolved, values_of, versions
+from sql.questions import Column, Question, check, literal, question
+from sql.support import SEED, START_MS, Record
+
+ROUNDS, QUESTIONS = (5, 120) if IS_LONG else (1, 30)
+RECORDS = 12
+DUCKDB_TYPES = {"int": "BIGINT", "long": "BIGINT", "decimal": "DECIMAL(12, 2)", "duration": "INTERVAL"}
+
+
+@pytest.fixture(scope="module", autouse=True)
+def any_schema_is_compatible(sql):
+    def is_set():
+        arguments = [VLTAVA, "schemas", "config", "--compatibility", "NONE", "--registry", sql.registry]
+        return subprocess.run(arguments, capture_output=True, check=False).returncode == 0
+
+    wait_for("the registry", is_set)
+
+
+def produce(sql, file, topic, schema, values):
+    file.write_text(schema)
+    arguments = [VLTAVA, "produce", topic, "--schema", file, "--registry", sql.registry, "-b", sql.node.address]
+    subprocess.run(arguments, input="".join(json.dumps(it) + "\n" for it in values), text=True, check=True)
+
+
+def fill(sql, folder, chance, form, topic):
+    """Writes the versions of two types of events. Returns the judge with the same rows, and each part's fields."""
+    numbers = itertools.count(4)
+    histories = {"Placed": versions(chance, form, numbers, 3), "Rated": versions(chance, form, numbers, 2)}
+    batches = [("Placed", 0), ("Placed", 1), ("Rated", 0), ("Placed", 2), ("Rated", 1)]
+    if form.extension:
+        # During a deployment, an old producer may write last. Only a registry knows that its schema is older.
+        batches.append(("Placed", 0))
+
+    create_topic(sql.node, topic, 1)
+    rows = {part: [] for part in PARTS}
+    for batch, (name, position) in enumerate(batches):
+        version = histories[name][position]
+        records = []
+        for number in range(batch * RECORDS, (batch + 1) * RECORDS):
+            written = {}
+            for part in PARTS:
+                values = values_of(chance, version[part])
+                rows[part].append((number, resolved(values, histories[name][-1][part])))
+                written[part] = {it.name: form.value(values[it.number]) for it in version[part]}
+            records.append({"id": number, **written["top"], "nested": written["nested"], "items": [written["items"]]})
+
+        schema = form.schema(name, version)
+        if form.extension:
+            produce(sql, folder / f"event.{form.extension}", topic, schema, records)
+        else:
+            sql.send(topic, [Record(None, f'{{"schema": {schema}, "payload": {json.dumps(it)}}}') for it in records])
+
+    database = duckdb.connect()
+    fields = {}
+    for part in PARTS:
+        last = {it.number: it for history in histories.values() for version in history for it in version[part]}
+        fields[part] = list(last.values())
+        columns = ", ".join(f"{it.name} {DUCKDB_TYPES.get(it.kind, it.kind)}" for it in fields[part])
+        database.execute(f"CREATE TABLE {part} (id INTEGER, {columns})")
+        for number, values in rows[part]:
+            row = ", ".join(literal(values.get(it)) for it in last)
+            database.execute(f"INSERT INTO {part} VALUES ({number}, {row})")
+        # A field that was renamed and then dropped has no newest schema that could tell its names.
+        newest = {it.number for history in histories.values() for it in history[-1][part]}
+        fields[part] = [it for it in fields[part] if it.number in newest or not it.aliases]
+    return database, fields
+
+
+@pytest.mark.parametrize("round_number", range(ROUNDS))
+@pytest.mark.parametrize("name", FORMATS)
+def test_generated_schemas_and_queries(sql, folder, name, round_number):
+    chance = random.Random(f"{SEED} {name} {round_number}")
+    topic = f"{name}-{round_number}"
+    database, fields = fill(sql, folder, chance, FORMATS[name], topic)
+
+    paths = {"top": "{}", "nested": "(nested ->> '{}')", "items": "(item ->> '{}')"}
+    items = f'(SELECT events.id, line.value AS item FROM "{topic}" events, json_each(items) line)'
+    tables = {"top": f'"{topic}"', "nested": f'"{topic}"', "items": items}
+    questions = []
+    for part in PARTS:
+        columns = [Column(it.kind, paths[part].format(it.name), it.name) for it in fields[part]]
+        questions.append(Question(f"SELECT id, {', '.join(it.ours for it in columns)} FROM {tables[part]}",
+                                  f"SELECT id, {', '.join(it.theirs for it in columns)} FROM {part}"))
+        questions += [question(chance, columns, Question(tables[part], part)) for _ in range(QUESTIONS // len(PARTS))]
+    check(sql, lambda text: database.execute(text).fetchall(), questions)
+
+
+def test_an_event_has_no_defaults_of_another_type(sql, folder):
+    for name, field, values in [("Placed", "double amount", [{"amount": 10}] * 4),
+                                ("Rated", "int32 stars", [{"stars": 5}])]:
+        produce(sql, folder / "event.proto", "events", f'syntax = "proto3"; message {name} {{ {field} = 1; }}', values)
+    assert sql.rows("SELECT avg(stars), count(stars), count(amount) FROM events") == [(5, 1, 4)]
+
+
+def test_durations_are_ordered_by_their_length(sql, folder):
+    schema = ('syntax = "proto3"; import "google/protobuf/duration.proto";'
+              "message Request { google.protobuf.Duration latency = 1; }")
+    produce(sql, folder / "request.proto", "requests", schema, [{"latency": it} for it in ("0.030s", "120s", "9.500s")])
+    assert sql.rows("SELECT max(latency), sum(duration(latency)) FROM requests") == [("120s", 129_530)]
+    assert sql.rows("SELECT latency FROM requests WHERE latency BETWEEN '1s' AND '1m'") == [("9.500s",)]
+
+
+def test_a_schema_types_a_column_without_sampled_values(sql, folder):
+    schema = {"type": "object", "properties": {"price": {"type": "number"}, "count": {"type": "integer"}}}
+    produce(sql, folder / "price.schema.json", "prices", json.dumps(schema), [{"price": 5}])
+    columns = json.loads(sql.run("--describe", "prices", "--json").stdout)["columns"]
+    assert {it["name"]: it["type"] for it in columns[:2]} == {"price": "real", "count": "integer"}
+    assert sql.rows("SELECT price / 2 FROM prices") == [(Decimal("2.5"),)]
+
+
+def test_rounding_depends_on_nothing_but_its_value(sql):
+    cents = range(10, 10_000, 20)
+    orders = [{"price": it / 100, "lines": [{"price": it / 100}], "score": 0.1 + 0.2} for it in cents]
+    sql.fill("taxed", [Record(None, json.dumps(it)) for it in orders])
+    tax = sum((it * Decimal("0.0015")).quantize(Decimal("0.01"), "ROUND_HALF_UP") for it in cents)
+    for text in ["SELECT sum(round(price * 0.15, 2)) FROM taxed",
+                 "SELECT sum(round(price * 0.15, 2)) FROM taxed WHERE score > 0",
+                 "SELECT sum(round(line.value ->> 'price' * 0.15, 2)) FROM taxed, json_each(lines) line"]:
+        assert sql.rows(text) == [(tax,)], text
+
+    # A number that only passes through keeps all its digits.
+    score = Decimal("0.30000000000000004")
+    assert sql.rows("SELECT score, _value ->> 'score', price * 3 FROM taxed LIMIT 1") == [
+        (score, score, Decimal("0.3"))]
+    assert sql.rows("SELECT max(score) FROM taxed") == [(score,)]
+
+
+def change(operation, after=None):
+    return json.dumps({"before": None, "after": after, "source": {"table": "posts"}, "op": operation})
+
+
+def test_the_envelope_keeps_a_name_that_a_column_has_too(sql):
+    sql.fill("clash", [Record('{"id": 1}', change("c", {"id": 1, "source": "web"}))])
+    done = sql.run("SELECT * FROM clash", "--json")
+    assert (list(json.loads(done.stdout)), done.stderr) == (["_timestamp", "_key", "id", "source_2"], "")
+    done = sql.run("SELECT source ->> 'table' FROM clash")
+    assert "posts" in done.stdout
+    assert "the field source inside it is the column source_2" in done.stderr
+
+
+def test_a_truncate_in_one_of_several_partitions_gets_a_warning(sql):
+    rows = [Record(f'{{"id": {it}}}', change("c", {"id": it}), partition=it) for it in (0, 1)]
+    sql.fill("half", [*rows, Record(None, change("t"))], 2)
+    assert "only some partitions of half have a truncate event" in sql.run('SELECT id FROM "half@latest"').stderr
+
+
+def test_a_standing_query_joins_a_captured_table_as_it_was(sql):
+    events = [change("c", {"id": 1, "title": "first"}), change("u", {"id": 1, "title": "second"}), change("d")]
+    sql.fill("posts", [Record('{"id": 1}', it, START_MS + 1000 * step) for step, it in enumerate(events)])
+    sql.fill("views", [Record(None, '{"post": 1}', START_MS + 1000 * step) for step in range(3)])
+    text = 'SELECT title FROM views LEFT JOIN "posts@latest" ON id = post'
+    rows = sql.rows(text, "--every", "1s", "--from", str(START_MS), "--count", "3")
+    assert [it[-1] for it in rows] == ["first", "second", None]
