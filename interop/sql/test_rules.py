@@ -93,8 +93,8 @@ def test_times_and_numbers_in_text_do_not_mislead(sql):
     assert sql.rows("SELECT count(*) FROM texts JOIN forms USING (at)") == [(2,)]
     assert sql.rows("SELECT date(at, 'Europe/Prague'), strftime('%H', at, 'Europe/Prague') FROM texts") == [
         ("2026-01-31", "07"), ("2026-02-01", "00")]
+    assert sql.rows("""SELECT count(*) FROM texts WHERE "in" ->> 'n' = '6'""") == [(1,)]
     for text, warning in [("SELECT date(time_bucket('1d', at, 'Europe/Prague')) FROM texts", "date gives UTC"),
-                          ("""SELECT 1 FROM texts WHERE "in" ->> 'n' = '6'""", "'6' without quotes"),
                           ("SELECT time_bucket('1d', 1700000000)", "multiply seconds by 1000"),
                           ('SELECT max(code) FROM "shop.sales"', "CAST(code AS REAL) sorts as a number")]:
         assert warning in sql.run(text).stderr

@@ -9,7 +9,8 @@ use crate::columns::quoted;
 use crate::error::Result;
 use crate::session::Session;
 use crate::table::Table;
-use crate::{Error, ErrorKind, Limits, heap, sandbox, tokens};
+use crate::tokens::Token;
+use crate::{Error, ErrorKind, Limits, dialect, heap, sandbox, tokens};
 
 const MAX_LISTED_COLUMNS: usize = 30;
 pub(crate) const ONLY_SELECT: &str = "only SELECT is allowed";
@@ -21,27 +22,27 @@ const CAST_TYPES: [&str; 11] =
 
 pub(crate) fn check_text(text: &str) -> Result<()> {
     let tokens = tokens::of(text);
-    let is =
-        |position: usize, word: &str| tokens.get(position).is_some_and(|it| it.as_str().eq_ignore_ascii_case(word));
+    let is = |position: usize, word: &str| tokens.get(position).is_some_and(|token| token.is(word));
 
-    // For each open parenthesis, whether it belongs to a CAST.
-    let mut casts = Vec::new();
+    // For each open parenthesis, the token before it.
+    let mut calls: Vec<Option<Token<'_>>> = Vec::new();
     for (position, token) in tokens.iter().enumerate() {
         let after =
             |distance: usize, word: &str| position.checked_sub(distance).is_some_and(|earlier| is(earlier, word));
-        let start = token.start();
-        let token = token.as_str();
+        let start = token.start;
+        let token = token.text;
+        let call = calls.last().copied().flatten();
+        let is_in = |names: &str| call.is_some_and(|call| call.is(names));
         match token {
-            "(" if after(1, "EXTRACT") => {
-                return Err(Error::invalid("SQLite has no extract; the hour is CAST(strftime('%H', TIME) AS INTEGER)"));
-            }
-            "(" => casts.push(after(1, "CAST")),
-            ")" => _ = casts.pop(),
-            _ if after(1, "AS") && casts.last() == Some(&true) && !CAST_TYPES.iter().any(|name| is(position, name)) => {
+            "(" => calls.push(position.checked_sub(1).map(|before| tokens[before])),
+            ")" => _ = calls.pop(),
+            _ if after(1, "AS") && is_in("CAST try_cast") && !CAST_TYPES.iter().any(|name| is(position, name)) => {
                 return Err(Error::invalid(format!(
                     "SQLite has no type {token}. Cast to INTEGER, REAL or TEXT; for times, use date(), epoch_ms() or time_bucket()"
                 )));
             }
+            // Here FROM names no table, and the syntax error gets its replacement later.
+            _ if is_in("extract substring trim") => {}
             // SQLite would read `shop.orders` as the topic `orders`.
             _ if after(1, "JOIN") || (after(1, "FROM") && !after(2, "DISTINCT")) => {
                 let is_of_topic = |it: char| it.is_ascii_alphanumeric() || "_-.@".contains(it);
@@ -112,12 +113,27 @@ pub(crate) fn explain(error: &rusqlite::Error, limits: &Limits, tables: &[Arc<Ta
         _ if message.starts_with("not authorized") || message.ends_with("may not be modified") => {
             (ErrorKind::Invalid, ONLY_SELECT.to_owned())
         }
-        _ => match missing_column(error) {
-            Some(name) => (ErrorKind::Invalid, unknown_column(&name, tables)),
-            None => (ErrorKind::Invalid, message + &position(error)),
+        _ => match (replacement(error, &message), missing_column(error)) {
+            (Some(advice), _) => (ErrorKind::Invalid, format!("{message}{}; {advice}", position(error))),
+            (None, Some(name)) => (ErrorKind::Invalid, unknown_column(&name, tables)),
+            (None, None) => (ErrorKind::Invalid, message + &position(error)),
         },
     };
     Error::new(kind, message)
+}
+
+/// What to write instead, if the error is about the syntax of another database.
+fn replacement(error: &rusqlite::Error, message: &str) -> Option<&'static str> {
+    if let Some(name) = message.strip_prefix("no such function: ") {
+        return dialect::for_function(name);
+    }
+    let rusqlite::Error::SqlInputError { sql, offset, .. } = error else { return None };
+    let offset = usize::try_from(*offset).ok()?;
+    if message.starts_with("no such column: ") {
+        return dialect::for_column(sql, offset);
+    }
+    let is_syntax = message.ends_with("syntax error") || message.starts_with("unrecognized token");
+    dialect::for_syntax_error(sql, offset).filter(|_| is_syntax)
 }
 
 fn position(error: &rusqlite::Error) -> String {
@@ -159,6 +175,9 @@ pub(crate) fn unknown_topic(session: &Session, name: &str) -> Error {
     let names = || topics.iter().map(|topic| topic.name.as_str());
     match names().find(|it| it.eq_ignore_ascii_case(name)).or_else(|| config::nearest_of(names(), name)) {
         Some(nearest) => Error::invalid(format!("there is no topic {name}; did you mean {}?", quoted(nearest))),
-        None => Error::invalid(format!("there is no topic {name}")),
+        None => match dialect::for_function(name).filter(|advice| advice.starts_with("json_each")) {
+            Some(advice) => Error::invalid(format!("there is no topic {name}; {advice}")),
+            None => Error::invalid(format!("there is no topic {name}")),
+        },
     }
 }

@@ -19,6 +19,7 @@ pub fn config(text: &str, schedule: &Schedule, options: &Options, topic: &str) -
         ("key.converter", "org.apache.kafka.connect.storage.StringConverter".to_owned()),
         ("value.converter", "org.apache.kafka.connect.json.JsonConverter".to_owned()),
         ("value.converter.schemas.enable", "false".to_owned()),
+        ("invalid.values", "fail".to_owned()),
     ];
     match schedule.from_ms {
         None => {}

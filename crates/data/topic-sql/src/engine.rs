@@ -1,6 +1,5 @@
 //! Binds a statement to its topics, and runs it.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,24 +7,28 @@ use std::sync::atomic::Ordering::Relaxed;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Statement};
 
+use crate::analysis::{Analysis, Shape};
 use crate::columns::{UniqueNames, quoted};
 use crate::error::Result;
-use crate::operand::{NestedUsage, Sort};
+use crate::guards::{Guards, Place, Report};
+use crate::paths::Paths;
 use crate::session::Session;
 use crate::table::{LATEST_SUFFIX, Table};
 use crate::topic::Topic;
-use crate::{Error, Event, Limits, Position, Type, Value, advice, functions, sandbox, usages, virtual_table};
+use crate::{Error, Event, Limits, Position, Type, Value, advice, dialect, functions, sandbox, virtual_table};
 
 /// SQLite checks the limits after this many of its instructions.
 const CHECK_INSTRUCTIONS: i32 = 10_000;
 /// Each table costs requests, and a standing query stores its offsets.
 const MAX_TABLES: usize = 64;
+const UNCHECKED: &str = "the statement is too large or too unusual for its values to be checked, so text that is no \
+    number may count as 0; simplify it";
 
 /// Finds the mistakes in a statement that show without its topics.
 pub(crate) fn check_syntax(text: &str) -> Result<()> {
     advice::check_text(text)?;
     let limits = Limits::default();
-    match sandbox::open(&limits).and_then(|connection| connection.prepare(text).map(drop)) {
+    match sandbox::open(&limits).and_then(|connection| connection.prepare(&dialect::translated(text)).map(drop)) {
         // The tables and some functions are added when the query runs.
         Err(error) if !advice::message(&error).starts_with("no such ") => Err(advice::explain(&error, &limits, &[])),
         _ => Ok(()),
@@ -35,7 +38,12 @@ pub(crate) fn check_syntax(text: &str) -> Result<()> {
 pub(crate) struct Engine {
     session: Arc<Session>,
     connection: Connection,
+    /// The statement as the user has written it, and as SQLite can parse it.
+    written: String,
     text: String,
+    /// What runs, if the statement needs guards.
+    guarded: Option<(String, Arc<Guards>)>,
+    shapes: Vec<Shape>,
     pub(crate) tables: Vec<Arc<Table>>,
     /// Whether binding has failed for a column that a topic without records may get later.
     pub(crate) lacks_records: bool,
@@ -60,7 +68,10 @@ impl Engine {
         Ok(Engine {
             session: session.clone(),
             connection,
-            text,
+            text: dialect::translated(&text),
+            written: text,
+            guarded: None,
+            shapes: Vec::new(),
             tables: Vec::new(),
             lacks_records: false,
             is_standing: false,
@@ -70,10 +81,10 @@ impl Engine {
     /// Opens each table that SQLite reports as missing, until it accepts the statement.
     pub(crate) fn bind(&mut self, position: &Position) -> Result<()> {
         loop {
-            let error = match self.connection.prepare(&self.text) {
-                Ok(statement) => {
-                    check_statement(&statement)?;
-                    self.check_usages()?;
+            let error = match self.connection.prepare(&self.text).map(|statement| check_statement(&statement)) {
+                Ok(checked) => {
+                    checked?;
+                    self.analyze()?;
                     return self.check_options();
                 }
                 Err(error) => error,
@@ -114,19 +125,37 @@ impl Engine {
         Ok(())
     }
 
-    fn check_usages(&self) -> Result<()> {
-        let tables: Vec<_> = self.tables.iter().map(|table| (table.name.as_str(), &table.columns[..])).collect();
-        let mut nested = BTreeMap::<String, Vec<NestedUsage>>::new();
-        for (operand, usage) in usages::find(&self.text, &tables) {
-            match (operand.objection(&usage), operand.sort.clone()) {
-                (Some(message), _) if usage.is_plausible() => self.session.warn(message)?,
-                (Some(message), _) => return Err(Error::invalid(message)),
-                (None, Sort::Nested(path)) => nested.entry(path).or_default().push(NestedUsage::new(operand, usage)),
-                (None, _) => {}
+    /// Reports what the syntax tree shows, and adds the guards.
+    fn analyze(&mut self) -> Result<()> {
+        let session = &self.session;
+        let topics: Vec<_> = self.tables.iter().map(|table| (table.name.as_str(), &table.columns[..])).collect();
+        let analysis = Analysis::of(&self.text, &topics);
+
+        let options = &session.options;
+        if let Some(message) = analysis.errors.first().filter(|_| !options.tolerates_invalid_values) {
+            return Err(Error::invalid(message));
+        }
+        let warnings = analysis.errors.into_iter().chain(analysis.warnings).chain(dialect::misreadings(&self.text));
+        for warning in warnings {
+            session.warn(warning)?;
+        }
+        *session.paths.lock() = Paths::new(analysis.paths, analysis.late_checks);
+        self.shapes = analysis.shapes;
+
+        let mut is_incomplete = analysis.is_incomplete;
+        if let Some(text) = analysis.text {
+            let is_tolerant = options.tolerates_invalid_values || options.skips_errors;
+            let guards = Guards::register(&self.connection, analysis.guards, is_tolerant);
+            let guards = guards.map_err(|error| self.explain(&error))?;
+            // The calls can take a statement beyond SQLite's limits.
+            if self.connection.prepare(&text).is_ok() {
+                self.guarded = Some((text, guards));
+            } else {
+                session.take_failure().map_or(Ok(()), Err)?;
+                is_incomplete = true;
             }
         }
-        *self.session.nested_usages.lock() = nested;
-        Ok(())
+        if is_incomplete { session.warn(UNCHECKED.to_owned()) } else { Ok(()) }
     }
 
     /// An option without effect would be a silent mistake.
@@ -159,24 +188,72 @@ impl Engine {
     }
 
     fn explain(&self, error: &rusqlite::Error) -> Error {
+        if let Some(report) = self.guarded.as_ref().and_then(|(_, guards)| guards.take_failure()) {
+            return Error::invalid(self.with_record(report));
+        }
         self.session
             .take_failure()
             .unwrap_or_else(|| advice::explain(error, &self.session.options.limits, &self.tables))
     }
 
+    /// A guard's message, with the position of a record that has its value.
+    fn with_record(&self, report: Report) -> String {
+        let search = |place: &Place| {
+            let table = self.tables.iter().find(|table| table.name == place.table)?;
+            let text = place.search(&table.scanned_bounds());
+            let position = |row: &rusqlite::Row<'_>| Ok((row.get::<_, i32>(0)?, row.get::<_, i64>(1)?));
+            let found = self.connection.query_row(&text, &[(":value", &report.value)], position);
+            // The message is right without a record, so it does not matter why a search fails.
+            self.session.take_failure();
+            let (partition, offset) = found.ok()?;
+            Some(format!(". Such a value is at offset {offset} of {}-{partition}", table.topic.name))
+        };
+        let record = report.places.iter().find_map(search).unwrap_or_default();
+        report.message + &record
+    }
+
+    /// Reports what the values of a run have shown.
+    fn report_values(&self) -> Result<()> {
+        let session = &self.session;
+        let (missing, objections) = {
+            let paths = session.paths.lock();
+            (paths.missing(), paths.objections())
+        };
+        for (warning, is_missing) in missing {
+            match (is_missing, self.is_standing) {
+                (true, false) => session.warn(warning)?,
+                // A later record may have the path.
+                (true, true) => session.warn_of_wait(warning)?,
+                (false, _) => session.resolve(warning)?,
+            }
+        }
+        objections.into_iter().try_for_each(|warning| session.warn(warning))?;
+
+        let reports = self.guarded.iter().flat_map(|(_, guards)| guards.take_warnings());
+        reports.into_iter().try_for_each(|report| session.warn(self.with_record(report)))
+    }
+
     /// Reports the names of the result's columns. Call it after [`Engine::bind`].
     pub(crate) fn prepare(&self) -> Result<Prepared<'_>> {
-        let statement = self.connection.prepare(&self.text).map_err(|error| self.explain(&error))?;
+        let prepare = |text: &str| self.connection.prepare(text).map_err(|error| self.explain(&error));
+        // Guards would be part of the names, so these come from the statement without them.
+        let mut statement = prepare(&self.text)?;
 
         let mut unique = UniqueNames::default();
-        let names = statement.column_names().map(|name| unique.add(name)).collect();
+        let written = |name| dialect::written_name(name, &self.text, &self.written);
+        let names = statement.column_names().map(|name| unique.add(written(name))).collect();
         let declared = |column: rusqlite::Column<'_>| {
             [Type::Boolean, Type::Json].into_iter().find(|kind| column.decl_type() == Some(kind.declared()))
         };
-        let kinds = statement.columns().map(declared).collect();
-        let is_computed = statement.columns().map(|column| column.decl_type().is_none()).collect();
+        let kinds: Vec<_> = statement.columns().map(declared).collect();
+        let is_known = self.shapes.len() == kinds.len();
+        let shapes = if is_known { self.shapes.clone() } else { vec![Shape::default(); kinds.len()] };
+
+        if let Some((text, _)) = &self.guarded {
+            statement = prepare(text)?;
+        }
         self.session.send(Ok(Event::Columns(names)))?;
-        Ok(Prepared { engine: self, statement, kinds, is_computed })
+        Ok(Prepared { engine: self, statement, kinds, shapes })
     }
 }
 
@@ -198,7 +275,7 @@ pub(crate) struct Prepared<'a> {
     statement: Statement<'a>,
     /// For each column of the result, its type if it comes unchanged from a table and SQLite lacks that type.
     kinds: Vec<Option<Type>>,
-    is_computed: Vec<bool>,
+    shapes: Vec<Shape>,
 }
 
 impl Prepared<'_> {
@@ -225,12 +302,13 @@ impl Prepared<'_> {
             }
             cells.iter().filter_map(|cell| cell.as_f64().ok()).try_for_each(|real| session.check_magnitude(real))?;
 
-            let columns = cells.into_iter().zip(&self.kinds).zip(&self.is_computed);
-            session.send_row(columns.map(|((cell, kind), is_computed)| result(cell, *kind, *is_computed)).collect())?;
+            let columns = cells.into_iter().zip(&self.kinds).zip(&self.shapes);
+            session.send_row(columns.map(|((cell, kind), shape)| result(cell, *kind, *shape)).collect())?;
             count += 1;
         }
         drop(rows);
 
+        engine.report_values()?;
         engine.tables.iter().try_for_each(|table| table.report_skipped())?;
         if engine.tables.len() > 1 && !engine.is_standing {
             engine.tables.iter().try_for_each(|table| table.warn_if_left_out())?;
@@ -240,11 +318,11 @@ impl Prepared<'_> {
 }
 
 /// The digits of a computed number beyond the 15th are only the error of arithmetic with doubles.
-fn result(value: ValueRef<'_>, kind: Option<Type>, is_computed: bool) -> Value {
+fn result(value: ValueRef<'_>, kind: Option<Type>, shape: Shape) -> Value {
     let is_structure =
         |text: &str| text.starts_with(['{', '[']) && serde_json::from_str::<serde_json::Value>(text).is_ok();
     match (Value::of_sql(value), kind) {
-        (Value::Real(real), _) if is_computed => Value::Real(functions::without_noise(real)),
+        (Value::Real(real), _) if shape.is_computed => Value::Real(functions::without_noise(real)),
         (Value::Integer(integer @ (0 | 1)), Some(Type::Boolean)) => Value::Boolean(integer == 1),
         // A UNION has the declared types of its first part only.
         (Value::Text(text), Some(Type::Json)) if is_structure(&text) => Value::Json(text),

@@ -1,220 +1,333 @@
-//! Finds the sort of an expression's values from its tokens. Whatever is not certain has no sort, and is not checked.
+//! Finds what is known of each expression, and passes each use of an operand to `usages.rs`.
 
-use std::cell::{Cell, RefCell};
+use sqlite3_parser::ast::{
+    Expr, FunctionCallOrder, FunctionTail, Literal, Operator, Over, SortedColumn, UnaryOperator, Window,
+};
 
-use crate::Column;
-use crate::operand::{Operand, Origin, Scale, Sort};
-use crate::tokens::{self, Piece, Token, inside, is_among, items, split};
+use crate::analysis::Walk;
+use crate::guards::{Need, Place};
+use crate::operand::{Origin, Scale, Sort, Unit};
+use crate::scopes::Scope;
+use crate::term::{Class, Term};
+use crate::tokens::{self, is_among};
+use crate::usages::Visited;
+use crate::{Value, signatures, tree};
 
-/// What ends an operand.
-pub(crate) const SEPARATORS: &str = ", ; = == != <> < <= > >= ALL AND AS ASC BETWEEN BY CASE COLLATE CROSS DESC \
-    DISTINCT ELSE END ESCAPE EXCEPT EXISTS FROM FULL GLOB GROUP GROUPS HAVING IN INNER INTERSECT IS ISNULL JOIN LEFT \
-    LIKE LIMIT MATCH MATERIALIZED NATURAL NOT NOTNULL NULLS OFFSET ON OR ORDER OUTER PARTITION RANGE RECURSIVE REGEXP \
-    RIGHT ROWS SELECT THEN UNION USING VALUES WHEN WHERE WINDOW WITH";
-pub(crate) const ARITHMETIC: &str = "+ - * / % & | << >> ~";
-
-const NUMBER_FUNCTIONS: &str = "abs avg ceil count dense_rank duration floor instr json_array_length julianday length \
-    ntile pow rank round row_number sqrt sum total trunc";
-const TEXT_FUNCTIONS: &str =
-    "concat format group_concat hex lower ltrim printf replace rtrim strftime substr substring time trim upper";
-/// They return values of their first argument.
-const CHOOSING_FUNCTIONS: &str = "coalesce first_value ifnull lag last_value lead max min nullif";
-const JSON_EACH_COLUMNS: [&str; 8] = ["key", "value", "type", "atom", "id", "parent", "fullkey", "path"];
-
-/// Aliases can refer to each other, so the work and the depth need limits.
-const MAX_VISITED_TOKENS: usize = 200_000;
-const MAX_ALIAS_DEPTH: usize = 8;
-
-/// The names of a statement. Scopes are ignored, so a name with several meanings has a sort only if all agree.
-pub(crate) struct Names<'a> {
-    text: &'a str,
-    tables: &'a [(&'a str, &'a [Column])],
-    /// Each alias with its expression, which may be empty.
-    aliases: Vec<(String, &'a [Token<'a>])>,
-    /// The positions of the aliases that are being resolved. In `max(n) AS n`, the inner name is not the alias.
-    resolving: RefCell<Vec<usize>>,
-    visited_tokens: Cell<usize>,
+/// The result of a comparison.
+fn truth() -> Term {
+    Term::of_class(Class::Integer)
 }
 
-impl<'a> Names<'a> {
-    pub(crate) fn new(text: &'a str, tokens: &'a [Token<'a>], tables: &'a [(&'a str, &'a [Column])]) -> Names<'a> {
-        let mut names =
-            Names { text, tables, aliases: Vec::new(), resolving: RefCell::default(), visited_tokens: Cell::new(0) };
-        names.add_aliases(tokens);
-        if tokens.iter().any(|token| is_among(token.as_str(), "json_each json_tree jsonb_each jsonb_tree")) {
-            names.aliases.extend(JSON_EACH_COLUMNS.map(|name| (name.to_owned(), &tokens[..0])));
+fn of_literal(literal: &Literal<'_>) -> Term {
+    let term = match literal {
+        Literal::Numeric(text) => {
+            let value = text.parse().map(Value::Integer).or_else(|_| text.parse().map(Value::Real));
+            value.map_or_else(|_| Term::of_class(Class::Number), Term::of_literal)
         }
-        names
-    }
+        Literal::String(text) => Term::of_literal(Value::Text(tokens::unquoted(text))),
+        Literal::Null => Term::of_literal(Value::Null),
+        Literal::CurrentDate => signatures::result("date", &[]),
+        Literal::CurrentTimestamp => signatures::result("datetime", &[]),
+        Literal::CurrentTime | Literal::Blob(_) | Literal::Keyword(_) => Term::default(),
+    };
+    Term { is_constant: true, ..term }
+}
 
-    fn add_aliases(&mut self, tokens: &'a [Token<'a>]) {
-        let pieces = split(tokens, SEPARATORS);
-        for (position, piece) in pieces.iter().enumerate() {
-            let parts = items(piece.tokens);
-            // An operand that follows another separator is only the end of the aliased expression.
-            let whole = |piece: &Piece<'a>, tokens: &'a [Token<'a>]| {
-                if piece.follows("SELECT DISTINCT ALL , FROM JOIN") { tokens } else { &tokens[..0] }
-            };
-
-            if let Some(name) = tokens::name(piece.tokens).filter(|_| piece.follows("AS END")) {
-                let before = &pieces[position - 1];
-                let expression = if piece.follows("AS") { before.tokens } else { &tokens[..0] };
-                self.aliases.push((name, whole(before, expression)));
-            } else if let Some((expression, name)) = without_alias(piece.tokens) {
-                self.aliases.push((name, whole(piece, expression)));
-            }
-            // The columns in `WITH name(a, b) AS (…)`.
-            let next = pieces.get(position + 1).filter(|next| next.follows("AS"));
-            if let (Some(next), [_, list]) = (next, &parts[..])
-                && tokens::name(next.tokens).is_none()
-            {
-                self.aliases.extend(list.chunks(1).filter_map(|it| Some((tokens::name(it)?, &tokens[..0]))));
-            }
-
-            parts.into_iter().filter_map(inside).for_each(|contents| self.add_aliases(contents));
-        }
-    }
-
-    pub(crate) fn operand(&self, tokens: &'a [Token<'a>]) -> Option<Operand> {
-        let (sort, origin) = self.sort(tokens)?;
-        let written = &self.text[tokens.first()?.start()..tokens.last()?.end()];
-        Some(Operand { written: written.to_owned(), sort, origin })
-    }
-
-    fn sort(&self, tokens: &'a [Token<'a>]) -> Option<(Sort, Origin)> {
-        self.visited_tokens.update(|count| count + tokens.len() + 1);
-        if self.visited_tokens.get() > MAX_VISITED_TOKENS || without_alias(tokens).is_some() {
-            return None;
-        }
-        match &split(tokens, SEPARATORS)[..] {
-            [_] => {}
-            [_, only, from, ..] if only.follows("SELECT") && from.follows("FROM") => return self.sort(only.tokens),
-            _ => return None,
-        }
-
-        if let terms @ [_, _, ..] = &split(tokens, ARITHMETIC)[..] {
-            return Some((Sort::Number(self.scale(terms)), Origin::Computed));
-        }
-        if let [_, .., last] = &split(tokens, "|| -> ->>")[..] {
-            let sort = if last.follows("->>") { nested(last.tokens)? } else { Sort::Text };
-            return Some((sort, Origin::Computed));
-        }
-        match items(tokens)[..] {
-            [[token]] => self.of_token(tokens, token.as_str()),
-            [item] => self.sort(inside(item)?),
-            [qualifier, [dot], name] if dot.as_str() == "." => {
-                self.of_name(&tokens::name(name)?, self.table(&tokens::name(qualifier)?))
-            }
-            [name, arguments, ..] => self.of_call(&tokens::name(name)?, inside(arguments)?),
-            [] => None,
-        }
-    }
-
-    /// A time stays one only if something else is added to it.
-    fn scale(&self, terms: &[Piece<'a>]) -> Scale {
-        let scale = |term: &Piece<'a>| match self.sort(term.tokens) {
-            Some((Sort::Number(scale), _)) => Some(scale),
-            _ => None,
-        };
-        let scales: Vec<Option<Scale>> = terms.iter().map(scale).collect();
-        let is_shifted = terms[1..].iter().all(|term| term.follows("+ -"))
-            && scales[1..].iter().all(|scale| *scale == Some(Scale::Other));
-        match scales[0] {
-            _ if scales.contains(&Some(Scale::Fractions)) => Scale::Fractions,
-            Some(first) if is_shifted => first,
-            _ => Scale::Other,
-        }
-    }
-
-    fn of_token(&self, item: &[Token<'_>], text: &str) -> Option<(Sort, Origin)> {
-        let sort = match tokens::string(item) {
-            Some(string) => Sort::of_text(string),
-            None if text.starts_with(|first: char| first.is_ascii_digit() || first == '.') => {
-                Sort::Number(Scale::of_digits(text))
-            }
-            None if is_among(text, ":start :end") => Sort::Number(Scale::Milliseconds),
-            None if is_among(text, "current_date") => return self.of_call("date", &[]),
-            None if is_among(text, "current_timestamp") => return self.of_call("datetime", &[]),
-            None if is_among(text, "true false") => Sort::Boolean,
-            None => return self.of_name(&tokens::name(item)?, None),
-        };
-        Some((sort, Origin::Literal))
-    }
-
-    /// The columns of the table that a qualifier certainly means.
-    fn table(&self, qualifier: &str) -> Option<&'a [Column]> {
-        let mut meanings = self.aliases.iter().filter(|(alias, _)| alias == qualifier);
-        let name = match (meanings.next(), meanings.next()) {
-            (None, _) => qualifier.to_owned(),
-            (Some((_, expression)), None) => tokens::name(expression)?,
-            _ => return None,
-        };
-        self.tables.iter().find(|(table, _)| table.eq_ignore_ascii_case(&name)).map(|(_, columns)| *columns)
-    }
-
-    fn of_name(&self, name: &str, table: Option<&[Column]>) -> Option<(Sort, Origin)> {
-        let is_named = |column: &&Column| column.name.eq_ignore_ascii_case(name);
-        let of_column = |column: &Column| Operand::of_column(column).map(|it| (it.sort, it.origin));
-        if let Some(columns) = table {
-            return of_column(columns.iter().find(is_named)?);
-        }
-
-        let columns = self.tables.iter().filter_map(|(_, columns)| columns.iter().find(is_named));
-        let mut meanings: Vec<(Sort, Origin)> = columns.map(of_column).collect::<Option<_>>()?;
-        for (position, (_, expression)) in self.aliases.iter().enumerate().filter(|(_, (alias, _))| alias == name) {
-            if self.resolving.borrow().len() >= MAX_ALIAS_DEPTH {
-                return None;
-            }
-            if !self.resolving.borrow().contains(&position) {
-                self.resolving.borrow_mut().push(position);
-                let meaning = self.sort(expression);
-                self.resolving.borrow_mut().pop();
-                // A constant with a name is often the first row of a recursion or a union.
-                meanings.push(meaning.filter(|(_, origin)| *origin != Origin::Literal)?);
-            }
-        }
-
-        // The first is a column if there is one, and a column allows the most comparisons.
-        let first = meanings.first()?;
-        meanings.iter().all(|(sort, _)| *sort == first.0).then(|| first.clone())
-    }
-
-    fn of_call(&self, name: &str, contents: &'a [Token<'a>]) -> Option<(Sort, Origin)> {
-        let arguments = split(contents, ",");
-        let time = |form: &str| Sort::Time(Some(form.to_owned()));
-        let sort = match (name, arguments.len()) {
-            ("cast", _) => {
-                let target = split(contents, "AS").last()?.tokens.first()?.as_str();
-                let sort = if is_among(target, "TEXT VARCHAR CHAR") { Sort::Text } else { Sort::Number(Scale::Other) };
-                return Some((sort, Origin::Column)).filter(|_| !is_among(target, "BLOB"));
-            }
-            ("ago" | "epoch_ms", _) => Sort::Number(Scale::Milliseconds),
-            ("unixepoch", _) => Sort::Number(Scale::Seconds),
-            ("date", _) => time("0000-00-00"),
-            ("datetime", _) => time("0000-00-00 00:00:00"),
-            ("iso_time", 1) => time("0000-00-00T00:00:00.000Z"),
-            ("time_bucket", 2) => time("0000-00-00T00:00:00Z"),
-            // No literal has this form, because the offset changes with the season.
-            ("iso_time" | "time_bucket", _) => time("0000-00-00T00:00:00±00:00"),
-            ("json_extract", 2) => nested(arguments[1].tokens)?,
-            _ if is_among(name, NUMBER_FUNCTIONS) => Sort::Number(Scale::Other),
-            _ if is_among(name, TEXT_FUNCTIONS) => Sort::Text,
-            _ if is_among(name, CHOOSING_FUNCTIONS) => self.sort(arguments[0].tokens)?.0,
-            _ => return None,
-        };
-        Some((sort, Origin::Computed))
+fn of_name(qualifier: Option<&str>, name: &str, scope: &Scope<'_>) -> Term {
+    match scope.resolve(qualifier.map(tokens::name).as_deref(), &tokens::name(name)) {
+        Some(term) => term,
+        None if is_among(name, "true false") => Term::of_literal(Value::Boolean(is_among(name, "true"))),
+        None => Term::default(),
     }
 }
 
-fn nested(path: &[Token<'_>]) -> Option<Sort> {
-    tokens::string(path).map(|path| Sort::Nested(path.to_owned()))
+fn of_arithmetic(left: &Term, operator: Operator, right: &Term) -> Term {
+    use Operator::{Add, Divide, Modulus, Multiply, Subtract};
+
+    let class = match (left.class, right.class) {
+        _ if !matches!(operator, Add | Subtract | Multiply | Divide | Modulus) => Class::Integer,
+        (Class::Integer, Class::Integer) => Class::Integer,
+        (Class::Real, _) | (_, Class::Real) => Class::Real,
+        _ => Class::Number,
+    };
+    let scale = |term: &Term| if let Some(Sort::Number(scale)) = term.sort { scale } else { Scale::Other };
+    // A time stays one if a length is added to it. What is subtracted may be another time, unless it is a constant.
+    let is_length = right.unit.is_none() && matches!(scale(right), Scale::Other | Scale::Fractions);
+    let is_shifted = is_length && (operator == Add || (operator == Subtract && right.is_constant));
+    let scale = match scale(left) {
+        first if first == Scale::Fractions || scale(right) == Scale::Fractions => Scale::Fractions,
+        first if is_shifted => first,
+        _ => Scale::Other,
+    };
+    Term {
+        sort: Some(Sort::Number(scale)),
+        class,
+        unit: left.unit.filter(|_| is_shifted),
+        is_constant: left.is_constant && right.is_constant,
+        is_computed: true,
+        ..Term::default()
+    }
 }
 
-/// Splits `EXPRESSION NAME`, an alias without `AS`.
-pub(crate) fn without_alias<'a>(tokens: &'a [Token<'a>]) -> Option<(&'a [Token<'a>], String)> {
-    let (expression, last) = tokens.split_at_checked(tokens.len().checked_sub(1)?)?;
-    let before = expression.last()?.as_str();
-    let is_operator =
-        is_among(before, ARITHMETIC) || is_among(before, ". || -> ->> OVER") || is_among(before, SEPARATORS);
-    Some((expression, tokens::name(last).filter(|_| !is_operator)?))
+impl Walk<'_> {
+    pub(crate) fn term(&mut self, expression: &Expr<'_>, scope: &Scope<'_>) -> Term {
+        match expression {
+            Expr::Literal(literal) => of_literal(literal),
+            // `:start` or `:end`.
+            Expr::Variable(_) => Term { class: Class::Integer, is_constant: true, ..Term::of_time(Unit::Milliseconds) },
+            Expr::Id(name) => of_name(None, name.0, scope),
+            Expr::Qualified(table, name) | Expr::DoublyQualified(_, table, name) => {
+                of_name(Some(table.0), name.0, scope)
+            }
+            Expr::Parenthesized(items) if items.len() == 1 => self.term(&items[0], scope),
+            Expr::Collate(inner, _) => Term { is_opaque: true, ..self.term(inner, scope) },
+            Expr::Unary(operator, operand) => self.unary(*operator, operand, scope),
+            Expr::Binary(left, operator, right) => self.binary(expression, left, *operator, right, scope),
+            Expr::Between { lhs, not, start, end } => {
+                let operands = [lhs, start, end].map(|operand| self.visit(operand, scope));
+                self.use_between(expression, operands, *not, scope);
+                truth()
+            }
+            Expr::InList { lhs, rhs, .. } => {
+                let value = self.visit(lhs, scope);
+                let items: Vec<_> = rhs.unwrap_or_default().iter().map(|item| self.visit(item, scope)).collect();
+                self.use_in_list(value, &items, scope);
+                truth()
+            }
+            Expr::InSelect { lhs, rhs, .. } => {
+                let value = self.term(lhs, scope);
+                if let Some([column]) = self.select(rhs, Some(scope)).as_deref() {
+                    self.check_join_later([(&value, tree::written(lhs)), (&column.term, column.written.clone())]);
+                }
+                truth()
+            }
+            Expr::Like { lhs, rhs, escape, .. } => {
+                let mut text = self.visit(lhs, scope);
+                let pattern = self.term(rhs, scope);
+                if let Some(escape) = escape {
+                    self.term(escape, scope);
+                }
+                if matches!(&pattern.literal, Some(Value::Text(pattern)) if !pattern.contains(['"', '{', '['])) {
+                    self.open_json_string(&mut text, scope);
+                }
+                truth()
+            }
+            Expr::Case { base, when_then_pairs, else_expr } => self.case(*base, when_then_pairs, *else_expr, scope),
+            Expr::Cast { expr, type_name } => {
+                self.cast(expr, signatures::class_of_type(type_name.as_ref().map_or("", |kind| kind.name)), scope)
+            }
+            Expr::FunctionCall { name, args, order_by, filter_over, .. } => {
+                let result = self.call(&tokens::name(name.0), args.unwrap_or_default(), scope);
+                if let Some(FunctionCallOrder::SortList(order)) = order_by {
+                    order.iter().for_each(|sorted| self.sorted(sorted, scope));
+                }
+                self.visit_tail(filter_over.as_ref(), scope);
+                Term { is_constant: result.is_constant && filter_over.is_none(), ..result }
+            }
+            Expr::FunctionCallStar { name, filter_over } => {
+                self.visit_tail(filter_over.as_ref(), scope);
+                signatures::result(&tokens::name(name.0), &[])
+            }
+            Expr::Subquery(select) => match self.select(select, Some(scope)).as_deref() {
+                Some([column]) => Term { is_constant: false, ..column.term.clone().passed_on() },
+                _ => Term { is_opaque: true, ..Term::default() },
+            },
+            Expr::Exists(select) => {
+                self.select(select, Some(scope));
+                truth()
+            }
+            _ => {
+                for operand in tree::operands(expression) {
+                    self.term(operand, scope);
+                }
+                let is_test = matches!(expression, Expr::IsNull(_) | Expr::NotNull(_) | Expr::InTable { .. });
+                if is_test { truth() } else { Term { is_opaque: true, ..Term::default() } }
+            }
+        }
+    }
+
+    fn visit<'e>(&mut self, expression: &'e Expr<'e>, scope: &Scope<'_>) -> Visited<'e> {
+        Visited { expression, term: self.term(expression, scope) }
+    }
+
+    pub(crate) fn condition(&mut self, expression: &Expr<'_>, scope: &Scope<'_>) {
+        let condition = self.visit(expression, scope);
+        self.use_as_number(&condition, Need::Condition, scope);
+    }
+
+    pub(crate) fn sorted(&mut self, sorted: &SortedColumn<'_>, scope: &Scope<'_>) {
+        let term = self.term(&sorted.expr, scope);
+        self.use_for_order(&sorted.expr, &term, tree::written(&sorted.expr));
+    }
+
+    pub(crate) fn window(&mut self, window: &Window<'_>, scope: &Scope<'_>) {
+        for partition in window.partition_by.unwrap_or_default() {
+            self.term(partition, scope);
+        }
+        for sorted in window.order_by.unwrap_or_default() {
+            self.sorted(sorted, scope);
+        }
+    }
+
+    fn visit_tail(&mut self, tail: Option<&FunctionTail<'_>>, scope: &Scope<'_>) {
+        let Some(tail) = tail else { return };
+        if let Some(filter) = tail.filter_clause {
+            self.condition(filter, scope);
+        }
+        if let Some(Over::Window(window)) = tail.over_clause {
+            self.window(window, scope);
+        }
+    }
+
+    fn unary(&mut self, operator: UnaryOperator, operand: &Expr<'_>, scope: &Scope<'_>) -> Term {
+        let operand = self.visit(operand, scope);
+        match (operator, &operand.term.literal) {
+            (UnaryOperator::Positive, _) => operand.term.passed_on(),
+            (UnaryOperator::Not, _) => {
+                self.use_as_number(&operand, Need::Condition, scope);
+                truth()
+            }
+            (UnaryOperator::Negative, Some(Value::Integer(integer))) => {
+                Term::of_literal(Value::Integer(integer.saturating_neg()))
+            }
+            (UnaryOperator::Negative, Some(Value::Real(real))) => Term::of_literal(Value::Real(-real)),
+            (UnaryOperator::Negative, _) => {
+                self.use_as_number(&operand, Need::Number, scope);
+                let negated = of_arithmetic(&Term::of_literal(Value::Integer(-1)), Operator::Multiply, &operand.term);
+                Term { is_computed: operand.term.is_computed, ..negated }
+            }
+            (UnaryOperator::BitwiseNot, _) => {
+                self.use_as_number(&operand, Need::Integer, scope);
+                Term::of_class(Class::Integer)
+            }
+        }
+    }
+
+    fn binary(
+        &mut self,
+        whole: &Expr<'_>,
+        left: &Expr<'_>,
+        operator: Operator,
+        right: &Expr<'_>,
+        scope: &Scope<'_>,
+    ) -> Term {
+        let left = self.visit(left, scope);
+        let right = self.visit(right, scope);
+        let comparison = match operator {
+            Operator::Equals => "=",
+            Operator::NotEquals => "<>",
+            Operator::Is => "IS",
+            Operator::IsNot => "IS NOT",
+            Operator::Less => "<",
+            Operator::LessEquals => "<=",
+            Operator::Greater => ">",
+            Operator::GreaterEquals => ">=",
+            Operator::And | Operator::Or => {
+                self.use_as_number(&left, Need::Condition, scope);
+                self.use_as_number(&right, Need::Condition, scope);
+                return truth();
+            }
+            Operator::Concat => {
+                let is_constant = left.term.is_constant && right.term.is_constant;
+                return Term { is_constant, lacks_zone: true, ..Term::of_class(Class::Text) };
+            }
+            Operator::ArrowRight => return self.extraction(left.term, "->", right.expression),
+            Operator::ArrowRightShift => return self.extraction(left.term, "->>", right.expression),
+            _ => {
+                self.use_in_arithmetic(whole, &left, operator, &right, scope);
+                return of_arithmetic(&left.term, operator, &right.term);
+            }
+        };
+        self.use_in_comparison(whole, left, comparison, right, scope);
+        truth()
+    }
+
+    fn extraction(&mut self, json: Term, operator: &str, path: &Expr<'_>) -> Term {
+        let written_path = tree::written(path);
+        let inner =
+            |place: Place| Place { expression: format!("({}) {operator} {written_path}", place.expression), ..place };
+        let places = json.places.into_iter().map(inner).collect();
+
+        let path = tree::string(path);
+        self.found.paths.extend(path.clone());
+        Term { is_json: operator == "->", is_constant: json.is_constant, places, ..Term::nested(path) }
+    }
+
+    fn case(
+        &mut self,
+        base: Option<&Expr<'_>>,
+        branches: &[(Expr<'_>, Expr<'_>)],
+        otherwise: Option<&Expr<'_>>,
+        scope: &Scope<'_>,
+    ) -> Term {
+        if let Some(base) = base {
+            let value = self.visit(base, scope);
+            let items: Vec<_> = branches.iter().map(|(when, _)| self.visit(when, scope)).collect();
+            self.use_in_list(value, &items, scope);
+        } else {
+            branches.iter().for_each(|(when, _)| self.condition(when, scope));
+        }
+        let results = branches.iter().map(|(_, then)| then).chain(otherwise);
+        let results: Vec<_> = results.map(|result| self.visit(result, scope)).collect();
+        Term { is_constant: false, ..one_of(results, scope) }
+    }
+
+    fn cast(&mut self, operand: &Expr<'_>, class: Class, scope: &Scope<'_>) -> Term {
+        let warnings_before = self.found.warnings.len();
+        let operand = self.visit(operand, scope);
+        match class {
+            Class::Integer => {
+                self.accept_truncation(operand.expression, warnings_before);
+                self.use_as_number(&operand, Need::Integer, scope);
+            }
+            Class::Real => self.use_as_number(&operand, Need::Number, scope),
+            _ => {}
+        }
+        let Term { unit, is_constant, is_computed, .. } = operand.term;
+        let unit = unit.filter(|_| class.is_number());
+        Term { origin: Origin::Column, unit, is_constant, is_computed, ..Term::of_class(class) }
+    }
+
+    fn call(&mut self, name: &str, arguments: &[Expr<'_>], scope: &Scope<'_>) -> Term {
+        let warnings_before = self.found.warnings.len();
+        let mut visited = Vec::new();
+        for (position, argument) in arguments.iter().enumerate() {
+            let argument = self.visit(argument, scope);
+            if is_among(name, "floor trunc") {
+                self.accept_truncation(argument.expression, warnings_before);
+            }
+            if signatures::takes_number(name, position) {
+                self.use_as_number(&argument, Need::Argument(name.to_owned()), scope);
+            } else if signatures::takes_condition(name, position, arguments.len()) {
+                self.use_as_number(&argument, Need::Condition, scope);
+            } else if is_among(name, "min max") {
+                self.use_for_order(argument.expression, &argument.term, tree::written(argument.expression));
+            }
+            visited.push(argument);
+        }
+
+        let is_constant = !signatures::is_aggregate(name) && visited.iter().all(|argument| argument.term.is_constant);
+        let passed = signatures::passed_arguments(name, visited.len());
+        let result = match (name, &visited[..]) {
+            ("json_extract", [json, path]) => self.extraction(json.term.clone(), "->>", path.expression),
+            ("try_cast", [_, kind]) => {
+                let class = signatures::class_of_type(&tree::string(kind.expression).unwrap_or_default());
+                Term { origin: Origin::Column, ..Term::of_class(class) }
+            }
+            _ if !passed.is_empty() => one_of(passed.into_iter().map(|at| visited[at].clone()).collect(), scope),
+            _ => {
+                let terms: Vec<Term> = visited.iter().map(|argument| argument.term.clone()).collect();
+                signatures::result(name, &terms)
+            }
+        };
+        // A collation reaches through a call.
+        let is_opaque = !result.class.is_number() && visited.iter().any(|argument| argument.term.is_opaque);
+        Term { is_constant, is_opaque, ..result }
+    }
+}
+
+/// An expression that has the value of one of these.
+fn one_of(choices: Vec<Visited<'_>>, scope: &Scope<'_>) -> Term {
+    let placed = |choice: Visited<'_>| Term { places: scope.places(choice.expression, &choice.term), ..choice.term };
+    Term::any_of(choices.into_iter().map(placed)).passed_on()
 }

@@ -8,9 +8,11 @@
 //! | How does a caller start a query, and get its rows? | `run.rs`, `options.rs`, `value.rs` |
 //! | What do all parts of one query share? | `session.rs` |
 //! | How is a statement checked, bound to topics and run? | `engine.rs`, `sandbox.rs`, `heap.rs`, `advice.rs` |
-//! | Which comparisons would mislead, and where does a statement have them? | `operand.rs`; `usages.rs`, `expressions.rs`, `tokens.rs` |
 //! | Which columns does a topic have? | `columns.rs`, `sample.rs`, `declared.rs` |
 //! | How does a schema give a value its type? | `schemas.rs`, `conversion.rs`; for envelopes `fields.rs`; for the order of times `collation.rs` |
+//! | How is a statement parsed, and what replaces another dialect's syntax? | `tokens.rs`, `tree.rs`, `dialect.rs` |
+//! | What is known of its expressions? | `analysis.rs`, `scopes.rs`, `expressions.rs`, `term.rs`, `signatures.rs` |
+//! | Which uses of a value would mislead? | `usages.rs`, `operand.rs`, `grouping.rs`; while it runs `guards.rs`, `paths.rs` |
 //! | How does a record become a row? | `topic.rs`, `decode.rs`, `scan.rs`, `row.rs`, `skipped.rs` |
 //! | How does SQLite read a table? | `virtual_table.rs`, `plan.rs`, `table.rs`; for joins `join_index.rs` |
 //! | What is in `TOPIC@latest`? | `latest.rs` |
@@ -23,6 +25,7 @@
 
 mod advice;
 mod alerts;
+mod analysis;
 mod collation;
 mod columns;
 pub mod connector;
@@ -30,17 +33,21 @@ mod conversion;
 mod declared;
 mod decode;
 pub mod demo;
+mod dialect;
 mod engine;
 mod error;
 mod expressions;
 mod fields;
 mod functions;
+mod grouping;
+mod guards;
 mod heap;
 mod held_rows;
 mod join_index;
 mod latest;
 mod operand;
 mod options;
+mod paths;
 mod plan;
 mod row;
 mod run;
@@ -48,13 +55,17 @@ mod sample;
 mod sandbox;
 mod scan;
 mod schemas;
+mod scopes;
 mod session;
+mod signatures;
 mod skipped;
 mod standing;
 mod steps;
 mod table;
+mod term;
 mod tokens;
 mod topic;
+mod tree;
 mod usages;
 mod value;
 mod virtual_table;

@@ -1,6 +1,7 @@
 //! Decides which uses of a value would mislead. SQLite rejects none: any number is less than any text, a text `9` sorts
 //! after `100`, and `2026-01-31` minus anything starts from 2026.
 
+use std::ops::Range;
 use std::sync::LazyLock;
 
 use regex::Regex;
@@ -11,8 +12,11 @@ use crate::{Column, Type, Value};
 const DATE_BYTES: usize = 10;
 /// A short text without a digit, such as `NA`, may stand for a missing number or time.
 const PLACEHOLDER_BYTES: usize = 4;
-/// As many as a column's sample has.
-const CHECKED_NESTED_VALUES: u32 = 1_000;
+/// The years 2001 to 2103. The largest integer, which often stands for "never", is beyond them in every unit.
+const LIKELY_SECONDS: Range<f64> = 1e9..4.2e9;
+/// The years 2008 to 2036. They leave out 2 to the power of 30, 31, 40 and 41.
+const RECENT_SECONDS: Range<i64> = 1_200_000_000..2_100_000_000;
+const ROUND_SECONDS: i64 = 10_000_000;
 
 static TIME: LazyLock<Option<Regex>> =
     LazyLock::new(|| Regex::new(r"^[0-9]{4}-[01][0-9](-[0-3][0-9]([T ][0-9]{2}:[0-9]{2}[^a-z]*)?)?$").ok());
@@ -52,7 +56,83 @@ impl Scale {
     }
 }
 
+/// The unit of a time that is a number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unit {
+    Seconds,
+    Milliseconds,
+    Microseconds,
+    Nanoseconds,
+}
+
+impl Unit {
+    const ALL: [Unit; 4] = [Unit::Seconds, Unit::Milliseconds, Unit::Microseconds, Unit::Nanoseconds];
+
+    pub(crate) fn per_second(self) -> f64 {
+        match self {
+            Unit::Seconds => 1.0,
+            Unit::Milliseconds => 1e3,
+            Unit::Microseconds => 1e6,
+            Unit::Nanoseconds => 1e9,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Unit::Seconds => "seconds",
+            Unit::Milliseconds => "milliseconds",
+            Unit::Microseconds => "microseconds",
+            Unit::Nanoseconds => "nanoseconds",
+        }
+    }
+
+    /// The unit in which this number is a time of this century.
+    pub(crate) fn of_number(number: f64) -> Option<Unit> {
+        Unit::ALL.into_iter().find(|unit| LIKELY_SECONDS.contains(&(number / unit.per_second())))
+    }
+
+    /// The same for a literal. A round one is rather a size or a limit.
+    pub(crate) fn of_literal(literal: &Value) -> Option<Unit> {
+        let Value::Integer(integer) = *literal else { return None };
+        let unit = Unit::of_number(integer as f64)?;
+        let seconds = integer / unit.per_second() as i64;
+        (RECENT_SECONDS.contains(&seconds) && seconds % ROUND_SECONDS != 0).then_some(unit)
+    }
+
+    /// The objection to comparing `name`, in this unit, with a time in another.
+    pub(crate) fn mismatch(self, name: &str, other: Unit, other_name: &str) -> String {
+        let remedy = match other.per_second() / self.per_second() {
+            factor if factor > 1.0 => format!("{factor} * ({name})"),
+            _ => format!("({name}) / {}.0", self.per_second() / other.per_second()),
+        };
+        let message = format!("{name} looks like {}, and {other_name} like {}", self.name(), other.name());
+        match (self, other) {
+            // A date of birth can be that early.
+            (Unit::Seconds, Unit::Milliseconds) => {
+                format!("{message}; write {remedy}. If it really is a time in early 1970, write epoch_ms({name})")
+            }
+            _ => format!("{message}; write {remedy}"),
+        }
+    }
+}
+
 impl Sort {
+    /// `None` if the column's type is unknown.
+    pub(crate) fn of_column(column: &Column) -> Option<Sort> {
+        Some(match column.kind {
+            Type::Unknown => return None,
+            Type::Integer => Sort::Number(match &column.texts {
+                Some(Sort::Digits(Some(form))) => Scale::of_digits(form),
+                _ if column.name == "_timestamp" => Scale::Milliseconds,
+                _ => Scale::Other,
+            }),
+            Type::Real => Sort::Number(Scale::Fractions),
+            Type::Boolean => Sort::Boolean,
+            Type::Json => Sort::Text,
+            Type::Text => column.texts.clone().unwrap_or(Sort::Text),
+        })
+    }
+
     pub(crate) fn of_text(text: &str) -> Sort {
         let zeroed = |text: &str| text.replace(|it: char| it.is_ascii_digit(), "0");
         if TIME.as_ref().is_some_and(|pattern| pattern.is_match(text)) {
@@ -82,11 +162,12 @@ impl Sort {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// A column or a `CAST`. SQLite converts the other side of a comparison to its type, if it can.
+    /// A column, a nested value or a `CAST`. The other side of a comparison is converted to its type, if it can be.
     Column,
     Literal,
+    #[default]
     Computed,
 }
 
@@ -109,42 +190,7 @@ pub(crate) enum Usage {
     Truncated,
 }
 
-impl Usage {
-    /// Whether it may well be meant, so that an objection is only a warning.
-    pub(crate) fn is_plausible(&self) -> bool {
-        matches!(self, Usage::Ordered | Usage::Truncated)
-    }
-}
-
 impl Operand {
-    /// `None` if the column's type is unknown.
-    pub(crate) fn of_column(column: &Column) -> Option<Operand> {
-        let sort = match column.kind {
-            Type::Unknown => return None,
-            Type::Integer => Sort::Number(match &column.texts {
-                Some(Sort::Digits(Some(form))) => Scale::of_digits(form),
-                _ if column.name == "_timestamp" => Scale::Milliseconds,
-                _ => Scale::Other,
-            }),
-            Type::Real => Sort::Number(Scale::Fractions),
-            Type::Boolean => Sort::Boolean,
-            Type::Json => Sort::Text,
-            Type::Text => column.texts.clone().unwrap_or(Sort::Text),
-        };
-        Some(Operand { written: column.name.clone(), sort, origin: Origin::Column })
-    }
-
-    /// A value that SQLite passes to a scan. The scan does not get the exact operator, so it cannot judge forms.
-    pub(crate) fn of_argument(column: &Column, value: &Value) -> Option<Operand> {
-        let sort = match value {
-            Value::Integer(_) | Value::Real(_) => Sort::Number(Scale::Other),
-            Value::Text(_) if matches!(column.kind, Type::Text | Type::Json) => return None,
-            Value::Text(text) => Sort::of_text(text),
-            _ => return None,
-        };
-        Some(Operand { written: "the other side".to_owned(), sort, origin: Origin::Literal })
-    }
-
     /// Why this usage would mislead, with the remedy.
     pub(crate) fn objection(&self, usage: &Usage) -> Option<String> {
         let name = &self.written;
@@ -244,33 +290,5 @@ pub(crate) fn mirrored(operator: &str) -> &'static str {
         ">" => "<",
         ">=" => "<=",
         _ => "=",
-    }
-}
-
-/// A usage of what `->>` finds at a path. The first values show its sort.
-pub(crate) struct NestedUsage {
-    operand: Operand,
-    usage: Usage,
-    texts: Option<Sort>,
-    values_left: u32,
-}
-
-impl NestedUsage {
-    pub(crate) fn new(operand: Operand, usage: Usage) -> NestedUsage {
-        NestedUsage { operand, usage, texts: None, values_left: CHECKED_NESTED_VALUES }
-    }
-
-    pub(crate) fn objection(&mut self, value: &Value) -> Option<String> {
-        self.values_left = self.values_left.checked_sub(u32::from(*value != Value::Null)).filter(|left| *left > 0)?;
-        self.operand.sort = match value {
-            Value::Boolean(_) => Sort::Boolean,
-            Value::Integer(_) | Value::Real(_) => Sort::Number(Scale::Other),
-            Value::Text(text) => {
-                Sort::add_text(&mut self.texts, text);
-                self.texts.clone()?
-            }
-            _ => return None,
-        };
-        self.operand.objection(&self.usage)
     }
 }

@@ -72,6 +72,9 @@ pub struct Options {
     pub partitions: Vec<i32>,
     /// Applies to the records of every table.
     pub filter: Filter,
+    /// Whether a value that does not fit its use, such as text that is no number in a sum, counts as null with a
+    /// warning. Otherwise it fails the query, unless that skips errors.
+    pub tolerates_invalid_values: bool,
     /// The columns that are read as text, whatever their values are.
     pub text_columns: Vec<String>,
     /// Whether a record with an unreadable value is skipped and counted. Otherwise it fails the query.

@@ -6,10 +6,8 @@ use std::ops::Range;
 use rusqlite::vtab::{IndexConstraintOp as Operator, IndexInfo};
 
 use crate::columns::{OFFSET, PARTITION, TIMESTAMP};
-use crate::error::Result;
 use crate::functions::TIME_COLLATION;
-use crate::operand::{Operand, Usage};
-use crate::{Column, Error, Value};
+use crate::{Column, Value};
 
 /// Every scan gets the same estimate, so that the cost of lookups alone decides the order of a join.
 const SCAN_ROWS: i64 = 1_000_000;
@@ -44,7 +42,7 @@ pub(crate) struct Bounds {
 
 impl Plan {
     /// Chooses the conditions whose values a scan gets. `size` is about the number of the table's rows.
-    pub(crate) fn choose(info: &mut IndexInfo, columns: &[Column], size: u64) -> Result<Plan> {
+    pub(crate) fn choose(info: &mut IndexInfo, columns: &[Column], size: u64) -> Plan {
         let used_bits = info.col_used();
         let used = (0..columns.len()).filter(|column| (used_bits >> column.min(&LAST_COLUMN_BIT)) & 1 == 1).collect();
         let constraints: Vec<_> = info.constraints().map(|it| (it.column(), it.operator(), it.is_usable())).collect();
@@ -53,28 +51,21 @@ impl Plan {
         for (index, (column, operator, is_usable)) in constraints.into_iter().enumerate() {
             let Ok(column) = usize::try_from(column) else { continue };
             let comparison = match operator {
-                Operator::SQLITE_INDEX_CONSTRAINT_EQ => Some(Comparison::Equal),
-                Operator::SQLITE_INDEX_CONSTRAINT_GT | Operator::SQLITE_INDEX_CONSTRAINT_GE => {
-                    Some(Comparison::AtLeast)
-                }
-                Operator::SQLITE_INDEX_CONSTRAINT_LT | Operator::SQLITE_INDEX_CONSTRAINT_LE => Some(Comparison::AtMost),
-                Operator::SQLITE_INDEX_CONSTRAINT_NE | Operator::SQLITE_INDEX_CONSTRAINT_IS => None,
+                Operator::SQLITE_INDEX_CONSTRAINT_EQ => Comparison::Equal,
+                Operator::SQLITE_INDEX_CONSTRAINT_GT | Operator::SQLITE_INDEX_CONSTRAINT_GE => Comparison::AtLeast,
+                Operator::SQLITE_INDEX_CONSTRAINT_LT | Operator::SQLITE_INDEX_CONSTRAINT_LE => Comparison::AtMost,
                 _ => continue,
             };
-            let literal = info.rhs_value(index).ok().flatten().map(Value::of_sql);
-            if let Some(literal) = &literal {
-                check_comparison(&columns[column], comparison.is_some_and(|it| it != Comparison::Equal), literal)?;
-            }
+            let is_literal = info.rhs_value(index).is_ok_and(|value| value.is_some());
 
             // SQLite would start a scan for each value of a list.
             let is_list = info.is_in_constraint(index).unwrap_or(true);
             let is_exact =
                 info.collation(index).is_ok_and(|name| name.eq_ignore_ascii_case("BINARY") || name == TIME_COLLATION);
-            let comparison = match comparison.filter(|_| is_usable && !is_list) {
-                Some(Comparison::Equal) if literal.is_none() && is_exact => Comparison::Join,
-                Some(comparison) if matches!(column, PARTITION | OFFSET | TIMESTAMP) => comparison,
-                // It narrows nothing, but the type of a computed value shows only in a scan.
-                Some(comparison @ (Comparison::AtLeast | Comparison::AtMost)) if literal.is_none() => comparison,
+            let comparison = match comparison {
+                _ if !is_usable || is_list => continue,
+                Comparison::Equal if !is_literal && is_exact => Comparison::Join,
+                _ if matches!(column, PARTITION | OFFSET | TIMESTAMP) => comparison,
                 _ => continue,
             };
             arguments.push((column, comparison));
@@ -87,7 +78,7 @@ impl Plan {
         let scan_cost = SCAN_ROWS as f64 / (1.0 + plan.arguments.len() as f64 / 10.0);
         info.set_estimated_cost(if is_lookup { 10.0 + (size as f64).cbrt() } else { scan_cost });
         info.set_estimated_rows(if is_lookup { 1 } else { SCAN_ROWS });
-        Ok(plan)
+        plan
     }
 
     /// The columns that a join looks rows up by.
@@ -101,7 +92,7 @@ impl Plan {
     }
 
     /// The bounds that these arguments set, except those that are marked in `ignored`.
-    pub(crate) fn bounds(&self, columns: &[Column], values: &[Value], ignored: &[bool]) -> Result<Bounds> {
+    pub(crate) fn bounds(&self, values: &[Value], ignored: &[bool]) -> Bounds {
         let all = i64::MIN..i64::MAX;
         let mut bounds =
             Bounds { partitions: all.clone(), offsets: all.clone(), times_ms: all, join_values: Vec::new() };
@@ -109,9 +100,8 @@ impl Plan {
         for (_, ((column, comparison), value)) in
             arguments.filter(|(position, _)| ignored.get(*position) != Some(&true))
         {
-            match comparison {
-                Comparison::Join => bounds.join_values.push(value.clone()),
-                _ => check_comparison(&columns[*column], *comparison != Comparison::Equal, value)?,
+            if *comparison == Comparison::Join {
+                bounds.join_values.push(value.clone());
             }
             let (range, integer) = match (*column, value) {
                 (PARTITION, Value::Integer(integer)) => (&mut bounds.partitions, *integer),
@@ -126,14 +116,6 @@ impl Plan {
                 range.end = range.end.min(integer.saturating_add(1));
             }
         }
-        Ok(bounds)
+        bounds
     }
-}
-
-/// Checks a value that the statement's text does not show, such as the result of a subquery.
-fn check_comparison(column: &Column, is_ordered: bool, value: &Value) -> Result<()> {
-    let operands = Operand::of_column(column).zip(Operand::of_argument(column, value));
-    let operator = if is_ordered { "<" } else { "=" };
-    let objection = operands.and_then(|(column, value)| column.objection(&Usage::Compared(operator, value)));
-    objection.map_or(Ok(()), |message| Err(Error::invalid(message)))
 }

@@ -1,6 +1,6 @@
 //! What all parts of one query share: its clients, its limits and the channel to its caller.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use crate::error::Result;
-use crate::operand::NestedUsage;
+use crate::paths::Paths;
 use crate::{Cluster, Error, ErrorKind, Event, Options, Value};
 
 /// The time between two reports of progress, and between two looks at the temporary files.
@@ -43,8 +43,7 @@ pub(crate) struct Session {
     /// The records that this run has read, and the offsets that its scans cover.
     pub(crate) records: AtomicU64,
     pub(crate) offsets: AtomicU64,
-    /// What the statement does with the values at each path of `->>`.
-    pub(crate) nested_usages: Mutex<BTreeMap<String, Vec<NestedUsage>>>,
+    pub(crate) paths: Mutex<Paths>,
     memory_bytes: AtomicU64,
     run: Mutex<RunState>,
     warnings: Mutex<BTreeSet<String>>,
@@ -77,7 +76,7 @@ impl Session {
             divides: AtomicBool::default(),
             records: AtomicU64::default(),
             offsets: AtomicU64::default(),
-            nested_usages: Mutex::default(),
+            paths: Mutex::default(),
             memory_bytes: AtomicU64::default(),
             run: Mutex::default(),
             warnings: Mutex::default(),

@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::fields::Layer;
 use crate::join_index::JoinIndex;
 use crate::latest::Latest;
-use crate::plan::Plan;
+use crate::plan::{Bounds, Plan};
 use crate::sample::Sample;
 use crate::scan::Scan;
 use crate::schemas::Schemas;
@@ -173,6 +173,14 @@ impl Table {
         used.into_iter().filter_map(|it| Some((self.columns[it].stored_field()?, self.columns[it].kind))).collect()
     }
 
+    /// What the scans of the current run were limited to.
+    pub(crate) fn scanned_bounds(&self) -> Vec<Bounds> {
+        let bounds = |used: &Use| {
+            Some(used.plan.bounds(used.first_arguments.as_ref()?, used.varying.as_deref().unwrap_or_default()))
+        };
+        self.state.lock().uses.iter().filter_map(bounds).collect()
+    }
+
     pub(crate) fn uses_timestamp(&self) -> bool {
         self.state.lock().uses.iter().any(|it| it.plan.used.contains(&TIMESTAMP))
     }
@@ -235,7 +243,7 @@ impl Table {
         let mut state = self.state.lock();
         let used = &mut state.uses[number];
         let plan = used.plan.clone();
-        let bounds = plan.bounds(&self.columns, &arguments, &[])?;
+        let bounds = plan.bounds(&arguments, &[]);
 
         if let Some(first) = &used.first_arguments {
             let varying = used.varying.get_or_insert_with(|| plan.join_arguments());
@@ -254,7 +262,7 @@ impl Table {
         let index = match (used.index.clone(), &used.varying) {
             (Some(index), _) => index,
             (None, Some(varying)) => {
-                let constant_bounds = plan.bounds(&self.columns, &arguments, varying)?;
+                let constant_bounds = plan.bounds(&arguments, varying);
                 drop(state);
                 let scan = Scan::new(self, plan.clone(), &constant_bounds)?;
                 let index = Arc::new(JoinIndex::read(&self.session, &self.name, &plan, scan)?);

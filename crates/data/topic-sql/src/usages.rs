@@ -1,186 +1,347 @@
-//! Finds where a statement compares, orders and computes, so that [`Operand::objection`] can judge each place.
+//! Decides what each use of an operand needs: nothing, an objection before the query runs, or a guard.
+//!
+//! Only what is known to be harmless goes without a guard. But a guard hides a column from SQLite's planner, so it is
+//! never put around one that limits a scan or that a join looks up.
 
-use crate::Column;
-use crate::expressions::{ARITHMETIC, Names, SEPARATORS, without_alias};
-use crate::operand::{Operand, Usage, mirrored};
-use crate::tokens::{self, Piece, Token, inside, is_among, items, split};
+use sqlite3_parser::ast::{Expr, Operator};
 
-const COMPARISONS: &str = "= == != <> < <= > >=";
-/// An operand that follows one of these belongs to it, and not to a later comparison.
-const BINDING: &str = "= == != <> < <= > >= BETWEEN COLLATE ESCAPE GLOB IN IS LIKE MATCH REGEXP";
-/// What ends the terms of `ORDER BY`.
-const AFTER_ORDER: &str = "LIMIT ROWS RANGE GROUPS";
+use crate::analysis::{MAX_GUARDS, Walk};
+use crate::collation::Measure;
+use crate::functions::TIME_COLLATION;
+use crate::guards::{self, Guard, Need, Place, Side};
+use crate::operand::{Origin, Sort, Usage, mirrored};
+use crate::paths::LateCheck;
+use crate::scopes::Scope;
+use crate::term::{Access, Class, Term};
+use crate::tokens::is_among;
+use crate::{Value, tree};
 
-/// The usages of the operands whose sort is known. SQLite must have accepted the statement, which limits its depth.
-pub(crate) fn find(text: &str, tables: &[(&str, &[Column])]) -> Vec<(Operand, Usage)> {
-    let tokens = tokens::of(text);
-    let mut search = Search { names: Names::new(text, &tokens, tables), found: Vec::new() };
-    search.visit(&tokens);
-    search.found
+/// An expression with what is known of it.
+#[derive(Clone)]
+pub(crate) struct Visited<'a> {
+    pub(crate) expression: &'a Expr<'a>,
+    pub(crate) term: Term,
 }
 
-struct Search<'a> {
-    names: Names<'a>,
-    found: Vec<(Operand, Usage)>,
+impl Visited<'_> {
+    fn side(&self, scope: &Scope<'_>) -> Side {
+        let Term { origin, unit, lacks_zone, is_json, .. } = self.term;
+        let places = scope.places(self.expression, &self.term);
+        Side { written: tree::written(self.expression), origin, unit, lacks_zone, is_json, places }
+    }
+
+    fn objection(&self, usage: &Usage) -> Option<String> {
+        self.term.operand(tree::written(self.expression))?.objection(usage)
+    }
 }
 
-impl<'a> Search<'a> {
-    fn visit(&mut self, tokens: &'a [Token<'a>]) {
-        let pieces = split(tokens, SEPARATORS);
-        self.add_comparisons(&pieces);
-        self.add_order(&pieces);
+/// Whether a guard converts this time as text, to compare it with the other term.
+fn is_converted_time(text: &Term, other: &Term) -> bool {
+    matches!(text.sort, Some(Sort::Time(_)))
+        && text.origin != Origin::Literal
+        && !text.lacks_zone
+        && other.unit.is_some()
+}
 
-        for piece in &pieces {
-            let expression = without_alias(piece.tokens).map_or(piece.tokens, |(expression, _)| expression);
-            let terms = split(expression, ARITHMETIC);
-            terms.iter().filter(|_| terms.len() > 1).for_each(|term| self.add(term.tokens, Usage::Arithmetic));
-            for pair in terms.windows(2).filter(|pair| pair[1].follows("%")) {
-                pair.iter().for_each(|term| self.add(term.tokens, Usage::Truncated));
-            }
+/// Whether SQLite's own comparison of the two is right for all their values.
+fn is_comparable(left: &Term, right: &Term) -> bool {
+    if left.class == Class::Text && right.class == Class::Text {
+        return true;
+    }
+    let may_differ_in_unit = match (left.unit, right.unit) {
+        (Some(first), Some(second)) => first != second,
+        (Some(_), None) => right.literal.is_none(),
+        (None, Some(_)) => left.literal.is_none(),
+        (None, None) => left.origin == Origin::Column && right.origin == Origin::Column,
+    };
+    left.class.is_number() && right.class.is_number() && !may_differ_in_unit
+}
 
-            let mut function = String::new();
-            for item in items(piece.tokens) {
-                if let Some(contents) = inside(item) {
-                    if is_among(&function, "min max") {
-                        self.add(contents, Usage::Ordered);
-                    }
-                    if let [value, Piece { tokens: [target], .. }] = split(contents, "AS")[..]
-                        && function == "cast"
-                        && is_among(target.as_str(), "INTEGER INT BIGINT SMALLINT")
-                    {
-                        self.add(value.tokens, Usage::Truncated);
-                    }
-                    self.visit(contents);
+/// Whether a value of another type or form can be meant by this literal.
+fn has_twins(literal: &Term) -> bool {
+    match &literal.literal {
+        Some(Value::Text(text)) => {
+            literal.sort != Some(Sort::Text) || Measure::of(text).is_some() || is_among(text, "true false")
+        }
+        _ => !literal.is_null(),
+    }
+}
+
+/// Whether the term is written as JSON, so that it is meant to be compared with JSON text.
+fn is_json_text(term: &Term) -> bool {
+    let is_json = |text: &str| text.starts_with(['"', '{', '[']) || is_among(text, "true false null");
+    term.is_json || matches!(&term.literal, Some(Value::Text(text)) if is_json(text))
+}
+
+impl Walk<'_> {
+    /// Returns the start of the guard's call. Equal guards have one number, so that equal expressions stay equal.
+    fn add_guard(&mut self, guard: Guard) -> Option<String> {
+        let guards = &mut self.found.guards;
+        if guards.len() >= MAX_GUARDS {
+            self.found.is_incomplete = true;
+            return None;
+        }
+        let number = guards.iter().position(|known| *known == guard).unwrap_or(guards.len());
+        if number == guards.len() {
+            guards.push(guard);
+        }
+        self.needs_rewriting = true;
+        Some(format!("{}({number}, ", guards::FUNCTION))
+    }
+
+    fn guard_operand(&mut self, operand: &Visited<'_>, guard: Guard) {
+        if let Some(call) = self.add_guard(guard) {
+            self.rewriter.wrap(operand.expression, &call, ")");
+        }
+    }
+
+    /// The guard takes the operator's place, and `test` follows it.
+    fn guard_operator(&mut self, whole: &Expr<'_>, guard: Guard, test: &str) {
+        if let Some(call) = self.add_guard(guard) {
+            self.rewriter.make_call(whole, &call, &format!(") {test}"));
+        }
+    }
+
+    pub(crate) fn use_as_number(&mut self, operand: &Visited<'_>, need: Need, scope: &Scope<'_>) {
+        let term = &operand.term;
+        let is_harmless = match need {
+            // A double can be beyond the integers.
+            Need::Integer => term.class == Class::Integer,
+            Need::Difference(..) => term.literal.is_some() && term.class.is_number(),
+            _ => term.class.is_number(),
+        };
+        if is_harmless || term.is_null() {
+            return;
+        }
+        self.found.errors.extend(operand.objection(&Usage::Arithmetic));
+        if need == Need::Integer {
+            self.found.warnings.extend(operand.objection(&Usage::Truncated));
+        }
+        self.guard_operand(operand, Guard::Number(operand.side(scope), need));
+    }
+
+    pub(crate) fn use_in_arithmetic(
+        &mut self,
+        whole: &Expr<'_>,
+        left: &Visited<'_>,
+        operator: Operator,
+        right: &Visited<'_>,
+        scope: &Scope<'_>,
+    ) {
+        for (operand, other) in [(left, right), (right, left)] {
+            let need = match (operator, other.term.unit) {
+                (Operator::Subtract, Some(unit)) if operand.term.unit != Some(unit) && !operand.term.is_constant => {
+                    Need::Difference(tree::written(other.expression), unit)
                 }
-                function = tokens::name(item).unwrap_or_default();
+                (Operator::Add | Operator::Subtract | Operator::Multiply | Operator::Divide, _) => Need::Number,
+                _ => Need::Integer,
+            };
+            self.use_as_number(operand, need, scope);
+        }
+
+        let classes = [left.term.class, right.term.class];
+        if operator != Operator::Divide || classes.contains(&Class::Real) {
+            return;
+        }
+        if classes == [Class::Integer; 2] {
+            self.found.warnings.push(guards::integer_division(&tree::written(whole)));
+        } else {
+            self.guard_operator(whole, Guard::Division(tree::written(whole)), "");
+        }
+    }
+
+    /// Takes back the warning of an integer division whose result the statement truncates anyway. `first_warning` is
+    /// the position of the first warning about the operand.
+    pub(crate) fn accept_truncation(&mut self, operand: &Expr<'_>, first_warning: usize) {
+        if matches!(operand, Expr::Binary(_, Operator::Divide, _)) && self.found.warnings.len() > first_warning {
+            let warning = guards::integer_division(&tree::written(operand));
+            self.found.warnings.pop_if(|last| *last == warning);
+        }
+    }
+
+    pub(crate) fn use_for_order(&mut self, expression: &Expr<'_>, term: &Term, written: String) {
+        if term.is_opaque {
+            return;
+        }
+        if term.is_nested && !term.is_json {
+            // As a column of times has.
+            self.rewriter.wrap(expression, "(", &format!(") COLLATE {TIME_COLLATION}"));
+            self.needs_rewriting = true;
+        }
+        match term.operand(written) {
+            Some(operand) if term.is_json && term.is_nested => {
+                let name = operand.written;
+                self.found.warnings.push(format!("{name} is JSON text, so 9 sorts after 10; ->> gives the value"));
+            }
+            Some(operand) if matches!(operand.sort, Sort::Nested(_)) => {
+                self.found.late_checks.push(LateCheck::Order(operand));
+            }
+            Some(operand) => self.found.warnings.extend(operand.objection(&Usage::Ordered)),
+            None => {}
+        }
+    }
+
+    /// Makes `->` give the value, as `->>` does. With its quotes, a string equals no ordinary text.
+    pub(crate) fn open_json_string(&mut self, operand: &mut Visited<'_>, scope: &Scope<'_>) {
+        if !(operand.term.is_json && operand.term.is_nested) {
+            return;
+        }
+        self.rewriter.wrap(operand.expression, "((", ") ->> '$')");
+        self.needs_rewriting = true;
+
+        let opened = |place: Place| Place { expression: format!("({}) ->> '$'", place.expression), ..place };
+        let places = scope.places(operand.expression, &operand.term).into_iter().map(opened).collect();
+        operand.term = Term { is_json: false, column: None, places, ..operand.term.clone() };
+    }
+
+    /// Reports what is known against a comparison, and returns whether there is anything.
+    fn object(&mut self, left: &Visited<'_>, operator: &'static str, right: &Visited<'_>) -> bool {
+        self.add_age(left, operator, right);
+        self.add_age(right, mirrored(operator), left);
+        if is_converted_time(&left.term, &right.term) || is_converted_time(&right.term, &left.term) {
+            return false;
+        }
+        let other = right.term.operand(tree::written(right.expression));
+        let objection = other.and_then(|other| left.objection(&Usage::Compared(operator, other)));
+        let has_objection = objection.is_some();
+        self.found.errors.extend(objection);
+        has_objection
+    }
+
+    fn add_age(&mut self, left: &Visited<'_>, operator: &str, right: &Visited<'_>) {
+        if let Expr::FunctionCall { name, args: Some([age]), .. } = right.expression
+            && is_among(name.0, "ago")
+            && is_among(operator, "> >=")
+            && tree::column_name(left.expression).is_some_and(|name| name == "_timestamp")
+        {
+            self.found.ages.extend(tree::string(age));
+        }
+    }
+
+    pub(crate) fn use_in_comparison<'e>(
+        &mut self,
+        whole: &Expr<'_>,
+        mut left: Visited<'e>,
+        operator: &'static str,
+        mut right: Visited<'e>,
+        scope: &Scope<'_>,
+    ) {
+        if left.term.is_null() || right.term.is_null() {
+            return;
+        }
+        if operator.starts_with("IS") && matches!(right.term.literal, Some(Value::Boolean(_))) {
+            return self.use_as_number(&left, Need::Condition, scope);
+        }
+        let is_ordered = is_among(operator, "< <= > >=");
+        let is_meant_as_json = !is_ordered && is_json_text(&left.term) && is_json_text(&right.term);
+        if is_meant_as_json && (left.term.is_json || right.term.is_json) {
+            return;
+        }
+        self.open_json_string(&mut left, scope);
+        self.open_json_string(&mut right, scope);
+
+        if !is_ordered && right.term.literal.is_some() {
+            return self.use_in_list(left, &[right], scope);
+        }
+        if !is_ordered && left.term.literal.is_some() {
+            return self.use_in_list(right, &[left], scope);
+        }
+
+        let plain_operator = if is_ordered { operator } else { "=" };
+        let has_objection = self.object(&left, plain_operator, &right);
+        if left.term.is_opaque || right.term.is_opaque || (!has_objection && is_comparable(&left.term, &right.term)) {
+            return;
+        }
+
+        let is_time = is_converted_time(&left.term, &right.term) || is_converted_time(&right.term, &left.term);
+        if left.term.column == Some(Access::Bounded) && (is_ordered || is_time) {
+            self.guard_operand(&right, Guard::Bound(left.side(scope), plain_operator, right.side(scope)));
+        } else if right.term.column == Some(Access::Bounded) && (is_ordered || is_time) {
+            self.guard_operand(&left, Guard::Bound(right.side(scope), mirrored(operator), left.side(scope)));
+        } else if !is_ordered && !is_time && (left.term.column.is_some() || right.term.column.is_some()) {
+            let written = |operand: &Visited<'_>| tree::written(operand.expression);
+            self.check_join_later([(&left.term, written(&left)), (&right.term, written(&right))]);
+        } else {
+            let guard = Guard::Comparison(left.side(scope), operator, right.side(scope));
+            self.guard_operator(whole, guard, &format!("{operator} 0"));
+        }
+    }
+
+    pub(crate) fn use_between(
+        &mut self,
+        whole: &Expr<'_>,
+        mut operands: [Visited<'_>; 3],
+        is_negated: bool,
+        scope: &Scope<'_>,
+    ) {
+        for operand in &mut operands {
+            self.open_json_string(operand, scope);
+        }
+        let [value, low, high] = &operands;
+        let mut doubtful = Vec::new();
+        for (operator, bound) in [(">=", low), ("<=", high)] {
+            if self.object(value, operator, bound) || !is_comparable(&value.term, &bound.term) {
+                doubtful.push((operator, bound));
             }
         }
+        if doubtful.is_empty() || operands.iter().any(|operand| operand.term.is_opaque) {
+            return;
+        }
+
+        if value.term.column == Some(Access::Bounded) {
+            for (operator, bound) in doubtful {
+                self.guard_operand(bound, Guard::Bound(value.side(scope), operator, bound.side(scope)));
+            }
+        } else if let Some(bounded) = [low, high].iter().find(|bound| bound.term.column == Some(Access::Bounded))
+            && [low, high].iter().all(|bound| is_comparable(&bounded.term, &bound.term))
+        {
+            self.guard_operand(value, Guard::Bound(bounded.side(scope), "<=", value.side(scope)));
+        } else {
+            let guard = Guard::Between(operands.each_ref().map(|operand| operand.side(scope)).into());
+            self.guard_operator(whole, guard, if is_negated { "<> 0" } else { "= 0" });
+        }
     }
 
-    fn add_comparisons(&mut self, pieces: &[Piece<'a>]) {
-        // The operand of each open CASE, which is empty in `CASE WHEN`.
-        let mut cases = Vec::new();
-        for (position, piece) in pieces.iter().enumerate().skip(1) {
-            let is_negated =
-                position > 1 && pieces[position - 1].follows("NOT") && pieces[position - 1].tokens.is_empty();
-            let before = &pieces[position - 1 - usize::from(is_negated)];
-            let left = if before.follows(BINDING) { &[][..] } else { before.tokens };
-            let next = pieces.get(position + 1);
-            let right = if next.is_some_and(|next| next.follows(BINDING)) { &[][..] } else { piece.tokens };
+    /// For `IN`, `CASE` with an operand, and `=` with a literal.
+    pub(crate) fn use_in_list(&mut self, mut value: Visited<'_>, items: &[Visited<'_>], scope: &Scope<'_>) {
+        if value.term.is_json && items.iter().any(|item| is_json_text(&item.term)) {
+            return;
+        }
+        self.open_json_string(&mut value, scope);
 
-            if piece.follows(COMPARISONS) {
-                self.compare(left, mirrored(mirrored(piece.separator)), right);
-            } else if let Some(high) = next.filter(|next| piece.follows("BETWEEN") && next.follows("AND")) {
-                self.compare(left, ">=", right);
-                self.compare(left, "<=", high.tokens);
-            } else if let (true, [list]) = (piece.follows("IN"), &items(right)[..]) {
-                let values = split(inside(list).unwrap_or_default(), ",");
-                values.iter().for_each(|value| self.compare(left, "=", value.tokens));
-            } else if piece.follows("CASE") {
-                cases.push(right);
-            } else if let Some(operand) = cases.last().filter(|_| piece.follows("WHEN")) {
-                self.compare(operand, "=", right);
-            } else if piece.follows("END") {
-                cases.pop();
+        let mut literals = Vec::new();
+        for item in items {
+            let has_objection = self.object(&value, "=", item);
+            let has_same_class = (value.term.class.is_number() && item.term.class.is_number())
+                || (value.term.class == Class::Text && item.term.class == Class::Text);
+            match &item.term.literal {
+                Some(literal) if has_twins(&item.term) && (has_objection || !has_same_class) => {
+                    literals.push(literal.clone());
+                }
+                Some(_) => {}
+                None => self.check_join_later([
+                    (&value.term, tree::written(value.expression)),
+                    (&item.term, tree::written(item.expression)),
+                ]),
             }
         }
-    }
-
-    fn add_order(&mut self, pieces: &[Piece<'a>]) {
-        let Some(order) = pieces.iter().position(|piece| piece.follows("ORDER")) else { return };
-        let clause = pieces[order..].iter().take_while(|piece| !piece.follows(AFTER_ORDER));
-        for term in clause.filter(|piece| piece.follows("BY ,")) {
-            let number = if let [token] = term.tokens { token.as_str().parse::<usize>().ok() } else { None };
-            let expression = number.map_or(Some(term.tokens), |number| selected(pieces, number));
-            self.add(expression.unwrap_or_default(), Usage::Ordered);
+        if !literals.is_empty() && !value.term.is_opaque && value.term.column != Some(Access::Bounded) {
+            self.guard_operand(&value, Guard::Among(value.side(scope), literals));
         }
     }
 
-    fn compare(&mut self, left: &'a [Token<'a>], operator: &'static str, right: &'a [Token<'a>]) {
-        if let Some((left, right)) = self.names.operand(left).zip(self.names.operand(right)) {
-            self.found.push((left.clone(), Usage::Compared(operator, right.clone())));
-            self.found.push((right, Usage::Compared(mirrored(operator), left)));
+    /// For an equality that gets no guard, because SQLite may look it up in an index. Each term has its text.
+    pub(crate) fn check_join_later(&mut self, [left, right]: [(&Term, String); 2]) {
+        // SQLite converts the other side to the type of such a term.
+        let converts = |term: &Term, other: &Term| match term.sort {
+            Some(Sort::Number(_)) => term.origin == Origin::Column,
+            _ => term.column == Some(Access::Typed) && other.column.is_none(),
+        };
+        if converts(left.0, right.0) || converts(right.0, left.0) || !(left.0.is_nested || right.0.is_nested) {
+            return;
         }
-    }
-
-    fn add(&mut self, expression: &'a [Token<'a>], usage: Usage) {
-        self.found.extend(self.names.operand(expression).map(|operand| (operand, usage)));
-    }
-}
-
-/// The result's column with this number, if it is one operand.
-fn selected<'a>(pieces: &[Piece<'a>], number: usize) -> Option<&'a [Token<'a>]> {
-    let start = pieces.iter().position(|piece| piece.follows("SELECT"))?;
-    let list = pieces[start..].split(|piece| piece.follows("FROM")).next()?;
-    if list.iter().any(|piece| piece.tokens.last().is_some_and(|token| token.as_str() == "*")) {
-        return None;
-    }
-
-    let column = list.chunk_by(|_, next| !next.follows(",")).nth(number.checked_sub(1)?)?;
-    let mut operands = column.iter().filter(|piece| !piece.follows("AS") && !piece.tokens.is_empty());
-    let only = operands.next().filter(|_| operands.next().is_none())?.tokens;
-    Some(without_alias(only).map_or(only, |(expression, _)| expression))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::operand::Sort;
-    use crate::{Type, columns};
-
-    fn objections(text: &str) -> Vec<String> {
-        let fields = [("n", Type::Integer), ("price", Type::Text), ("at", Type::Text), ("value", Type::Text)];
-        let fields = fields.map(|(name, kind)| (name.to_owned(), kind)).into();
-        let mut columns = columns::of_fields([Type::Text; 2], fields, &[]);
-        for (name, text) in [("price", "9.5"), ("price", "NA"), ("price", "10.5"), ("at", "2026-01-31T12:00:00Z")] {
-            Sort::add_text(&mut columns.iter_mut().find(|it| it.name == name).unwrap().texts, text);
-        }
-        find(text, &[("t", &columns)]).iter().filter_map(|(operand, usage)| operand.objection(usage)).collect()
-    }
-
-    #[test]
-    fn misleading_usages_are_found_in_every_clause() {
-        for (text, remedy) in [
-            ("SELECT sum(CASE WHEN _timestamp >= '2026-01-01' THEN 1 END) FROM t", "epoch_ms('2026"),
-            ("SELECT count(*) FILTER (WHERE at > ago('7d')) FROM t", "epoch_ms(at)"),
-            ("SELECT n FROM t GROUP BY 1 HAVING max(price) > 200", "CAST(max(price) AS REAL)"),
-            ("SELECT 1 FROM t WHERE strftime('%H', at) NOT BETWEEN 9 AND 17", "CAST(strftime('%H', at) AS REAL)"),
-            ("WITH h AS (SELECT strftime('%m', at) m FROM t) SELECT 1 FROM h WHERE m IN (3, 4)", "CAST(m AS REAL)"),
-            ("SELECT CASE strftime('%w', at) WHEN 0 THEN 'Sunday' END FROM t", "CAST(strftime"),
-            (
-                "SELECT 1 FROM t AS u HAVING max(u.at) >= '2026-01-31 12:00'",
-                "epoch_ms(max(u.at)) with epoch_ms('2026-01-31 12:00')",
-            ),
-            ("SELECT 1 FROM t WHERE iso_time(at) BETWEEN '2026-01-01' AND '2026-01-31'", "epoch_ms('2026-01-31')"),
-            ("SELECT 1 FROM t WHERE _timestamp >= current_date - 7", "epoch_ms(current_date)"),
-            ("SELECT 1 FROM t WHERE _timestamp > unixepoch() - 3600", "1000 * (unixepoch() - 3600)"),
-            ("SELECT CAST(n * 0.5 AS INTEGER) FROM t", "fraction of n * 0.5"),
-            ("SELECT max(at) - min(at) span FROM t", "epoch_ms(max(at))"),
-            ("SELECT DISTINCT n, price AS p FROM t ORDER BY 2 DESC", "CAST(price AS REAL)"),
-            ("SELECT rank() OVER (PARTITION BY n ORDER BY price) FROM t", "CAST(price AS REAL)"),
-            ("SELECT 1 FROM t WHERE price > '100'", "CAST(price AS REAL)"),
-            ("SELECT 1 FROM t GROUP BY n HAVING count(*) > '5'", "without quotes"),
-        ] {
-            let found = objections(text);
-            assert!(found.iter().any(|it| it.contains(remedy)), "{text}: {found:?}");
-        }
-    }
-
-    #[test]
-    fn sound_statements_get_no_objection() {
-        for text in [
-            "SELECT * FROM t WHERE at >= '2026-01-01' AND '2026-02' > at AND at <= '2026-01-31T12:00:00Z' ORDER BY at, 2",
-            "SELECT 1 FROM t WHERE n = '5' AND price = 10 AND n > price AND CAST(price AS REAL) > 1e-5 AND price * 1 > 2",
-            "SELECT 1 FROM t WHERE strftime('%H', at) BETWEEN '09' AND '17' AND date(at) = '2026-01-31'",
-            "SELECT 1 FROM (SELECT epoch_ms(at) at, CASE WHEN n THEN 1 END price FROM t) WHERE at > 5 AND price > 5",
-            "WITH u(price, at) AS (VALUES (1, 2)) SELECT at - 1 FROM u WHERE price > 0",
-            "SELECT 1 FROM t, json_each(_value) j WHERE j.value > 5",
-            "SELECT price LIKE '9%' = 1, n > 1 = (price = 'it''s > 1'), at IS NULL AS at2 FROM t ORDER BY at2 -- at > 1",
-            "SELECT 1 FROM t a JOIN t b ON a.at < b.at WHERE epoch_ms(b.at) - epoch_ms(a.at) < duration('5s')",
-            "SELECT CAST(round(n * 0.5) AS INT) % 2 FROM t WHERE _timestamp > 1000 * (unixepoch() - 60)",
-            "SELECT a AS b, b AS a, max(at) AS at FROM t WHERE a > b",
-        ] {
-            assert_eq!(objections(text), [""; 0], "{text}");
+        if let Some((left, right)) = left.0.operand(left.1).zip(right.0.operand(right.1)) {
+            self.found.late_checks.push(LateCheck::Join(left, right));
         }
     }
 }

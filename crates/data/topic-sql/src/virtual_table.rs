@@ -57,7 +57,7 @@ unsafe impl VTab for VirtualTable {
     fn best_index(&self, info: &mut IndexInfo) -> rusqlite::Result<bool> {
         let table = &self.table;
         let size = topic::count_offsets(&table.state.lock().ranges);
-        let number = Plan::choose(info, &table.columns, size).and_then(|plan| table.add_plan(plan));
+        let number = table.add_plan(Plan::choose(info, &table.columns, size));
         info.set_idx_num(number.map_err(|error| table.session.fail(error))? as c_int);
         Ok(true)
     }

@@ -1,27 +1,24 @@
 //! Rejects a standing query whose statement does not fit its window, and would miss or repeat rows.
 
-use crate::Schedule;
-use crate::tokens::{self, Token, is_among};
+use crate::analysis::Analysis;
+use crate::tokens::{self, Token};
+use crate::{Schedule, dialect, signatures};
 
-/// With a call of one of these, a statement may be meant for windows that overlap.
-const AGGREGATES: &str = "count sum total avg min max group_concat string_agg json_group_array json_group_object \
-                          jsonb_group_array jsonb_group_object";
-/// The same for these keywords.
+/// With one of these keywords or an aggregate, a statement may be meant for windows that overlap.
 const SUMMARIES: &str = "GROUP OVER LIMIT DISTINCT";
 
 /// Whether the rows of an empty window may depend on its time.
 pub(crate) fn uses_time(text: &str) -> bool {
     let tokens = tokens::of(text);
-    let is_time = |token: &Token<'_>| is_among(token.as_str(), ":start :end 'now'");
-    tokens.iter().any(is_time) || calls(&tokens, "ago")
+    tokens.iter().any(|token| token.is(":start :end 'now'")) || calls(&tokens, |name| name == "ago")
 }
 
 /// Fails if each row would come again in every step while its record is in the window.
 pub(crate) fn check_overlap(text: &str, schedule: &Schedule) -> Result<(), &'static str> {
     let tokens = tokens::of(text);
     let is_meant = has_name(&tokens, "_new")
-        || tokens.iter().any(|token| is_among(token.as_str(), SUMMARIES))
-        || calls(&tokens, AGGREGATES)
+        || tokens.iter().any(|token| token.is(SUMMARIES))
+        || calls(&tokens, signatures::is_aggregate)
         || uses_time(text);
     if is_meant || schedule.window_ms == schedule.every_ms {
         return Ok(());
@@ -32,15 +29,8 @@ pub(crate) fn check_overlap(text: &str, schedule: &Schedule) -> Result<(), &'sta
 
 /// Fails if a lower bound on `_timestamp` asks for records from before the window.
 pub(crate) fn check_ages(text: &str, schedule: &Schedule) -> Result<(), String> {
-    let tokens = tokens::of(text);
-    let is = |at: usize, words: &str| tokens.get(at).is_some_and(|token| is_among(token.as_str(), words));
-    let is_timestamp = |at: usize| tokens.get(at..=at).is_some_and(|token| has_name(token, "_timestamp"));
-
-    for at in (0..tokens.len()).filter(|at| is(*at, "ago") && is(at + 1, "(") && is(at + 3, ")")) {
-        let Some(age) = tokens::string(&tokens[at + 2..at + 3]) else { continue };
-        let follows = at >= 2 && is_timestamp(at - 2) && is(at - 1, "> >= BETWEEN") && !is(at + 4, "+");
-        let precedes = is(at + 4, "< <=") && (is_timestamp(at + 5) || (is(at + 6, ".") && is_timestamp(at + 7)));
-        if (follows || precedes) && config::units::duration_ms(age).is_some_and(|it| it > schedule.window_ms) {
+    for age in Analysis::of(&dialect::translated(text), &[]).ages {
+        if config::units::duration_ms(&age).is_some_and(|age_ms| age_ms > schedule.window_ms) {
             return Err(format!(
                 "ago('{age}') reaches back before the window, and a step reads only its window; make the window at \
                  least {age} long, or write :end - duration('{age}') to leave out late records only"
@@ -51,11 +41,11 @@ pub(crate) fn check_ages(text: &str, schedule: &Schedule) -> Result<(), String> 
 }
 
 pub(crate) fn has_name(tokens: &[Token<'_>], name: &str) -> bool {
-    tokens.chunks(1).any(|token| tokens::name(token).is_some_and(|it| it == name))
+    tokens.iter().any(|token| !token.text.starts_with('\'') && tokens::name(token.text) == name)
 }
 
-fn calls(tokens: &[Token<'_>], functions: &str) -> bool {
-    tokens.windows(2).any(|pair| is_among(pair[0].as_str(), functions) && pair[1].as_str() == "(")
+fn calls(tokens: &[Token<'_>], is_wanted: fn(&str) -> bool) -> bool {
+    tokens.windows(2).any(|pair| pair[1].is("(") && is_wanted(&tokens::name(pair[0].text)))
 }
 
 #[cfg(test)]

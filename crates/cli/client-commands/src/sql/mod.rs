@@ -195,6 +195,7 @@ impl Sql {
             to: self.to,
             partitions: self.partition.clone(),
             filter,
+            tolerates_invalid_values: false,
             text_columns: self.text.clone(),
             skips_errors: self.skip_errors,
             is_alert: self.alert,

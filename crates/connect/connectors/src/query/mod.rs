@@ -14,6 +14,9 @@ use formats::client::{Client, ClientOptions};
 use topic_sql::Schedule;
 
 const REGISTRY_URL: &str = "schema.registry.url";
+/// A connector that was stored before this key existed must not stop for the checks that came with it. So the default
+/// only warns, and whatever creates a connector today sets the key.
+const INVALID_VALUES: &str = "invalid.values";
 
 pub(crate) struct SqlQuery;
 
@@ -44,6 +47,14 @@ impl Connector for SqlQuery {
             )
             .default("false"),
             Key::new("text.columns", KeyType::List, "The columns that are read as text, whatever their values are."),
+            Key::new(
+                INVALID_VALUES,
+                KeyType::String,
+                "What a value does that does not fit its use, such as text that is no number in a sum. With `warn` it \
+                 counts as null, and with `fail` it fails the task.",
+            )
+            .one_of(&["warn", "fail"])
+            .default("warn"),
             Key::new(REGISTRY_URL, KeyType::List, "The URLs of the Schema Registry, for topics with schemas."),
             Key::new("basic.auth.user.info", KeyType::Password, "USER:PASSWORD for the registry."),
             Key::new("bearer.auth.token", KeyType::Password, "A token for the registry."),

@@ -68,6 +68,7 @@ impl QueryTask {
         schedule.position = stored.as_ref().map(offsets::read).transpose().map_err(Error::fatal)?;
 
         let options = Options {
+            tolerates_invalid_values: !config.text(super::INVALID_VALUES).eq_ignore_ascii_case("fail"),
             text_columns: config.list("text.columns").into_iter().map(str::to_owned).collect(),
             skips_errors: config.get("errors.tolerance").is_some_and(|it| it.trim().eq_ignore_ascii_case("all")),
             is_alert: config.flag("alert"),

@@ -1,9 +1,10 @@
-//! `->>` and `json_extract`. SQLite's own round a long number.
+//! `->>`, `->` and `json_extract`. SQLite's own round a long number, and lack the paths of filters.
 
 use std::sync::Arc;
 
 use formats::data::json::{MAX_DEPTH, Scanner, Syntax};
 use rusqlite::Connection;
+use rusqlite::functions::{Context, FunctionFlags};
 
 use super::Outcome;
 use crate::session::Session;
@@ -12,12 +13,21 @@ use crate::{Value, row};
 const INVALID_PATH: &str =
     "a path is like 'customer.name', 'items[0].sku' or '[\"unit price\"]'; json_each lists all items";
 
+/// It tells SQLite's functions, such as `json_object`, that a text is JSON and not a string.
+const JSON_SUBTYPE: u32 = b'J' as u32;
+
 pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
     for name in ["->>", "json_extract"] {
         let session = session.clone();
         super::add(connection, name, 2..=2, move |arguments| extract(&session, &arguments[0], &arguments[1]))?;
     }
-    Ok(())
+
+    let session = session.clone();
+    let flags = super::FLAGS | FunctionFlags::SQLITE_RESULT_SUBTYPE;
+    connection.create_scalar_function("->", 2, flags, move |context| {
+        let json = extract_text(&session, context).map_err(|reason| super::failure("->", &reason))?;
+        Ok((json, Some(JSON_SUBTYPE)))
+    })
 }
 
 #[derive(Debug, PartialEq)]
@@ -29,30 +39,69 @@ enum Step<'a> {
 
 fn extract(session: &Session, json: &Value, path: &Value) -> Outcome {
     let json = json.text().unwrap_or_default();
-    let mut scanner = Scanner::new(&json, Syntax::Strict, MAX_DEPTH);
-    let whole = scanner.skip().and_then(|whole| scanner.finish().map(|()| whole.trim_start()));
-    let whole = whole.map_err(|error| format!("a value is not JSON: {error}"))?;
+    let found = find(validated(&json)?, path)?.map(row::of_json).transpose();
+    let found = found.map_err(|reason| format!("cannot read a number, because {reason}; `->` returns its text"))?;
+    if let Value::Text(path) = path {
+        session.paths.lock().add(path, found.as_ref());
+    }
+    Ok(found.unwrap_or(Value::Null))
+}
 
-    let found = match path {
-        Value::Integer(index) => follow(whole, &Step::Index(*index)),
+/// The JSON text at a path, without spaces between its parts.
+fn extract_text(session: &Session, context: &Context<'_>) -> Outcome {
+    let [json, path] = [0, 1].map(|index| Value::of_sql(context.get_raw(index)));
+    let Some(text) = json.text().filter(|_| path != Value::Null) else { return Ok(Value::Null) };
+
+    let standard;
+    let whole = match validated(&text) {
+        Ok(whole) => whole,
+        // SQLite's own `->` also reads JSON5 and its binary JSON.
+        Err(reason) => {
+            let convert = |plain: Connection| plain.query_row("SELECT json(?)", [&json], |row| row.get::<_, String>(0));
+            standard = Connection::open_in_memory().and_then(convert).map_err(|_| reason)?;
+            validated(&standard)?
+        }
+    };
+    let found = match (find(whole, &path), &path) {
+        // As in SQLite, any text is at least the name of a member.
+        (Err(_), Value::Text(name)) if !name.starts_with('$') => None,
+        (found, _) => found?,
+    };
+    if let Value::Text(path) = &path {
+        session.paths.lock().add(path, found.map(|_| &Value::Null));
+    }
+    Ok(found.map_or(Value::Null, |json| Value::Text(compact(json))))
+}
+
+fn validated(json: &str) -> Result<&str, String> {
+    let mut scanner = Scanner::new(json, Syntax::Strict, MAX_DEPTH);
+    let whole = scanner.skip().and_then(|whole| scanner.finish().map(|()| whole.trim_start()));
+    whole.map_err(|error| format!("a value is not JSON: {error}"))
+}
+
+/// `json` is valid.
+fn find<'a>(json: &'a str, path: &Value) -> Result<Option<&'a str>, String> {
+    Ok(match path {
+        Value::Integer(index) => follow(json, &Step::Index(*index)),
         // As in SQLite, a plain name may have dots or spaces.
-        Value::Text(path) => match follow(whole, &Step::Member(path)) {
+        Value::Text(path) => match follow(json, &Step::Member(path)) {
             Some(found) => Some(found),
-            None => steps(path).ok_or(INVALID_PATH)?.iter().try_fold(whole, |json, step| follow(json, step)),
+            None => steps(path).ok_or(INVALID_PATH)?.iter().try_fold(json, |json, step| follow(json, step)),
         },
         _ => return Err(INVALID_PATH.to_owned()),
-    };
-    let value = found.map_or(Ok(Value::Null), row::of_json);
-    let value = value.map_err(|reason| format!("cannot read a number, because {reason}; `->` returns its text"))?;
+    })
+}
 
-    // Only a warning, because the values at a path may have several types on purpose.
-    if let Value::Text(path) = path
-        && let Some(usages) = session.nested_usages.lock().get_mut(path)
-    {
-        let mut objections = usages.iter_mut().filter_map(|usage| usage.objection(&value));
-        objections.try_for_each(|message| session.warn(message)).map_err(|error| error.to_string())?;
-    }
-    Ok(value)
+/// `json` is valid.
+fn compact(json: &str) -> String {
+    let mut is_in_string = false;
+    let mut is_escaped = false;
+    let is_kept = |character: &char| {
+        is_in_string ^= *character == '"' && !is_escaped;
+        is_escaped = *character == '\\' && !is_escaped;
+        is_in_string || !character.is_ascii_whitespace()
+    };
+    json.chars().filter(is_kept).collect()
 }
 
 /// The paths of filters, and those of SQLite, which start with `$`.
@@ -104,6 +153,11 @@ fn follow<'a>(json: &'a str, step: &Step<'_>) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn compact_json_keeps_the_spaces_in_strings() {
+        assert_eq!(compact(r#"{"a b": [1, "\" \\", " "] }"#), r#"{"a b":[1,"\" \\"," "]}"#);
+    }
 
     #[test]
     fn paths_of_filters_and_of_sqlite_select_the_same() {

@@ -66,6 +66,7 @@ pub const FUNCTIONS: &[Function] = &[
     // Numbers
     scalar("greatest", "X, …", "The largest of the values that are not null."),
     scalar("least", "X, …", "The smallest of the values that are not null."),
+    scalar("try_cast", "X AS TYPE", "The value as an INTEGER or a REAL, or null if it is no number."),
     scalar("round", "X [, PLACES]", "The number rounded in decimal, with halves away from zero."),
     scalar("trunc", "X [, PLACES]", "The number rounded toward zero."),
     scalar("floor", "X", "The number rounded down."),

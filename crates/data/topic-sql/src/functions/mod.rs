@@ -28,6 +28,7 @@ const FLAGS: FunctionFlags = FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQL
 type Outcome = Result<Value, String>;
 
 pub(crate) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
+    add(connection, "try_cast", 2..=2, |arguments| crate::guards::try_cast(&arguments[0], &arguments[1]))?;
     json::register(connection, session)?;
     numbers::register(connection, session)?;
     mathematics::register(connection)?;

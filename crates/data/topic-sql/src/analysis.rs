@@ -1,0 +1,110 @@
+//! Checks a statement on its syntax tree, and adds [guards](crate::guards) where only the values can tell.
+//!
+//! `scopes.rs` walks the queries and resolves their names, `expressions.rs` finds what is known of each expression, and
+//! `usages.rs` decides what each use of one needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sqlite3_parser::Bump;
+
+use crate::guards::Guard;
+use crate::operand::Unit;
+use crate::paths::LateCheck;
+use crate::scopes::Columns;
+use crate::term::Term;
+use crate::tree::Rewriter;
+use crate::{Column, tokens, tree};
+
+/// Each guard costs a search for an equal one.
+pub(crate) const MAX_GUARDS: usize = 2_000;
+
+#[derive(Default)]
+pub(crate) struct Analysis {
+    /// The statement with its guards. `None` if it needs no change.
+    pub(crate) text: Option<String>,
+    /// Whether it needs guards, and could not be given all of them.
+    pub(crate) is_incomplete: bool,
+    /// The rewritten statement refers to a guard by its position.
+    pub(crate) guards: Vec<Guard>,
+    /// Why the statement would give a wrong result. Each of these places also has a guard.
+    pub(crate) errors: Vec<String>,
+    pub(crate) warnings: Vec<String>,
+    /// The paths that are strings in the statement.
+    pub(crate) paths: BTreeSet<String>,
+    pub(crate) late_checks: Vec<LateCheck>,
+    /// The `AGE` of each `_timestamp > ago('AGE')`.
+    pub(crate) ages: Vec<String>,
+    /// For each column of the result. It is empty if they are not known.
+    pub(crate) shapes: Vec<Shape>,
+}
+
+/// What a column of the result is, beyond the type of its values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Shape {
+    /// Arithmetic with doubles has made it, so its last digits are noise.
+    pub(crate) is_computed: bool,
+    /// Milliseconds since 1970.
+    pub(crate) is_time_ms: bool,
+    /// JSON text, such as that of `json_object` or `->`.
+    pub(crate) is_json: bool,
+    /// A value from inside of a field.
+    pub(crate) is_nested: bool,
+}
+
+impl Shape {
+    fn of(term: &Term) -> Shape {
+        Shape {
+            is_computed: term.is_computed,
+            is_time_ms: term.unit == Some(Unit::Milliseconds) && term.literal.is_none(),
+            is_json: term.is_json,
+            is_nested: term.is_nested,
+        }
+    }
+}
+
+/// One walk over a statement.
+pub(crate) struct Walk<'a> {
+    pub(crate) found: Analysis,
+    pub(crate) rewriter: Rewriter,
+    pub(crate) needs_rewriting: bool,
+    pub(crate) topics: Vec<(&'a str, Columns)>,
+    /// The tables of the enclosing WITH clauses, innermost last.
+    pub(crate) common_tables: Vec<(String, Columns)>,
+    /// The quoted names, by their canonical text. One may name a subquery's column that has no alias, as in `"count(*)"`.
+    pub(crate) quoted_names: BTreeMap<String, &'a str>,
+    /// How many queries enclose the current expression.
+    pub(crate) depth: usize,
+}
+
+impl Analysis {
+    /// SQLite must have accepted the statement's syntax. Nothing is known of a table that `topics` lacks.
+    pub(crate) fn of(text: &str, topics: &[(&str, &[Column])]) -> Analysis {
+        let arena = Bump::new();
+        let Some(select) = tree::parse(&arena, text) else {
+            return Analysis { is_incomplete: true, ..Analysis::default() };
+        };
+        let quoted = tokens::of(text).into_iter().filter(|token| token.text.starts_with(['"', '`', '[']));
+        let canonical = |name: &str| tree::canonical(tokens::of(&tokens::unquoted(name)).iter().map(|word| word.text));
+        let mut walk = Walk {
+            found: Analysis::default(),
+            rewriter: Rewriter::new(select, text),
+            needs_rewriting: false,
+            topics: topics.iter().map(|(name, columns)| (*name, crate::scopes::of_topic(columns))).collect(),
+            common_tables: Vec::new(),
+            quoted_names: quoted.map(|token| (canonical(token.text), token.text)).collect(),
+            depth: 0,
+        };
+        let columns = walk.select(select, None);
+
+        let mut found = walk.found;
+        found.shapes = columns.iter().flat_map(|all| all.iter()).map(|column| Shape::of(&column.term)).collect();
+        if walk.needs_rewriting {
+            found.text = walk.rewriter.text();
+            found.is_incomplete |= found.text.is_none();
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,112 @@
+//! Finds a column that is neither grouped nor aggregated. SQLite takes its value from any row of the group.
+
+use std::collections::BTreeSet;
+
+use sqlite3_parser::ast::{Expr, FunctionTail, ResultColumn};
+
+use crate::scopes::{Scope, alias_name, column_number};
+use crate::tokens::{self, is_among};
+use crate::{signatures, tree};
+
+/// The warning for one SELECT.
+pub(crate) fn objection(
+    results: &[ResultColumn<'_>],
+    group_by: Option<&[Expr<'_>]>,
+    having: Option<&Expr<'_>>,
+    scope: &Scope<'_>,
+) -> Option<String> {
+    let mut selected = Vec::new();
+    for result in results {
+        if let ResultColumn::Expr(expression, alias) = result {
+            selected.push((expression, alias.as_ref().map(alias_name)));
+        }
+    }
+    let has_star = selected.len() < results.len();
+
+    let mut search = Search { scope, groups: BTreeSet::new(), aggregates: 0, extremes: BTreeSet::new(), column: None };
+    for group in group_by.unwrap_or_default() {
+        let name = tree::column_name(group);
+        let by_alias = selected.iter().find(|(_, alias)| alias.is_some() && *alias == name);
+        let by_number = column_number(group).and_then(|position| selected.get(position));
+        search.add_group(group);
+        if let Some((expression, _)) = by_alias.or(by_number) {
+            search.add_group(expression);
+        }
+    }
+    for (expression, _) in &selected {
+        search.visit(expression);
+    }
+    // HAVING may use the aliases of the result.
+    search.groups.extend(selected.iter().filter_map(|(_, alias)| alias.clone()));
+    if let Some(having) = having {
+        search.visit(having);
+    }
+
+    // With one `min` or `max`, SQLite takes the other columns from the row that has that value.
+    if (group_by.is_none() && search.aggregates == 0) || search.extremes.len() == 1 {
+        return None;
+    }
+    let name = if has_star { scope.reads_topic().then(|| "a column of *".to_owned())? } else { search.column? };
+    Some(format!(
+        "{name} is neither grouped nor aggregated, so it comes from any row of its group; add it to GROUP BY, or \
+         use min or max"
+    ))
+}
+
+struct Search<'a> {
+    scope: &'a Scope<'a>,
+    /// The canonical texts of the grouped expressions.
+    groups: BTreeSet<String>,
+    aggregates: usize,
+    /// The different calls of `min` and `max`.
+    extremes: BTreeSet<String>,
+    /// The first column that is outside of both groups and aggregates.
+    column: Option<String>,
+}
+
+impl Search<'_> {
+    fn add_group(&mut self, group: &Expr<'_>) {
+        self.groups.insert(tree::canonical_of(group));
+        match group {
+            Expr::Collate(inner, _) => self.add_group(inner),
+            Expr::Parenthesized(items) => items.iter().for_each(|item| self.add_group(item)),
+            _ => {}
+        }
+    }
+
+    fn visit(&mut self, expression: &Expr<'_>) {
+        if let Some(name) = aggregate_name(expression) {
+            self.aggregates += 1;
+            if is_among(&name, "min max") {
+                self.extremes.insert(tree::canonical_of(expression));
+            }
+            return;
+        }
+        if !self.groups.is_empty() && self.groups.contains(&tree::canonical_of(expression)) {
+            return;
+        }
+
+        let (qualifier, name) = match expression {
+            Expr::Id(name) => (None, name.0),
+            Expr::Qualified(table, name) => (Some(tokens::name(table.0)), name.0),
+            _ => return tree::operands(expression).into_iter().for_each(|operand| self.visit(operand)),
+        };
+        let column = self.scope.column(qualifier.as_deref(), &tokens::name(name));
+        if column.is_some_and(|term| !term.is_constant) {
+            self.column.get_or_insert_with(|| tree::written(expression));
+        }
+    }
+}
+
+/// The function's name, if the expression aggregates a group.
+fn aggregate_name(expression: &Expr<'_>) -> Option<String> {
+    let (name, count, tail) = match expression {
+        Expr::FunctionCall { name, args, filter_over, .. } => (name, args.map_or(0, <[_]>::len), filter_over),
+        Expr::FunctionCallStar { name, filter_over } => (name, 0, filter_over),
+        _ => return None,
+    };
+    let name = tokens::name(name.0);
+    let has_window = matches!(tail, Some(FunctionTail { over_clause: Some(_), .. }));
+    let is_scalar = is_among(&name, "min max") && count > 1;
+    (signatures::is_aggregate(&name) && !has_window && !is_scalar).then_some(name)
+}

@@ -1,0 +1,105 @@
+//! What a query has found at the paths of `->>` and `->`. Some mistakes show only in all values together.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::Value;
+use crate::operand::{Operand, Scale, Sort, Usage};
+
+/// As many as a column's sample has.
+const SAMPLED_TEXTS: u32 = 1_000;
+
+/// A use of nested values that is judged after each run.
+pub(crate) enum LateCheck {
+    Order(Operand),
+    /// An equality in which SQLite converts neither side.
+    Join(Operand, Operand),
+}
+
+#[derive(Default)]
+pub(crate) struct Paths {
+    found: BTreeMap<String, Found>,
+    checks: Vec<LateCheck>,
+}
+
+#[derive(Default)]
+struct Found {
+    was_looked_up: bool,
+    /// A null counts too.
+    exists: bool,
+    has_numbers: bool,
+    sampled_texts: u32,
+    /// What the sampled texts are.
+    texts: Option<Sort>,
+}
+
+impl Paths {
+    pub(crate) fn new(paths: BTreeSet<String>, checks: Vec<LateCheck>) -> Paths {
+        Paths { found: paths.into_iter().map(|path| (path, Found::default())).collect(), checks }
+    }
+
+    /// `value` is `None` if the JSON lacks the path.
+    pub(crate) fn add(&mut self, path: &str, value: Option<&Value>) {
+        let Some(found) = self.found.get_mut(path) else { return };
+        found.was_looked_up = true;
+        found.exists |= value.is_some();
+        match value {
+            Some(Value::Integer(_) | Value::Real(_)) => found.has_numbers = true,
+            Some(Value::Text(text)) if found.sampled_texts < SAMPLED_TEXTS => {
+                found.sampled_texts += 1;
+                Sort::add_text(&mut found.texts, text);
+            }
+            _ => {}
+        }
+    }
+
+    /// For each path that was looked up, the warning that no record has it, and whether that is true.
+    pub(crate) fn missing(&self) -> Vec<(String, bool)> {
+        let warning = |(path, found): (&String, &Found)| {
+            let text = format!(
+                "no record that the query has read has the path '{path}', so it gives null; check its spelling and case"
+            );
+            (text, !found.exists)
+        };
+        self.found.iter().filter(|(_, found)| found.was_looked_up).map(warning).collect()
+    }
+
+    pub(crate) fn objections(&self) -> Vec<String> {
+        self.checks.iter().filter_map(|check| self.objection(check)).collect()
+    }
+
+    fn objection(&self, check: &LateCheck) -> Option<String> {
+        match check {
+            LateCheck::Order(operand) => {
+                let name = &operand.written;
+                let sorts = self.sorts(operand);
+                if sorts.len() > 1 {
+                    return Some(format!(
+                        "{name} has numbers and text, and any text sorts after all numbers; try_cast({name} AS REAL) \
+                         sorts as a number"
+                    ));
+                }
+                Operand { sort: sorts.into_iter().next()?, ..operand.clone() }.objection(&Usage::Ordered)
+            }
+            LateCheck::Join(left, right) => {
+                let has_numbers = |side| self.sorts(side).iter().any(|sort| matches!(sort, Sort::Number(_)));
+                let has_digits = |side| self.sorts(side).iter().any(|sort| matches!(sort, Sort::Digits(_)));
+                let is_mixed = (has_numbers(left) && has_digits(right)) || (has_digits(left) && has_numbers(right));
+                let (left, right) = (&left.written, &right.written);
+                is_mixed.then(|| {
+                    format!(
+                        "{left} and {right} have numbers and numbers as text, which are never equal here; CAST both \
+                         to TEXT, or both to INTEGER"
+                    )
+                })
+            }
+        }
+    }
+
+    fn sorts(&self, operand: &Operand) -> Vec<Sort> {
+        let Sort::Nested(path) = &operand.sort else { return vec![operand.sort.clone()] };
+        let Some(found) = self.found.get(path) else { return Vec::new() };
+        let numbers = found.has_numbers.then_some(Sort::Number(Scale::Other));
+        let texts = (found.sampled_texts > 0).then(|| found.texts.clone().unwrap_or(Sort::Text));
+        numbers.into_iter().chain(texts).collect()
+    }
+}

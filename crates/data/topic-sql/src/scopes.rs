@@ -1,0 +1,428 @@
+//! Walks the queries of a statement, and resolves their names as SQLite does.
+
+use std::rc::Rc;
+
+use sqlite3_parser::ast::{
+    As, Expr, FromClause, JoinConstraint, JoinOperator, JoinType, Literal, OneSelect, ResultColumn, Select,
+    SelectTable, SortedColumn, With,
+};
+
+use crate::analysis::Walk;
+use crate::guards::Place;
+use crate::term::{Access, Class, MAX_PLACES, Term};
+use crate::tokens::{self, is_among};
+use crate::{Column, grouping, tree};
+
+/// A column of a table or of a query.
+#[derive(Clone)]
+pub(crate) struct Named {
+    /// In lower case. It is empty if nothing refers to the column.
+    pub(crate) name: String,
+    /// Its expression, for messages.
+    pub(crate) written: String,
+    pub(crate) term: Term,
+    is_hidden: bool,
+}
+
+impl Named {
+    fn new(name: &str, term: Term) -> Named {
+        Named { name: name.to_ascii_lowercase(), written: name.to_owned(), term, is_hidden: false }
+    }
+}
+
+/// `None` if the columns are not known.
+pub(crate) type Columns = Option<Rc<[Named]>>;
+
+pub(crate) fn of_topic(columns: &[Column]) -> Columns {
+    let named = |(position, column): (usize, &Column)| Named {
+        is_hidden: column.is_hidden,
+        ..Named::new(&column.name, Term::of_column(position, column))
+    };
+    Some(columns.iter().enumerate().map(named).collect())
+}
+
+fn of_function(name: &str) -> Columns {
+    if !is_among(name, "json_each json_tree jsonb_each jsonb_tree") {
+        return None;
+    }
+    let named = |name: &str| match name {
+        "value" | "atom" => Named::new(name, Term::nested(None)),
+        "type" | "fullkey" | "path" => Named::new(name, Term::of_class(Class::Text)),
+        _ => Named { is_hidden: is_among(name, "json root"), ..Named::new(name, Term::default()) },
+    };
+    Some("key value type atom id parent fullkey path json root".split(' ').map(named).collect())
+}
+
+/// A table in a FROM clause.
+struct Source {
+    /// What qualifies its columns, in lower case.
+    name: String,
+    columns: Columns,
+    kind: SourceKind,
+    /// The columns by which USING or NATURAL joins it. `*` has them only once.
+    shared: Vec<String>,
+}
+
+enum SourceKind {
+    /// With the table's name, and its text in the clause.
+    Topic(String, String),
+    /// With its text in the clause.
+    Function(String),
+    Query,
+}
+
+impl Source {
+    fn column(&self, name: &str) -> Option<&Named> {
+        self.columns.as_deref()?.iter().find(|column| column.name == name)
+    }
+}
+
+/// The names that the expressions of one SELECT can use.
+pub(crate) struct Scope<'a> {
+    sources: Vec<Source>,
+    aliases: Vec<Named>,
+    outer: Option<&'a Scope<'a>>,
+}
+
+impl<'a> Scope<'a> {
+    fn within(outer: Option<&'a Scope<'a>>) -> Scope<'a> {
+        Scope { sources: Vec::new(), aliases: Vec::new(), outer }
+    }
+
+    /// A column of its own tables. After USING, several have the name.
+    pub(crate) fn column(&self, qualifier: Option<&str>, name: &str) -> Option<Term> {
+        let columns = self.qualified(qualifier).filter_map(|source| source.column(name));
+        columns.map(|column| column.term.clone()).reduce(Term::or)
+    }
+
+    fn qualified(&self, qualifier: Option<&str>) -> impl Iterator<Item = &Source> {
+        self.sources.iter().filter(move |source| qualifier.is_none_or(|name| source.name == name))
+    }
+
+    /// `None` if it is not certain what the name means.
+    pub(crate) fn resolve(&self, qualifier: Option<&str>, name: &str) -> Option<Term> {
+        if self.qualified(qualifier).any(|source| source.columns.is_none()) {
+            return None;
+        }
+        let alias = || self.aliases.iter().find(|alias| qualifier.is_none() && alias.name == name);
+        self.column(qualifier, name)
+            .or_else(|| alias().map(|alias| alias.term.clone()))
+            .or_else(|| self.outer?.resolve(qualifier, name))
+    }
+
+    pub(crate) fn reads_topic(&self) -> bool {
+        self.sources.iter().any(|source| matches!(source.kind, SourceKind::Topic(..)))
+    }
+
+    /// Where to search for the record from which an expression has a value. SQLite later rejects the places that lack
+    /// the expression's columns.
+    pub(crate) fn places(&self, expression: &Expr<'_>, term: &Term) -> Vec<Place> {
+        if term.is_constant || !term.places.is_empty() {
+            return term.places.clone();
+        }
+        let mut functions = String::new();
+        for source in &self.sources {
+            if let SourceKind::Function(call) = &source.kind {
+                functions.push_str(&format!(", {call}"));
+            }
+        }
+
+        let expression = tree::written(expression);
+        let mut places = Vec::new();
+        for source in &self.sources {
+            let SourceKind::Topic(table, from) = &source.kind else { continue };
+            let alias = source.name.clone();
+            let place = Place { table: table.clone(), alias, from: from.clone(), expression: expression.clone() };
+            places.push(place.clone());
+            if !functions.is_empty() {
+                places.push(Place { from: format!("{from}{functions}"), ..place });
+            }
+        }
+        places.truncate(MAX_PLACES);
+        places
+    }
+
+    /// The columns of `*` or `TABLE.*`.
+    fn star(&self, qualifier: Option<&str>) -> Option<Vec<Named>> {
+        let mut columns = Vec::new();
+        for source in self.qualified(qualifier) {
+            for column in source.columns.as_deref()?.iter().filter(|column| !column.is_hidden) {
+                if qualifier.is_none() && source.shared.contains(&column.name) {
+                    continue;
+                }
+                let mut column = column.clone();
+                if self.sources.iter().any(|other| other.shared.contains(&column.name)) {
+                    column.term = self.column(None, &column.name)?;
+                } else if let SourceKind::Topic(table, from) = &source.kind {
+                    let expression = crate::columns::quoted(&column.name);
+                    column.term.places = vec![Place {
+                        table: table.clone(),
+                        alias: source.name.clone(),
+                        from: from.clone(),
+                        expression,
+                    }];
+                }
+                columns.push(column);
+            }
+        }
+        Some(columns)
+    }
+}
+
+pub(crate) fn alias_name(alias: &As<'_>) -> String {
+    let (As::As(name) | As::Elided(name)) = alias;
+    tokens::name(name.0)
+}
+
+/// The position of the result's column that a term of ORDER BY or GROUP BY names by its number.
+pub(crate) fn column_number(expression: &Expr<'_>) -> Option<usize> {
+    let Expr::Literal(Literal::Numeric(digits)) = expression else { return None };
+    digits.parse::<usize>().ok()?.checked_sub(1)
+}
+
+/// The result's column that a term of ORDER BY names.
+fn referenced<'a>(columns: &'a [Named], expression: &Expr<'_>) -> Option<&'a Named> {
+    match expression {
+        Expr::Id(name) => columns.iter().find(|column| column.name == tokens::name(name.0)),
+        _ => columns.get(column_number(expression)?),
+    }
+}
+
+/// The columns of a UNION or of VALUES, which have the names of the first part.
+fn united(first: Option<Vec<Named>>, second: Option<Vec<Named>>) -> Option<Vec<Named>> {
+    let (first, second) = first.zip(second).filter(|(first, second)| first.len() == second.len())?;
+    let unite = |(first, second): (Named, Named)| Named { term: first.term.or(second.term), ..first };
+    Some(first.into_iter().zip(second).map(unite).collect())
+}
+
+impl Walk<'_> {
+    /// Returns the query's columns, as an enclosing query sees them.
+    pub(crate) fn select(&mut self, select: &Select<'_>, outer: Option<&Scope<'_>>) -> Columns {
+        self.depth += 1;
+        let known_tables = self.common_tables.len();
+        if let Some(with) = &select.with {
+            self.add_common_tables(with, outer);
+        }
+
+        let order = select.order_by.unwrap_or_default();
+        let is_compound = select.body.compounds.is_some();
+        let mut columns = self.simple_select(&select.body.select, order, is_compound, outer);
+        for compound in select.body.compounds.iter().flatten() {
+            columns = united(columns, self.simple_select(&compound.select, &[], true, outer));
+        }
+        for sorted in order {
+            if let Some(column) = columns.as_deref().and_then(|columns| referenced(columns, &sorted.expr)) {
+                self.use_for_order(&sorted.expr, &column.term, column.written.clone());
+            }
+        }
+        if let Some(limit) = select.limit {
+            for bound in [&limit.expr].into_iter().chain(&limit.offset) {
+                self.term(bound, &Scope::within(None));
+            }
+        }
+
+        self.common_tables.truncate(known_tables);
+        self.depth -= 1;
+        let stored = |mut column: Named| {
+            column.term.column.get_or_insert(Access::Untyped);
+            column
+        };
+        Some(columns?.into_iter().map(stored).collect())
+    }
+
+    fn add_common_tables(&mut self, with: &With<'_>, outer: Option<&Scope<'_>>) {
+        // A table may refer to itself or to a later one, whose columns are not known yet.
+        let first = self.common_tables.len();
+        self.common_tables.extend(with.ctes.iter().map(|table| (tokens::name(table.tbl_name.0), None)));
+
+        for (position, table) in with.ctes.iter().enumerate() {
+            let mut columns = self.select(table.select, outer);
+            if let Some(names) = table.columns {
+                let known = columns.filter(|columns| columns.len() == names.len());
+                let term = |at: usize| known.as_ref().map_or_else(Term::default, |columns| columns[at].term.clone());
+                let named = names.iter().enumerate();
+                columns = Some(named.map(|(at, name)| Named::new(&tokens::name(name.col_name.0), term(at))).collect());
+            }
+            self.common_tables[first + position].1 = columns;
+        }
+    }
+
+    fn simple_select(
+        &mut self,
+        select: &OneSelect<'_>,
+        order: &[SortedColumn<'_>],
+        is_compound: bool,
+        outer: Option<&Scope<'_>>,
+    ) -> Option<Vec<Named>> {
+        let mut scope = Scope::within(outer);
+        let (results, from, where_clause, group_by, having, windows) = match select {
+            OneSelect::Select { columns, from, where_clause, group_by, having, window_clause, .. } => {
+                (*columns, from, *where_clause, *group_by, *having, *window_clause)
+            }
+            OneSelect::Values(rows) => {
+                let rows = rows.iter().map(|row| Some(self.values_row(row, &scope)));
+                return rows.reduce(united).flatten();
+            }
+        };
+        if let Some(from) = from {
+            self.add_sources(from, &mut scope);
+        }
+
+        let (columns, aliases) = self.result_columns(results, &scope);
+        self.found.warnings.extend(grouping::objection(results, group_by, having, &scope));
+        scope.aliases = aliases;
+
+        if let Some(from) = from {
+            self.visit_joins(from, &scope);
+        }
+        for condition in where_clause.into_iter().chain(having) {
+            self.condition(condition, &scope);
+        }
+        for group in group_by.unwrap_or_default() {
+            self.term(group, &scope);
+        }
+        for definition in windows.unwrap_or_default() {
+            self.window(&definition.window, &scope);
+        }
+        for sorted in order {
+            if is_compound {
+                // The term must stay equal to a column of the result, so it gets the same guards and no collation.
+                self.term(&sorted.expr, &scope);
+            } else if referenced(columns.as_deref().unwrap_or(&scope.aliases), &sorted.expr).is_none() {
+                self.sorted(sorted, &scope);
+            }
+        }
+        columns
+    }
+
+    fn values_row(&mut self, row: &[Expr<'_>], scope: &Scope<'_>) -> Vec<Named> {
+        let named = |(at, value)| Named::new(&format!("column{}", at + 1), self.term(value, scope));
+        row.iter().enumerate().map(named).collect::<Vec<Named>>()
+    }
+
+    /// Also returns those of the columns that have an alias.
+    fn result_columns(&mut self, results: &[ResultColumn<'_>], scope: &Scope<'_>) -> (Option<Vec<Named>>, Vec<Named>) {
+        let mut columns = Some(Vec::new());
+        let mut aliases = Vec::new();
+        for result in results {
+            let added = match result {
+                ResultColumn::Star => scope.star(None),
+                ResultColumn::TableStar(table) => scope.star(Some(&tokens::name(table.0))),
+                ResultColumn::Expr(expression, alias) => {
+                    let mut term = self.term(expression, scope);
+                    term.places = scope.places(expression, &term);
+                    let name = match alias {
+                        Some(alias) => alias_name(alias),
+                        None => tree::column_name(expression).unwrap_or_else(|| self.keep_name(expression)),
+                    };
+                    let column = Named { name, written: tree::written(expression), term, is_hidden: false };
+                    if alias.is_some() {
+                        aliases.push(column.clone());
+                    }
+                    Some(vec![column])
+                }
+            };
+            columns = columns.zip(added).map(|(mut all, added)| {
+                all.extend(added);
+                all
+            });
+        }
+        (columns, aliases)
+    }
+
+    /// A subquery's column without an alias has its text as its name, which rewriting changes. So it gets an alias if
+    /// the statement uses that name.
+    fn keep_name(&mut self, expression: &Expr<'_>) -> String {
+        let quoted = self.quoted_names.get(&tree::canonical_of(expression)).copied();
+        let Some(quoted) = quoted.filter(|_| self.depth > 1) else { return String::new() };
+        self.rewriter.wrap(expression, "", &format!(" AS {quoted}"));
+        tokens::name(quoted)
+    }
+
+    fn add_sources(&mut self, from: &FromClause<'_>, scope: &mut Scope<'_>) {
+        if let Some(table) = from.select {
+            self.add_source(table, scope);
+        }
+        for join in from.joins.iter().flatten() {
+            let first = scope.sources.len();
+            self.add_source(&join.table, scope);
+
+            let is_natural =
+                matches!(join.operator, JoinOperator::TypedJoin(Some(kind)) if kind.contains(JoinType::NATURAL));
+            let (earlier, added) = scope.sources.split_at_mut(first);
+            for source in added {
+                let names: Vec<String> = match &join.constraint {
+                    Some(JoinConstraint::Using(names)) => names.iter().map(|name| tokens::name(name.0)).collect(),
+                    _ if is_natural => {
+                        let columns = source.columns.iter().flat_map(|columns| columns.iter());
+                        columns.map(|column| column.name.clone()).collect()
+                    }
+                    _ => Vec::new(),
+                };
+                for name in names {
+                    let left = earlier.iter().find_map(|source| source.column(&name));
+                    if let Some((left, right)) = left.zip(source.column(&name)) {
+                        self.check_join_later([(&left.term, name.clone()), (&right.term, name.clone())]);
+                        source.shared.push(name);
+                    }
+                }
+            }
+        }
+    }
+
+    fn add_source(&mut self, table: &SelectTable<'_>, scope: &mut Scope<'_>) {
+        let (own_name, alias, columns, kind) = match table {
+            SelectTable::Table(name, alias, _) => {
+                let name = tokens::name(name.name.0);
+                let common = self.common_tables.iter().rev().find(|(common, _)| *common == name);
+                let topic = self.topics.iter().find(|(topic, _)| topic.eq_ignore_ascii_case(&name));
+                let (columns, kind) = match (common, topic) {
+                    (Some((_, columns)), _) => (columns.clone(), SourceKind::Query),
+                    (None, Some((topic, columns))) => {
+                        (columns.clone(), SourceKind::Topic((*topic).to_owned(), tree::written(table)))
+                    }
+                    (None, None) => (None, SourceKind::Query),
+                };
+                (name, alias, columns, kind)
+            }
+            SelectTable::TableCall(name, _, alias) => {
+                let name = tokens::name(name.name.0);
+                let columns = of_function(&name);
+                (name, alias, columns, SourceKind::Function(tree::written(table)))
+            }
+            SelectTable::Select(select, alias) => {
+                (String::new(), alias, self.select(select, scope.outer), SourceKind::Query)
+            }
+            SelectTable::Sub(from, alias) => {
+                self.add_sources(from, scope);
+                if alias.is_none() {
+                    return;
+                }
+                (String::new(), alias, None, SourceKind::Query)
+            }
+        };
+        let name = alias.as_ref().map_or(own_name, alias_name);
+        scope.sources.push(Source { name, columns, kind, shared: Vec::new() });
+    }
+
+    /// Visits the conditions of joins and the arguments of functions, which can use all of the scope.
+    fn visit_joins(&mut self, from: &FromClause<'_>, scope: &Scope<'_>) {
+        let joins = || from.joins.iter().flatten();
+        for table in from.select.into_iter().chain(joins().map(|join| &join.table)) {
+            match table {
+                SelectTable::TableCall(_, Some(arguments), _) => {
+                    for argument in *arguments {
+                        self.term(argument, scope);
+                    }
+                }
+                SelectTable::Sub(from, _) => self.visit_joins(from, scope),
+                _ => {}
+            }
+        }
+        for join in joins() {
+            if let Some(JoinConstraint::On(condition)) = &join.constraint {
+                self.condition(condition, scope);
+            }
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! What functions take and return. Nothing is assumed of one that is missing here, so its result gets guards.
+
+use crate::FUNCTIONS;
+use crate::operand::{Sort, Unit};
+use crate::term::{Class, Term};
+use crate::tokens::is_among;
+
+const BUILT_IN_AGGREGATES: &str = "count sum total avg min max group_concat string_agg json_group_array \
+    json_group_object jsonb_group_array jsonb_group_object";
+/// They compute a double from numbers.
+const MATHEMATICS: &str = "acos asin atan atan2 avg cbrt cos degrees exp ln log log10 log2 median percentile_cont pow \
+    power quantile_cont radians sin sqrt stddev stddev_pop stddev_samp tan total var_pop var_samp variance";
+/// They take numbers, and their result has no noise of its own.
+const EXACT_MATHEMATICS: &str = "abs ceil ceiling floor mod round sign sum trunc";
+const INTEGER_RESULTS: &str = "count dense_rank instr json_array_length length ntile octet_length rank row_number";
+const TEXT_RESULTS: &str = "concat concat_ws format group_concat hex json_type lower ltrim printf replace rtrim \
+    strftime string_agg substr substring time trim typeof upper";
+const JSON_RESULTS: &str = "json json_array json_group_array json_group_object json_insert json_object json_patch \
+    json_quote json_remove json_replace json_set";
+
+const INTEGER_TYPES: &str = "INTEGER INT BIGINT SMALLINT";
+const REAL_TYPES: &str = "REAL DOUBLE FLOAT";
+pub(crate) const TEXT_TYPES: &str = "TEXT VARCHAR CHAR";
+
+pub(crate) fn is_aggregate(name: &str) -> bool {
+    is_among(name, BUILT_IN_AGGREGATES)
+        || FUNCTIONS.iter().any(|function| function.is_aggregate && function.name.eq_ignore_ascii_case(name))
+}
+
+pub(crate) fn takes_number(name: &str, position: usize) -> bool {
+    is_among(name, MATHEMATICS)
+        || is_among(name, EXACT_MATHEMATICS)
+        || (is_among(name, "substr substring") && position > 0)
+}
+
+pub(crate) fn takes_condition(name: &str, position: usize, count: usize) -> bool {
+    is_among(name, "iif if") && position.is_multiple_of(2) && position + 1 < count
+}
+
+/// The positions of the arguments whose values the function returns unchanged.
+pub(crate) fn passed_arguments(name: &str, count: usize) -> Vec<usize> {
+    let all = 0..count;
+    match name {
+        "coalesce" | "ifnull" | "max" | "min" | "greatest" | "least" => all.collect(),
+        "first_value" | "last_value" | "nth_value" | "nullif" => all.take(1).collect(),
+        "lag" | "lead" => all.step_by(2).collect(),
+        "iif" | "if" => all.filter(|position| !takes_condition(name, *position, count)).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// The class of what a CAST to this type gives.
+pub(crate) fn class_of_type(name: &str) -> Class {
+    // DOUBLE PRECISION has two words.
+    let name = name.split_whitespace().next().unwrap_or_default();
+    let classes = [(INTEGER_TYPES, Class::Integer), (REAL_TYPES, Class::Real), (TEXT_TYPES, Class::Text)];
+    classes.into_iter().find(|(names, _)| is_among(name, names)).map_or(Class::Any, |(_, class)| class)
+}
+
+/// The result of a function that passes no argument on.
+pub(crate) fn result(name: &str, arguments: &[Term]) -> Term {
+    let time = |form: &str| Term { sort: Some(Sort::Time(Some(form.to_owned()))), ..Term::of_class(Class::Text) };
+    let first_class = arguments.first().map(|first| first.class).filter(|class| class.is_number());
+    match (name, arguments.len()) {
+        ("ago" | "epoch_ms", _) => Term::of_time(Unit::Milliseconds),
+        ("unixepoch", _) => Term::of_time(Unit::Seconds),
+        ("date", _) => Term { lacks_zone: true, ..time("0000-00-00") },
+        ("datetime", _) => Term { lacks_zone: true, ..time("0000-00-00 00:00:00") },
+        ("iso_time", 1) => time("0000-00-00T00:00:00.000Z"),
+        ("time_bucket", 2) => time("0000-00-00T00:00:00Z"),
+        // No literal has this form, because the offset changes with the season.
+        ("iso_time" | "time_bucket", _) => time("0000-00-00T00:00:00±00:00"),
+        ("duration", _) => Term::of_class(Class::Number),
+        ("abs" | "mod", _) => Term {
+            is_computed: name == "mod" || arguments.iter().any(|argument| argument.is_computed),
+            ..Term::of_class(Class::Number)
+        },
+        ("sum", _) => Term::of_class(first_class.unwrap_or(Class::Number)),
+        _ if is_among(name, MATHEMATICS) || name == "julianday" => {
+            Term { is_computed: true, ..Term::of_class(Class::Number) }
+        }
+        _ if is_among(name, EXACT_MATHEMATICS) => Term::of_class(Class::Number),
+        _ if is_among(name, INTEGER_RESULTS) => Term::of_class(Class::Integer),
+        _ if is_among(name, TEXT_RESULTS) => Term { lacks_zone: true, ..Term::of_class(Class::Text) },
+        _ if is_among(name, JSON_RESULTS) => Term { is_json: true, ..Term::of_class(Class::Text) },
+        _ => Term::default(),
+    }
+}

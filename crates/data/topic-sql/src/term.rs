@@ -1,0 +1,182 @@
+//! What is known of an expression's values before the query runs. The default knows nothing, and so gets every guard.
+
+use crate::columns::{KEY, OFFSET, PARTITION, TIMESTAMP, VALUE};
+use crate::guards::Place;
+use crate::operand::{Operand, Origin, Scale, Sort, Unit};
+use crate::{Column, Type, Value};
+
+/// The places that are searched for the record with a rejected value.
+pub(crate) const MAX_PLACES: usize = 8;
+
+#[derive(Clone, Default)]
+pub(crate) struct Term {
+    /// What its values are, or are in the sample.
+    pub(crate) sort: Option<Sort>,
+    /// What every value is, unless it is null.
+    pub(crate) class: Class,
+    pub(crate) origin: Origin,
+    /// Set if it is certainly a time as a number.
+    pub(crate) unit: Option<Unit>,
+    pub(crate) literal: Option<Value>,
+    /// Set if it is only a column, so that wrapping it in a call could cost an index.
+    pub(crate) column: Option<Access>,
+    /// Whether it depends on no record.
+    pub(crate) is_constant: bool,
+    /// Whether it has a collation of its own, or is a row of several values. A guard cannot compare it.
+    pub(crate) is_opaque: bool,
+    /// Whether it is a time as text whose zone is not known, because `date` or `datetime` has made it.
+    pub(crate) lacks_zone: bool,
+    /// Whether it is JSON text, in which a string has its quotes.
+    pub(crate) is_json: bool,
+    /// Whether it is a value from inside of a field.
+    pub(crate) is_nested: bool,
+    /// Whether arithmetic with doubles has made it.
+    pub(crate) is_computed: bool,
+    /// Where its values are, if it has come out of a subquery, an alias or an aggregate.
+    pub(crate) places: Vec<Place>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Class {
+    #[default]
+    Any,
+    Integer,
+    Real,
+    /// An integer or a real.
+    Number,
+    Text,
+}
+
+impl Class {
+    pub(crate) fn is_number(self) -> bool {
+        matches!(self, Class::Integer | Class::Real | Class::Number)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// A condition on it limits what a scan fetches.
+    Bounded,
+    /// A topic's column with a declared type. SQLite converts what a join looks up in it.
+    Typed,
+    /// A subquery's expression, or a field that has only nulls in the sample.
+    Untyped,
+}
+
+impl Term {
+    pub(crate) fn of_class(class: Class) -> Term {
+        let sort = match class {
+            Class::Any => None,
+            Class::Text => Some(Sort::Text),
+            _ => Some(Sort::Number(Scale::Other)),
+        };
+        Term { sort, class, ..Term::default() }
+    }
+
+    pub(crate) fn of_time(unit: Unit) -> Term {
+        let scale = if unit == Unit::Seconds { Scale::Seconds } else { Scale::Milliseconds };
+        Term { sort: Some(Sort::Number(scale)), unit: Some(unit), ..Term::of_class(Class::Number) }
+    }
+
+    pub(crate) fn of_literal(value: Value) -> Term {
+        let (sort, class) = match &value {
+            Value::Boolean(_) => (Some(Sort::Boolean), Class::Integer),
+            Value::Integer(integer) => {
+                (Some(Sort::Number(Scale::of_digits(&integer.unsigned_abs().to_string()))), Class::Integer)
+            }
+            Value::Real(_) => (Some(Sort::Number(Scale::Fractions)), Class::Real),
+            Value::Text(text) => (Some(Sort::of_text(text)), Class::Text),
+            _ => (None, Class::Any),
+        };
+        let unit = Unit::of_literal(&value);
+        Term { sort, class, origin: Origin::Literal, unit, literal: Some(value), is_constant: true, ..Term::default() }
+    }
+
+    /// `position` is that of the column in its table.
+    pub(crate) fn of_column(position: usize, column: &Column) -> Term {
+        let class = match column.kind {
+            // A scan rejects a field of another type than its column, but not such a key or value.
+            _ if matches!(position, KEY | VALUE) => Class::Any,
+            Type::Unknown => Class::Any,
+            Type::Integer | Type::Boolean => Class::Integer,
+            Type::Real => Class::Real,
+            Type::Json | Type::Text => Class::Text,
+        };
+        let access = match position {
+            PARTITION | OFFSET | TIMESTAMP => Access::Bounded,
+            _ if column.kind == Type::Unknown => Access::Untyped,
+            _ => Access::Typed,
+        };
+        Term {
+            sort: Sort::of_column(column),
+            class,
+            origin: Origin::Column,
+            unit: (position == TIMESTAMP).then_some(Unit::Milliseconds),
+            column: Some(access),
+            ..Term::default()
+        }
+    }
+
+    /// A nested value follows the rules of a column.
+    pub(crate) fn nested(path: Option<String>) -> Term {
+        Term { sort: path.map(Sort::Nested), origin: Origin::Column, is_nested: true, ..Term::default() }
+    }
+
+    pub(crate) fn is_null(&self) -> bool {
+        self.literal == Some(Value::Null)
+    }
+
+    pub(crate) fn operand(&self, written: String) -> Option<Operand> {
+        Some(Operand { written, sort: self.sort.clone()?, origin: self.origin })
+    }
+
+    /// The same values, after a function has passed them on.
+    pub(crate) fn passed_on(self) -> Term {
+        let origin = if self.class == Class::Any { self.origin } else { Origin::Computed };
+        let origin = if origin == Origin::Literal { Origin::Computed } else { origin };
+        Term { origin, literal: None, column: None, ..self }
+    }
+
+    /// What holds for the values of all these terms, such as the branches of a CASE.
+    pub(crate) fn any_of(terms: impl IntoIterator<Item = Term>) -> Term {
+        terms.into_iter().reduce(Term::or).unwrap_or_default()
+    }
+
+    pub(crate) fn or(self, other: Term) -> Term {
+        // A literal is usually a default, and the other term says what the values mean.
+        let (main, other) = if self.literal.is_some() && !other.is_null() { (other, self) } else { (self, other) };
+        if other.is_null() {
+            return if main.literal.is_some() && !main.is_null() { main.passed_on() } else { main };
+        }
+        let is_default = other.literal.is_some();
+        let class = match (main.class, other.class) {
+            (first, second) if first == second => first,
+            (first, second) if first.is_number() && second.is_number() => Class::Number,
+            _ => Class::Any,
+        };
+        let sort = match main.sort {
+            sort if sort == other.sort => sort,
+            sort @ Some(Sort::Nested(_)) if is_default => sort,
+            _ if class.is_number() => Some(Sort::Number(Scale::Other)),
+            _ => None,
+        };
+        let has_same_access = main.column == other.column && sort.is_some();
+        let is_column = main.origin == Origin::Column && (is_default || other.origin == Origin::Column);
+        Term {
+            // Texts of different sorts may be times in different forms, which need a guard.
+            class: if sort.is_some() { class } else { Class::Any },
+            sort,
+            origin: if is_column { Origin::Column } else { Origin::Computed },
+            unit: main.unit.filter(|_| main.unit == other.unit || (is_default && class.is_number())),
+            literal: None,
+            column: main.column.map(|access| if has_same_access { access } else { Access::Untyped }),
+            is_constant: main.is_constant && other.is_constant,
+            is_opaque: main.is_opaque || other.is_opaque,
+            lacks_zone: main.lacks_zone || other.lacks_zone,
+            is_json: main.is_json && other.is_json,
+            is_nested: main.is_nested || other.is_nested,
+            is_computed: main.is_computed && (other.is_computed || is_default),
+            places: main.places.into_iter().chain(other.places).take(MAX_PLACES).collect(),
+        }
+    }
+}

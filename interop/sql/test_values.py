@@ -1,0 +1,106 @@
+"""Without a schema, a query invents no value: it is right, or it fails or warns with the record and the way on."""
+
+import json
+import time
+from decimal import Decimal
+
+import pytest
+
+from connect.servers import Worker
+from harness.topics import create_topic
+from harness.waiting import wait_for
+from sql.support import START_MS, Record
+from sql.test_standing import WORKER_SETTINGS, written
+
+
+def records(values):
+    return [Record(None, json.dumps(value), START_MS + number) for number, value in enumerate(values)]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def topics(sql):
+    amounts = ["7.00", "n/a", "5000.00", "n/a"]
+    sql.fill("pay", records({"shop": f"s{number % 2}", "amount": amount, "in": {"amount": amount}}
+                            for number, amount in enumerate(amounts)))
+    times = [time.time() - age for age in (9_000, 5_000, 60, 30)]
+    sql.fill("clocks", records({"ts": it, "in": {"ts": int(it)}, "micros": int(it * 1e6),
+                                "at": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(it))} for it in times))
+    sql.fill("visits", records([{"who": {"id": "42"}, "data": {"status": "paid", "order": {"lines": [1, 2]}}}]))
+    sql.fill("users", records([{"who": {"id": 42, "score": 0.1 + 0.2}}]))
+
+
+@pytest.mark.parametrize(("text", "expected"), [
+    ("SELECT sum(try_cast(amount AS REAL)), count(try_cast(\"in\" ->> 'amount' AS INTEGER)) FROM pay", [(5007, 2)]),
+    ("SELECT amount * 2 FROM pay WHERE shop = 's0'", [(14,), (10_000,)]),
+    ("SELECT count(*) FROM clocks WHERE 1000 * ts > ago('1h') AND micros / 1000.0 > ago('1h')", [(2,)]),
+    ("SELECT count(*) FROM clocks WHERE at > ago('1h')", [(2,)]),
+    ("SELECT count(*) FROM visits v JOIN users u ON v.who ->> 'id' = u.who ->> 'id'", [(1,)]),
+    ("SELECT count(*) FROM visits, json_each(data -> 'order.lines') WHERE data -> 'status' = 'paid'", [(2,)]),
+    ("SELECT length(json_object('a', data -> 'order')) FROM visits", [(len('{"a":{"lines":[1,2]}}'),)]),
+    ("SELECT max(who ->> 'score'), max(who ->> 'score') * 1 FROM users",
+     [(Decimal("0.30000000000000004"), Decimal("0.3"))]),
+])
+def test_answers_come_without_a_warning(sql, text, expected):
+    assert sql.rows(text) == expected
+    assert sql.run(text).stderr == ""
+
+
+@pytest.mark.parametrize(("text", "remedy", "record"), [
+    ("SELECT shop, sum(amount * 2) FROM pay GROUP BY 1", "try_cast(amount AS REAL)", "offset 1 of pay-0"),
+    ("SELECT total(a) FROM (SELECT \"in\" ->> 'amount' AS a FROM pay)", "try_cast(a AS REAL)", "offset 1 of pay-0"),
+    ("SELECT CAST(amount AS INT) FROM pay WHERE _offset >= 2", "try_cast(amount AS INTEGER)", "offset 3 of pay-0"),
+    ("SELECT 1 FROM pay WHERE \"in\" ->> 'amount' > 1000", "write CAST(", "offset 0 of pay-0"),
+    ("SELECT 1 FROM clocks WHERE ts > ago('1h')", "write 1000 * (ts)", "offset 0 of clocks-0"),
+    ("SELECT 1 FROM clocks WHERE \"in\" ->> 'ts' > ago('1h')", "looks like seconds", "offset 0 of clocks-0"),
+    ("SELECT 1 FROM clocks WHERE _timestamp < micros", "(micros) / 1000.0", "offset 0 of clocks-0"),
+])
+def test_an_error_names_the_record_and_the_way_on(sql, text, remedy, record):
+    error = sql.error(text)
+    assert remedy in error
+    assert record in error
+
+
+@pytest.mark.parametrize(("text", "warning"), [
+    ("SELECT count(*) / 3 FROM pay", "divides integers"),
+    ("SELECT who ->> 'id' / 5 FROM users", "divides integers"),
+    ("SELECT amount, count(*) FROM pay GROUP BY shop", "amount is neither grouped nor aggregated"),
+    ("SELECT data ->> 'order.line' FROM visits", "has the path 'order.line'"),
+    ("SELECT 1 FROM pay ORDER BY \"in\" ->> 'amount'", "9 sorts after 10"),
+    ("SELECT 1 FROM visits WHERE who ->> 'id' IN (SELECT who ->> 'id' FROM users)", "CAST both"),
+])
+def test_warnings(sql, text, warning):
+    done = sql.run(text)
+    assert done.returncode == 0
+    assert warning in done.stderr
+
+
+def test_checked_columns_keep_their_names(sql):
+    done = sql.run("SELECT amount+1, try_cast(amount AS REAL) FROM pay LIMIT 1", "--json")
+    assert list(json.loads(done.stdout)) == ["amount+1", "try_cast(amount AS REAL)"]
+
+
+def test_a_checked_bound_still_limits_the_scan(sql):
+    sql.fill("broken-start", [Record(None, "{"), Record(None, '{"n": 1}'), Record(None, '{"n": 2}')])
+    text = """SELECT sum(n) FROM "broken-start" WHERE _offset >= (SELECT who ->> 'id' FROM visits) - 41"""
+    assert sql.rows(text) == [(3,)]
+
+
+def test_only_a_new_connector_stops_at_an_invalid_value(sql, folder):
+    def status(name):
+        return json.dumps(worker.call("GET", f"/connectors/{name}/status"))
+
+    text = "SELECT amount * 2 AS twice FROM pay WHERE \"in\" ->> 'amount' > 1000 OR _offset = 1"
+    with Worker(folder, sql.node, "values", WORKER_SETTINGS) as worker:
+        created = sql.run(text, "--every", "1m", "--from", "earliest", "--into", "new", "--connect-url", worker.url)
+        assert created.returncode == 0
+        wait_for("the error", lambda: "offset 0 of pay-0" in status("new"))
+        assert written(sql, "new") == []
+
+        # This is what an earlier version has stored.
+        config = {**worker.call("GET", "/connectors/new/config"), "name": "old", "topic": "old"}
+        del config["invalid.values"]
+        create_topic(sql.node, "old")
+        worker.call("PUT", "/connectors/old/config", config)
+        rows = wait_for("the rows", lambda: written(sql, "old"), until=lambda found: len(found) == 2)
+        assert rows == [{"twice": None}, {"twice": 10_000}]
+        wait_for("the warning", lambda: status("old"), until=lambda it: "takes null" in it and "offset 1 of pay" in it)
