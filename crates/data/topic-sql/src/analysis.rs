@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sqlite3_parser::Bump;
 
 use crate::guards::Guard;
-use crate::operand::Unit;
+use crate::operand::{Sort, Unit};
 use crate::paths::LateCheck;
 use crate::scopes::Columns;
 use crate::term::Term;
@@ -39,25 +39,25 @@ pub(crate) struct Analysis {
 }
 
 /// What a column of the result is, beyond the type of its values.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Shape {
     /// Arithmetic with doubles has made it, so its last digits are noise.
     pub(crate) is_computed: bool,
-    /// Milliseconds since 1970.
+    /// Milliseconds since 1970, which people want to read as a time.
     pub(crate) is_time_ms: bool,
     /// JSON text, such as that of `json_object` or `->`.
     pub(crate) is_json: bool,
-    /// A value from inside of a field.
-    pub(crate) is_nested: bool,
+    /// The path inside of a field from which all its values come, apart from a default.
+    pub(crate) path: Option<String>,
 }
 
 impl Shape {
     fn of(term: &Term) -> Shape {
         Shape {
             is_computed: term.is_computed,
-            is_time_ms: term.unit == Some(Unit::Milliseconds) && term.literal.is_none(),
+            is_time_ms: term.unit == Some(Unit::Milliseconds) && term.literal.is_none() && !term.is_asked_as_number,
             is_json: term.is_json,
-            is_nested: term.is_nested,
+            path: if let Some(Sort::Nested(path)) = &term.sort { Some(path.clone()) } else { None },
         }
     }
 }

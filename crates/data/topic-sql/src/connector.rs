@@ -16,6 +16,7 @@ pub fn config(text: &str, schedule: &Schedule, options: &Options, topic: &str) -
         ("every.ms", schedule.every_ms.to_string()),
         ("window.ms", schedule.window_ms.to_string()),
         ("topic", topic.to_owned()),
+        ("typed.json", "true".to_owned()),
         ("key.converter", "org.apache.kafka.connect.storage.StringConverter".to_owned()),
         ("value.converter", "org.apache.kafka.connect.json.JsonConverter".to_owned()),
         ("value.converter.schemas.enable", "false".to_owned()),
@@ -26,14 +27,14 @@ pub fn config(text: &str, schedule: &Schedule, options: &Options, topic: &str) -
         Some(0) => keys.push(("from", "earliest".to_owned())),
         Some(from_ms) => keys.push(("from", record_filter::time::format(from_ms))),
     }
-    if options.is_alert {
-        keys.push(("alert", "true".to_owned()));
-    }
     if schedule.delay_ms != Schedule::DEFAULT_DELAY_MS {
         keys.push(("delay.ms", schedule.delay_ms.to_string()));
     }
     if !options.text_columns.is_empty() {
         keys.push(("text.columns", options.text_columns.join(",")));
+    }
+    if options.is_alert {
+        keys.push(("alert", "true".to_owned()));
     }
     if options.skips_errors {
         keys.push(("errors.tolerance", "all".to_owned()));

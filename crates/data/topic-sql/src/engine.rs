@@ -253,6 +253,7 @@ impl Engine {
             statement = prepare(text)?;
         }
         self.session.send(Ok(Event::Columns(names)))?;
+        self.session.send(Ok(Event::TimeColumns(shapes.iter().map(|shape| shape.is_time_ms).collect())))?;
         Ok(Prepared { engine: self, statement, kinds, shapes })
     }
 }
@@ -303,7 +304,7 @@ impl Prepared<'_> {
             cells.iter().filter_map(|cell| cell.as_f64().ok()).try_for_each(|real| session.check_magnitude(real))?;
 
             let columns = cells.into_iter().zip(&self.kinds).zip(&self.shapes);
-            session.send_row(columns.map(|((cell, kind), shape)| result(cell, *kind, *shape)).collect())?;
+            session.send_row(columns.map(|((cell, kind), shape)| result(session, cell, *kind, shape)).collect())?;
             count += 1;
         }
         drop(rows);
@@ -318,7 +319,9 @@ impl Prepared<'_> {
 }
 
 /// The digits of a computed number beyond the 15th are only the error of arithmetic with doubles.
-fn result(value: ValueRef<'_>, kind: Option<Type>, shape: Shape) -> Value {
+fn result(session: &Session, value: ValueRef<'_>, kind: Option<Type>, shape: &Shape) -> Value {
+    let restores_types = !session.options.has_untyped_json;
+    let is_nested_boolean = || shape.path.as_ref().is_some_and(|path| session.paths.lock().is_boolean(path));
     let is_structure =
         |text: &str| text.starts_with(['{', '[']) && serde_json::from_str::<serde_json::Value>(text).is_ok();
     match (Value::of_sql(value), kind) {
@@ -326,6 +329,8 @@ fn result(value: ValueRef<'_>, kind: Option<Type>, shape: Shape) -> Value {
         (Value::Integer(integer @ (0 | 1)), Some(Type::Boolean)) => Value::Boolean(integer == 1),
         // A UNION has the declared types of its first part only.
         (Value::Text(text), Some(Type::Json)) if is_structure(&text) => Value::Json(text),
+        (Value::Text(text), _) if restores_types && shape.is_json => Value::of_json_text(text),
+        (Value::Integer(integer @ (0 | 1)), _) if restores_types && is_nested_boolean() => Value::Boolean(integer == 1),
         (value, _) => value,
     }
 }

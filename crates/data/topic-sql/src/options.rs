@@ -68,6 +68,9 @@ pub struct Options {
     pub from: Option<Point>,
     /// The first record that is left out.
     pub to: Option<Point>,
+    /// Whether a nested boolean is reported as 1 or 0, and the result of a JSON function as text. A connector that has
+    /// always written them so must not change the types in its topic.
+    pub has_untyped_json: bool,
     /// The partitions, or none for all.
     pub partitions: Vec<i32>,
     /// Applies to the records of every table.

@@ -27,6 +27,7 @@ struct Found {
     /// A null counts too.
     exists: bool,
     has_numbers: bool,
+    has_booleans: bool,
     sampled_texts: u32,
     /// What the sampled texts are.
     texts: Option<Sort>,
@@ -44,12 +45,18 @@ impl Paths {
         found.exists |= value.is_some();
         match value {
             Some(Value::Integer(_) | Value::Real(_)) => found.has_numbers = true,
+            Some(Value::Boolean(_)) => found.has_booleans = true,
             Some(Value::Text(text)) if found.sampled_texts < SAMPLED_TEXTS => {
                 found.sampled_texts += 1;
                 Sort::add_text(&mut found.texts, text);
             }
             _ => {}
         }
+    }
+
+    /// Whether a 1 or a 0 from this path was a boolean. SQLite has no such type, so only the values so far can tell.
+    pub(crate) fn is_boolean(&self, path: &str) -> bool {
+        self.found.get(path).is_some_and(|found| found.has_booleans && !found.has_numbers)
     }
 
     /// For each path that was looked up, the warning that no record has it, and whether that is true.

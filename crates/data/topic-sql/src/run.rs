@@ -43,6 +43,8 @@ pub enum Event {
     /// The names of the result's columns, which are unique. It comes before the first row, and again if a standing query's
     /// topic has got its first records.
     Columns(Vec<String>),
+    /// For each of those columns, whether its integers are times in milliseconds. It follows [`Event::Columns`].
+    TimeColumns(Vec<bool>),
     /// A row of the result. The result is complete only if the run ends without an error.
     Row(Vec<Value>),
     /// A run is taking a while.

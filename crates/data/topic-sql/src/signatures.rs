@@ -62,7 +62,8 @@ pub(crate) fn result(name: &str, arguments: &[Term]) -> Term {
     let time = |form: &str| Term { sort: Some(Sort::Time(Some(form.to_owned()))), ..Term::of_class(Class::Text) };
     let first_class = arguments.first().map(|first| first.class).filter(|class| class.is_number());
     match (name, arguments.len()) {
-        ("ago" | "epoch_ms", _) => Term::of_time(Unit::Milliseconds),
+        ("ago", _) => Term::of_time(Unit::Milliseconds),
+        ("epoch_ms", _) => Term { is_asked_as_number: true, ..Term::of_time(Unit::Milliseconds) },
         ("unixepoch", _) => Term::of_time(Unit::Seconds),
         ("date", _) => Term { lacks_zone: true, ..time("0000-00-00") },
         ("datetime", _) => Term { lacks_zone: true, ..time("0000-00-00 00:00:00") },

@@ -30,6 +30,8 @@ pub(crate) struct Term {
     pub(crate) is_json: bool,
     /// Whether it is a value from inside of a field.
     pub(crate) is_nested: bool,
+    /// Whether it is a time that the statement has converted to a number on purpose, with `epoch_ms`.
+    pub(crate) is_asked_as_number: bool,
     /// Whether arithmetic with doubles has made it.
     pub(crate) is_computed: bool,
     /// Where its values are, if it has come out of a subquery, an alias or an aggregate.
@@ -175,6 +177,7 @@ impl Term {
             lacks_zone: main.lacks_zone || other.lacks_zone,
             is_json: main.is_json && other.is_json,
             is_nested: main.is_nested || other.is_nested,
+            is_asked_as_number: main.is_asked_as_number || other.is_asked_as_number,
             is_computed: main.is_computed && (other.is_computed || is_default),
             places: main.places.into_iter().chain(other.places).take(MAX_PLACES).collect(),
         }

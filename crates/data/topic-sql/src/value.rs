@@ -1,5 +1,6 @@
 //! The values of rows, and their text.
 
+use formats::data::json::{MAX_DEPTH, Scanner, Syntax};
 use record_filter::content;
 use rusqlite::types::{Assign, ToSql, ValueRef};
 
@@ -18,7 +19,7 @@ pub enum Value {
     Real(f64),
     /// Text.
     Text(String),
-    /// The JSON text of an object or an array. SQL sees it as text.
+    /// JSON text. In a table's column it is an object or an array. SQL sees it as text.
     Json(String),
     /// Binary data.
     Bytes(Vec<u8>),
@@ -40,14 +41,17 @@ impl Value {
         })
     }
 
-    /// Like [`Value::text`], but a record's timestamp or a window's bound is shown as a time.
-    pub fn display(&self, column: &str) -> Option<String> {
+    /// Like [`Value::text`], but a record's timestamp or a window's bound is shown as a time. `is_time` is what
+    /// [`crate::Event::TimeColumns`] says of the column. Without that, its name can still tell.
+    pub fn display(&self, column: &str, is_time: bool) -> Option<String> {
         // The years 2001 to 2286. A difference or a sum of timestamps lies outside.
         const TIMES_MS: std::ops::Range<i64> = 1_000_000_000_000..10_000_000_000_000;
 
-        let is_time = column.contains("_timestamp") || [":start", ":end"].contains(&column);
+        let is_named_time = column.contains("_timestamp") || [":start", ":end"].contains(&column);
         match self {
-            Value::Integer(ms) if is_time && TIMES_MS.contains(ms) => Some(record_filter::time::format(*ms)),
+            Value::Integer(ms) if (is_time || is_named_time) && TIMES_MS.contains(ms) => {
+                Some(record_filter::time::format(*ms))
+            }
             _ => self.text(),
         }
     }
@@ -95,6 +99,13 @@ impl Value {
             Value::Text(text) | Value::Json(text) => ValueRef::Text(text.as_bytes()),
             Value::Bytes(bytes) => ValueRef::Blob(bytes),
         }
+    }
+
+    /// The result of a JSON function. Text that a strict parser rejects stays text, so that the output is always JSON.
+    pub(crate) fn of_json_text(text: String) -> Value {
+        let mut scanner = Scanner::new(&text, Syntax::Strict, MAX_DEPTH);
+        let is_valid = scanner.skip().is_ok() && scanner.finish().is_ok();
+        if is_valid { Value::Json(text) } else { Value::Text(text) }
     }
 
     pub(crate) fn of_sql(value: ValueRef<'_>) -> Value {

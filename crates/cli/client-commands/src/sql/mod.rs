@@ -193,6 +193,7 @@ impl Sql {
         Ok(Options {
             from: self.from.filter(|from| self.every.is_none() && *from != Point::Offset(0)),
             to: self.to,
+            has_untyped_json: false,
             partitions: self.partition.clone(),
             filter,
             tolerates_invalid_values: false,

@@ -35,6 +35,8 @@ pub(super) struct Output {
     columns: Vec<String>,
     /// The same for [`Table`], which takes only constant names.
     header: Vec<&'static str>,
+    /// For each column, whether a table shows its integers as times.
+    times: Vec<bool>,
     /// The rows of the next table, and the first line of the previous one.
     buffered: Vec<Vec<Value>>,
     last_header: String,
@@ -62,6 +64,7 @@ impl Output {
             rows_left: max_rows,
             columns: Vec::new(),
             header: Vec::new(),
+            times: Vec::new(),
             buffered: Vec::new(),
             last_header: String::new(),
             buffered_bytes: 0,
@@ -109,6 +112,7 @@ impl Output {
         match event {
             Event::Columns(names) if names == self.columns => {}
             Event::Columns(names) => self.start(names),
+            Event::TimeColumns(times) => self.times = times,
             Event::Row(_) if self.rows_left == Some(0) => {}
             Event::Row(values) => self.add_row(values),
             Event::Progress { records, offsets } if self.every_ms.is_none() => {
@@ -181,7 +185,8 @@ impl Output {
         self.buffered_bytes = 0;
         self.buffered_ticks = 0;
         let cells = |values: Vec<Value>| {
-            let cells = values.iter().zip(&self.columns).map(|(value, name)| value.display(name));
+            let columns = self.columns.iter().zip(&self.times);
+            let cells = values.iter().zip(columns).map(|(value, (name, is_time))| value.display(name, *is_time));
             let step = self.step_end_ms.map(record_filter::time::format);
             step.into_iter().chain(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned()))).collect()
         };

@@ -35,6 +35,14 @@ impl Connector for SqlQuery {
             Key::new("delay.ms", KeyType::Long, "How long after its end a step runs. The default is one second.")
                 .within(0..=Schedule::MAX_WINDOW_MS),
             Key::new("topic", KeyType::String, "The topic for the rows.").required(),
+            // The default keeps the types in the topics of the connectors that were stored without this key.
+            Key::new(
+                "typed.json",
+                KeyType::Boolean,
+                "Whether nested booleans and the results of JSON functions keep their types. Otherwise they become \
+                 numbers and text.",
+            )
+            .default("false"),
             Key::new(
                 "from",
                 KeyType::String,

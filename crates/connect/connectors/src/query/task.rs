@@ -73,6 +73,7 @@ impl QueryTask {
             skips_errors: config.get("errors.tolerance").is_some_and(|it| it.trim().eq_ignore_ascii_case("all")),
             is_alert: config.flag("alert"),
             limits: LIMITS,
+            has_untyped_json: !config.flag("typed.json"),
             ..Options::default()
         };
         // A new query may take long to find its first position.
@@ -136,6 +137,8 @@ impl QueryTask {
                 return Err(Error::fatal(format!("the query reads {topic}, so it cannot write to it")));
             }
             Event::Columns(names) => self.columns = names,
+            // A record has its times as numbers.
+            Event::TimeColumns(_) => {}
             Event::Row(values) => {
                 self.row_bytes += values.iter().map(Value::size).sum::<usize>();
                 if self.row_bytes > MAX_STEP_BYTES {

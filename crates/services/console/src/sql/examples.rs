@@ -40,8 +40,11 @@ pub(super) fn of(topic: &str, columns: &[Column]) -> Vec<Example> {
     }
     if let Some(column) = fields().find(|column| matches!(column.kind, Type::Integer | Type::Real)) {
         let name = quoted(&column.name);
-        let query = format!("SELECT min({name}) AS min, avg({name}) AS mean, max({name}) AS max\nFROM {table}");
-        add(format!("Range of {}", column.name), query, false);
+        let query = format!(
+            "SELECT min({name}) AS min, median({name}) AS median,\n  \
+             percentile_cont({name}, 0.99) AS p99, max({name}) AS max\nFROM {table}"
+        );
+        add(format!("Percentiles of {}", column.name), query, false);
     }
     if columns.iter().any(|column| column.name == "_value" && column.kind == Type::Text) {
         let query = format!("SELECT * FROM {table}\nWHERE _value LIKE '%error%' LIMIT 100");

@@ -96,11 +96,11 @@ struct Cell {
 }
 
 impl Cell {
-    fn of(mut value: Value, column: &str) -> Cell {
+    fn of(mut value: Value, column: &str, is_time: bool) -> Cell {
         if let Value::Bytes(bytes) = &mut value {
             bytes.truncate(MAX_CELL_CHARACTERS);
         }
-        let mut text = value.display(column);
+        let mut text = value.display(column, is_time);
         let number = match value {
             Value::Integer(_) | Value::Real(_) => text.as_ref().and_then(|text| text.parse().ok()),
             _ => None,
@@ -224,6 +224,7 @@ impl Page {
 
     async fn collect(&mut self, mut running: Running, context: &Context) -> Result<(), Error> {
         let mut bytes = 0;
+        let mut times = Vec::new();
         let mut full_since: Option<Instant> = None;
         while let Some(event) = running.next().await? {
             if full_since.is_some_and(|since| since.elapsed() >= LOOK_AHEAD) {
@@ -241,13 +242,15 @@ impl Page {
                 (Event::Columns(columns), result) => {
                     *result = Some(ResultTable { columns, is_complete: true, ..ResultTable::default() })
                 }
+                (Event::TimeColumns(columns), _) => times = columns,
                 (Event::Row(_), Some(result)) if result.rows.len() >= MAX_ROWS || bytes >= MAX_PAGE_BYTES => {
                     result.is_complete = false;
                     full_since.get_or_insert_with(Instant::now);
                 }
                 (Event::Row(values), Some(result)) => {
+                    let cells = values.into_iter().zip(result.columns.iter().zip(&times));
                     let row: Vec<Cell> =
-                        values.into_iter().zip(&result.columns).map(|(it, name)| Cell::of(it, name)).collect();
+                        cells.map(|(value, (name, is_time))| Cell::of(value, name, *is_time)).collect();
                     bytes += row
                         .iter()
                         .map(|cell| size_of::<Cell>() + cell.text.as_ref().map_or(0, String::len))

@@ -70,7 +70,7 @@ fn read(form: &mut Form) -> Option<Request> {
         form.reject("topic", format!("{}.", capitalized(&error.to_string())));
     }
     let name = if form.get("name").is_empty() { topic.clone() } else { form.get("name").to_owned() };
-    let options = run::options(form, super::TIME_LIMIT);
+    let options = Options { is_alert: form.is_checked("alert"), ..run::options(form, super::TIME_LIMIT) };
     let schedule = read_schedule(form)?;
     form.is_valid().then_some(Request { name, topic, text, schedule, options })
 }

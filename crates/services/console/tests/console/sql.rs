@@ -123,7 +123,7 @@ async fn allow(admin: &Browser, user: &str, topic: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_click_on_a_topic_replaces_the_query_and_every_example_runs() {
     let (_broker, browser) = support::open().await;
-    fill(&browser, "shop.sales", &[r#"{"id":1,"group":"a","unit \"price\"":2.5}"#]).await;
+    fill(&browser, "shop.sales", &[r#"{"id":1,"group":"an error","unit \"price\"":2.5}"#]).await;
     fill(&browser, "logs", &["an error", "fine"]).await;
     fill(&browser, "unwritten", &[]).await;
 
@@ -146,7 +146,7 @@ async fn a_click_on_a_topic_replaces_the_query_and_every_example_runs() {
             titles.push(example["title"].as_str().unwrap().to_owned());
         }
     }
-    for title in ["Count by group", "Range of unit \"price\"", "Search the text", "Latest of each key"] {
+    for title in ["Count by group", "Percentiles of unit \"price\"", "Search the text", "Latest of each key"] {
         assert!(titles.iter().any(|listed| listed == title), "{title} is not among {titles:?}");
     }
 }
@@ -204,6 +204,7 @@ async fn a_standing_query_is_checked_created_and_found_in_the_flow() {
         (("topic", "a b"), "topic", "."),
         (("window", "1s"), "", "add `_new` to WHERE"),
         (("window", "300ms"), "", "a whole number of steps"),
+        (("alert", "true"), "", "_key"),
         (("every", "often"), "every", "Enter a duration"),
         (("start", "soon"), "start", "Enter earliest"),
     ] {
@@ -228,6 +229,12 @@ async fn a_standing_query_is_checked_created_and_found_in_the_flow() {
     let page = browser.json("/sql?connector=copies").await;
     assert_eq!(page["standing"]["text"], "SELECT cents\nFROM sales");
     assert_eq!(page["result"], Value::Null);
+
+    let alert = [("q", "SELECT 'all' AS _key FROM sales"), ("topic", "alarms"), ("every", "1m"), ("alert", "true")];
+    assert_eq!(browser.post("/create-standing-query", &alert).await.status, 303);
+    let config = async || serde_json::from_str::<Value>(&browser.get("/connect/alarms?as=json").await.text).unwrap();
+    eventually_eq("the alert's key", async || config().await["config"]["alert"].take(), "true").await;
+
     assert!(browser.html("/sql?demo=two-countries").await.contains("LEFT JOIN"));
 }
 
@@ -254,4 +261,55 @@ async fn a_standing_query_needs_the_permissions_of_its_creator_and_copies_no_mas
     assert!(error(&alice, "SELECT cents FROM sales").await.contains("needs Alter on the cluster"));
     assert_eq!(admin.json("/connect").await["connectors"], json!([]));
     assert_eq!(admin.get("/topics/copies").await.status, 404);
+}
+
+const NESTED: &str = r#"{"order":{"paid":true,"items":1,"tags":["a"]}}"#;
+const OF_NESTED: &str = "SELECT \"order\" ->> 'paid' AS paid, \"order\" ->> 'items' AS items, \
+                         json_object('n', 1) AS made, \"order\" -> 'tags' AS tags, '[1]' AS text FROM sales";
+const TYPED: &str = r#"{"paid":true,"items":1,"made":{"n":1},"tags":["a"],"text":"[1]"}"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn results_keep_their_booleans_json_and_times() {
+    let (_broker, browser) = support::open().await;
+    fill(&browser, "sales", &[NESTED]).await;
+    let exported = async |query: &str| browser.get(&url("/sql/export", query, "")).await.text.trim().to_owned();
+    assert_eq!(exported(OF_NESTED).await, TYPED);
+    assert_eq!(exported(&format!("SELECT * FROM ({OF_NESTED}) ORDER BY items")).await, TYPED);
+
+    // A number at the same path must not become a boolean.
+    let mixed = r#"SELECT column1 ->> 'a' AS a FROM (VALUES ('{"a":true}'), ('{"a":1}'))"#;
+    assert_eq!(exported(mixed).await, "{\"a\":true}\n{\"a\":1}");
+
+    let times = "SELECT max(_timestamp) AS last_seen, epoch_ms(max(_timestamp)) AS ms FROM sales";
+    let row: Value = serde_json::from_str(&exported(times).await).unwrap();
+    let last_ms = row["last_seen"].as_i64().unwrap();
+    let shown = json!([[record_filter::time::format(last_ms), last_ms.to_string()]]);
+    assert_eq!(browser.json(&url("/sql", times, "")).await["result"]["rows"], shown);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_new_connector_writes_typed_json() {
+    let directory = tempfile::tempdir().unwrap();
+    let (_broker, worker, browser) = crate::connect::start(directory.path()).await;
+    fill(&browser, "sales", &[NESTED]).await;
+    fill(&browser, "old", &[]).await;
+    let fields = [("q", OF_NESTED), ("topic", "new"), ("every", "200ms"), ("start", "earliest")];
+    assert_eq!(browser.post("/create-standing-query", &fields).await.status, 303);
+
+    let stored = json!({
+        "connector.class": "sql-query", "query": OF_NESTED, "topic": "old", "every.ms": "200", "from": "earliest",
+        "value.converter": "org.apache.kafka.connect.json.JsonConverter", "value.converter.schemas.enable": "false",
+    });
+    let http = http_client::Builder::new(None).build().unwrap();
+    let request = http.put(format!("{}/connectors/old/config", worker.url())).body(stored.to_string());
+    assert_eq!(request.header("content-type", "application/json").send().await.unwrap().status(), 201);
+
+    let untyped = r#"{"paid":1,"items":1,"made":"{\"n\":1}","tags":"[\"a\"]","text":"[1]"}"#;
+    for (topic, expected) in [("new", TYPED), ("old", untyped)] {
+        let values = async || {
+            let page = browser.get(&url("/sql", &format!("SELECT _value FROM \"{topic}\""), "&as=json")).await;
+            serde_json::from_str::<Value>(&page.text).unwrap()["result"]["rows"].take()
+        };
+        eventually_eq(topic, values, json!([[expected]])).await;
+    }
 }
