@@ -1,6 +1,8 @@
 //! The SQL page.
 #![allow(clippy::unwrap_used, reason = "a helper fails its test by panicking")]
 
+use formats::client::Definition;
+use formats::schema::SchemaType;
 use reqwest::Method;
 use serde_json::{Value, json};
 use testkit::{TestBroker, eventually_eq, wait_until};
@@ -103,6 +105,24 @@ async fn a_mask_does_not_hide_a_failure_of_the_registry() {
 
     let page = browser.get(&url("/sql", "SELECT count(*) FROM cards WHERE _value LIKE '%CZ%'", "")).await;
     assert!(page.text.contains("The query failed: the Schema Registry returned error 401"), "{page:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_masked_record_keeps_the_types_of_its_schema() {
+    let setup = crate::schemas::setup().await;
+    let date = json!({ "type": "int", "connect.name": "io.debezium.time.Date" });
+    let fields = json!([{ "name": "pin", "type": "int" }, { "name": "expires", "type": date }]);
+    let schema = json!({ "type": "record", "name": "Card", "fields": fields }).to_string();
+    setup.client.register("cards-value", &Definition::new(SchemaType::Avro, schema), false).await.unwrap();
+
+    let registry = setup.registry.urls()[0].clone();
+    let keys = [("registry.url", &*registry), ("masking.cards.topics", "cards"), ("masking.cards.fields", "value.pin")];
+    let browser = support::start(&setup.broker.address().to_string(), &keys).await;
+    fill(&browser, "cards", &[]).await;
+    browser.submit("/records/cards/produce", &[("value_encoding", "hex"), ("value", "00 00000001 2a 02")]).await;
+
+    let page = browser.json(&url("/sql", "SELECT pin, expires FROM cards", "")).await;
+    assert_eq!(page["result"]["rows"], json!([[config::secrets::MASK, "1970-01-02"]]));
 }
 
 /// Gives a user all operations on a topic.
