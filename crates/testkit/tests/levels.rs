@@ -318,9 +318,9 @@ const TERMINAL: Layers = &[
 
 #[rustfmt::skip]
 const CLIENT_COMMANDS: Layers = &[
-    &["conditions", "csv", "load", "ownership", "schemas", "usage"],
-    &["groups", "quorum", "topics"],
-    &["acls", "api_versions", "bench", "cluster", "completion", "configs", "features",
+    &["conditions", "csv", "hidden", "load", "ownership", "schemas", "usage"],
+    &["acls", "groups", "quorum", "topics"],
+    &["api_versions", "bench", "cluster", "completion", "configs", "features",
       "logdirs", "mirrors", "partitions", "profile", "quotas", "produce_consume", "tokens", "transactions", "users"],
     &["clients", "manifests", "setup"],
     &["certs", "sql"],
