@@ -425,7 +425,7 @@ def test_a_connector_shows_each_current_warning_and_keeps_its_keys(sql, folder):
         assert worker.call("GET", path)["schema.registry.url"] == sql.registry
 
         wait_for("the condition", lambda: warnings("late"), until=lambda it: "task-degraded" in it and "an open" in it)
-        assert "it has fallen behind" in warnings("late")
+        wait_for("its cause", lambda: "fallen behind, because the query waits for an open" in warnings("late"))
         producer.abort_transaction()
         wait_for("its end", lambda: warnings("late"),
                  until=lambda it: "task-degraded" not in it and "an open" not in it)

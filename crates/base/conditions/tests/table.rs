@@ -113,13 +113,14 @@ fn no_remedy_offers_a_drain() {
     }
 }
 
-/// A broker cannot tell a copy of a config topic from the original, and a worker on a copy runs its connectors twice.
+/// Stopped workers are the usual cause. But a broker cannot tell a copy of a config topic from the original, and a worker
+/// on a copy runs its connectors twice.
 #[test]
-fn remedy_for_unserved_connectors_warns_of_a_copy_before_it_starts_a_worker() {
+fn remedy_for_unserved_connectors_starts_only_their_own_workers_and_warns_of_a_copy() {
     let kind = &table::services::CONNECTOR_UNSERVED;
-    let (before, _) = kind.remedy.split_once("start a worker").unwrap();
-    assert!(before.contains("start no worker on a copy"), "{before}");
-    assert!(kind.because("").describe("", None, 0).command.starts_with("vltava topics describe"));
+    assert!(kind.remedy.starts_with("start the workers that have run these connectors"), "{}", kind.remedy);
+    assert!(kind.remedy.contains("start no worker on a copy"), "{}", kind.remedy);
+    assert_eq!(kind.because("").describe("", None, 0).command, "systemctl start vltava-connect");
 }
 
 /// Each rule's name, and its expression on one line.

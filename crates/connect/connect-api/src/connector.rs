@@ -118,6 +118,15 @@ impl TaskContext {
     }
 }
 
+/// A topic that was deleted and created again after a source had written to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecreatedTopic {
+    /// The topic's name, after the transforms.
+    pub name: String,
+    /// The key of the difference that the worker has reported for it.
+    pub key: String,
+}
+
 /// The services of the worker for one task. The task may call them from within any of its methods.
 #[async_trait]
 pub trait TaskHost: Send + Sync {
@@ -134,6 +143,16 @@ pub trait TaskHost: Send + Sync {
     fn loss_id(&self) -> Option<String> {
         None
     }
+
+    /// For a source: the topics that have lost its records since the last call. The worker has reported each as a
+    /// difference, which a source that can write the records again may [resolve](crate::Warnings::resolve).
+    fn take_recreated_topics(&self) -> Vec<RecreatedTopic> {
+        Vec::new()
+    }
+
+    /// For a source that reads topics: reports that it waits for a partition of `topic` that has no leader. The task is
+    /// stalled until it passes `None`.
+    fn set_offline_input(&self, _topic: Option<&str>) {}
 
     /// For a source that reads topics: a client of the worker's cluster, with the credentials and overrides that a
     /// sink's consumer would have.

@@ -82,7 +82,9 @@ mod warnings;
 pub use async_trait::async_trait;
 pub use bytes::Bytes;
 pub use config::{Config, ConfigError, Importance, Key, KeyType, Properties};
-pub use connector::{Connector, ConnectorContext, ConnectorType, Description, FileAccess, Task, TaskContext, TaskHost};
+pub use connector::{
+    Connector, ConnectorContext, ConnectorType, Description, FileAccess, RecreatedTopic, Task, TaskContext, TaskHost,
+};
 pub use data::read;
 pub use data::{
     Decimal, Error, ErrorKind, Field, Logical, Loss, Losses, Result, Schema, SchemaParts, Struct, Text, Type, Value,

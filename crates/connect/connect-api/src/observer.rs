@@ -47,6 +47,12 @@ impl Retrying {
         self.listener.get_or_insert_with(begin)(&cause.to_string());
     }
 
+    /// Reports that a background operation is late for a known `reason`. The condition shows it, so it must not contain
+    /// the values of records.
+    pub fn held_back(&mut self, reason: impl Display) {
+        self.failed(format_args!("{}, because {reason}", Retrying::BEHIND));
+    }
+
     /// Reports a successful attempt.
     pub fn succeeded(&mut self) {
         self.listener = None;

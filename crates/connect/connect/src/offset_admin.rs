@@ -83,13 +83,13 @@ pub(crate) async fn reset(environment: &TaskEnvironment, name: &str, properties:
         for outcome in group.admin.delete_groups([&group.id]).await.into_values() {
             ignore_missing(outcome).map_err(|error| group.error(&error))?;
         }
-        TopicIds::of(&environment.offsets, name).clear().await?;
     } else {
         let offsets = source_offsets(environment, name, properties).await?;
         let changes: Vec<Change> = offsets.all().into_iter().map(|(partition, _)| (partition, None)).collect();
         offsets.write(&changes).await?;
         offsets.refresh().await?;
     }
+    TopicIds::of(&environment.offsets, name).clear().await?;
     Ok(json!({ "message": "The offsets for this connector have been reset successfully" }))
 }
 

@@ -36,11 +36,11 @@ kinds! {
         .affects_clients_if(USES_CONNECTOR)
         .problem("no worker runs the connectors of topic {topic}")
         .remedy(
-            "start no worker on a copy of another cluster's config topic, such as MirrorMaker 2's, because its \
-             connectors would run twice; `vltava topics describe {topic}` shows which clients write the topic; exclude a \
-             copy from the replication and delete it, and delete a topic whose connectors are no longer needed; otherwise \
-             start a worker whose config.storage.topic is {topic}, as with `vltava connect serve worker.properties`, or \
-             correct what the workers' logs report",
+            "start the workers that have run these connectors, as with `systemctl start vltava-connect` on each of their \
+             machines, or correct what their logs report; if there are none, the topic may be a copy of another cluster's \
+             config topic, such as MirrorMaker 2's; start no worker on a copy, because its connectors would run twice; \
+             `vltava topics describe {topic} --long` shows which clients use the topic; exclude a copy from the \
+             replication and delete it, and delete a topic whose connectors are no longer needed",
         );
 
     /// A task is `RUNNING`, but [keeps retrying or waiting](connect-tasks.md#conditions) for Kafka or for the other system.
@@ -53,9 +53,10 @@ kinds! {
              and `vltava connect restart {connector} --task {task} --url {url}` ends a call that hangs",
         );
 
-    /// A task runs, but a side job of it keeps failing, such as reading signals or copying topic configurations, or a
-    /// sink's topic does not exist.
+    /// A task runs, but does not do all of its work: it falls behind, skips nearly all records, or finds no topic, or a
+    /// side job such as reading signals keeps failing.
     TASK_DEGRADED = Kind::warning("task-degraded")
+        .affects_clients_if(USES_CONNECTOR)
         .source(Service)
         .problem("a task of connector {connector} cannot {key}")
         .remedy("remove the cause, and the task continues; `vltava connect status {connector} --url {url}` shows its details");

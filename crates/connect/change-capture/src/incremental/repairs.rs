@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::fmt::Display;
 use std::time::Duration;
 
-use connect_api::{Config, Error, Result};
+use connect_api::{Config, Error, RecreatedTopic, Result};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -28,6 +28,8 @@ pub(crate) const KEY_DEFAULT: &str = "a column of the key has another default, s
     compaction then keeps deleted rows; if the topic is compacted, take a snapshot with --replace";
 
 const LOST_RECORDS: &str = "a restore or a failover of the cluster may have lost the last changes of this table";
+
+const RECREATED_TOPIC: &str = "the topic of this table was deleted and created again, so it lacks the earlier rows";
 
 /// What a change has done to the copies of a table.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -198,6 +200,21 @@ impl Repairs {
         }
     }
 
+    /// Replaces the worker's difference for each recreated topic with those of its `captured` tables, which a read ends.
+    pub(crate) fn report_recreated(&mut self, queue: &mut Queue, topics: &[RecreatedTopic], captured: &[String]) {
+        for table in captured {
+            let Route::Topic(name) = route(&self.config, table) else { continue };
+            let Some(topic) = topics.iter().find(|topic| topic.name == name) else { continue };
+            let cause = Cause::new(Effect::Differs, table, "new topic", RECREATED_TOPIC);
+            // It is raised also with `auto.repair`, because a restart before the next offset would forget the due read.
+            cause.raise(&self.config, table, None);
+            self.config.warnings().resolve(&topic.key);
+            if self.is_automatic() {
+                self.report(queue, table, cause);
+            }
+        }
+    }
+
     /// Reports a table that was dropped or renamed. Its copies keep their rows until another table takes the name.
     pub(crate) fn report_gone(&mut self, queue: &mut Queue, table: &str, cause: &Cause) {
         if self.is_automatic() {
@@ -346,6 +363,23 @@ mod tests {
             assert_eq!(connector.run(10).await.len(), reads, "{loss_id}");
         }
         assert_eq!(connector.config.warnings().messages().len(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn recreated_topic_is_reported_for_its_table_and_read_again() {
+        for (is_automatic, reads) in [("true", &["s.a"][..]), ("false", &[])] {
+            let keys = [(AUTO_REPAIR, is_automatic), ("topic.prefix", "p"), ("topic.delimiter", ".")];
+            let mut connector = Connector::new(&keys);
+            let topics = ["p.s.a", "other"].map(|name| RecreatedTopic { name: name.into(), key: name.into() });
+            for topic in &topics {
+                connector.config.warnings().copy_differs(&topic.key, None, "from the worker");
+            }
+
+            connector.repairs.report_recreated(&mut connector.queue, &topics, &["s.a".to_owned(), "s.b".to_owned()]);
+            let keys = Vec::from_iter(connector.config.warnings().messages().into_keys());
+            assert_eq!(keys, ["other", "s.a (new topic)"]);
+            assert_eq!(connector.run(10).await, reads);
+        }
     }
 
     #[tokio::test(start_paused = true)]

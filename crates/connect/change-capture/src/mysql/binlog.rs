@@ -24,6 +24,8 @@ const IGNORABLE_FLAG: u64 = 0x80;
 const DECOMPRESSED_BYTES: usize = 8 << 10;
 /// An idle stream gets an event this often, which also drives the task's timers.
 const HEARTBEAT_NS: u64 = 250_000_000;
+/// An idle server sends heartbeats, so this much silence means that it hangs. It is MySQL's own `replica_net_timeout`.
+const SILENCE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
 
 /// The meaning of an event's type code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,6 +172,7 @@ impl Binlog {
         while gtids.is_none() && (binlog.position.order() < start.order() || binlog.is_in_payload()) {
             binlog.next().await?;
         }
+        binlog.wire.timeout = SILENCE_TIMEOUT;
         Ok(binlog)
     }
 

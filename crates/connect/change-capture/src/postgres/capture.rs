@@ -340,6 +340,13 @@ impl Capture {
 
     /// Starts the reads that `auto.repair` has found to be due, if it is time for them.
     pub(super) async fn schedule_repairs(&mut self) -> Result<()> {
+        let recreated = self.host.take_recreated_topics();
+        if !recreated.is_empty() {
+            let captured = Vec::from_iter(self.tables().await?.iter().map(Listed::id));
+            self.mark_changed();
+            self.repairs.report_recreated(&mut self.queue, &recreated, &captured);
+        }
+
         if !self.repairs.is_ready(&self.queue) {
             return Ok(());
         }

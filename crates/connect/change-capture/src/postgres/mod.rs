@@ -22,6 +22,7 @@ mod events;
 mod fingerprint;
 mod guard;
 mod incarnation;
+mod liveness;
 mod offset;
 mod pgoutput;
 mod publication;

@@ -1,13 +1,17 @@
 //! The streaming replication protocol: WAL data and keepalives in, status updates out.
 //!
 //! A task of its own writes the status updates, so the server keeps the connection while nothing is read.
+//! An idle server sends nothing by itself, so the updates ask a silent one for a reply.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
 use connect_api::{Error, Result};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
 
 use super::config::Settings;
 use super::connection::identifier;
@@ -17,6 +21,10 @@ use super::pgoutput::{self, EPOCH_US, Event, lsn};
 use super::wire::{Purpose, Reader, Wire, WireResult, Writer, literal, take};
 
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+/// A server that has been silent for this long is asked for a reply.
+const PING_AFTER: Duration = Duration::from_secs(5);
+/// The most silence that one read counts. In a longer pause between reads, the server was not asked.
+const MAX_SILENCE_STEP: Duration = Duration::from_secs(1);
 /// The first `server_version_num` whose pgoutput sends logical decoding messages.
 pub(super) const MESSAGES_VERSION: u32 = 140_000;
 
@@ -32,6 +40,13 @@ pub(super) struct Feed {
     reader: Reader,
     /// The position of the last keepalive. Receivers are notified only if the server requests a response.
     received: watch::Sender<Lsn>,
+    /// The id of the server's process.
+    pub process: i32,
+    /// How long the server has sent nothing, although it was asked to.
+    pub silence: Duration,
+    last_read: Instant,
+    /// The next status update requests a reply.
+    wants_reply: Arc<AtomicBool>,
     _status_updates: JoinSet<Result<()>>,
 }
 
@@ -41,6 +56,7 @@ impl Feed {
         let mut wire = Wire::connect(&settings.endpoint, Purpose::Replication).await?;
         wire.query(&format!("SET application_name = {}", literal(&settings.application))).await?;
         let version: u32 = wire.query("SHOW server_version_num").await?.concat().parse().wire()?;
+        let process = wire.query("SELECT pg_backend_pid()").await?.concat().parse().wire()?;
         let command = format!(
             "START_REPLICATION SLOT {} LOGICAL {start} (proto_version '1', publication_names {}{})",
             identifier(settings.slot()),
@@ -48,15 +64,33 @@ impl Feed {
             if version >= MESSAGES_VERSION { ", messages 'true'" } else { "" },
         );
         wire.start_copy(&command, b'W').await?;
-        let (received, requests) = watch::channel(Lsn::default());
-        let mut status_updates = JoinSet::new();
-        status_updates.spawn(report(wire.writer, stored, requests));
-        Ok(Feed { reader: wire.reader, received, _status_updates: status_updates })
+        Ok(Feed::over(wire, process, stored))
     }
 
-    /// See [`Reader::fill`].
-    pub(super) async fn fill(&mut self) -> Result<bool> {
-        self.reader.fill().await
+    fn over(wire: Wire, process: i32, stored: watch::Receiver<Lsn>) -> Feed {
+        let (received, requests) = watch::channel(Lsn::default());
+        let wants_reply = Arc::new(AtomicBool::new(false));
+        let mut status_updates = JoinSet::new();
+        status_updates.spawn(report(wire.writer, stored, requests, wants_reply.clone()));
+        Feed {
+            reader: wire.reader,
+            received,
+            process,
+            silence: Duration::ZERO,
+            last_read: Instant::now(),
+            wants_reply,
+            _status_updates: status_updates,
+        }
+    }
+
+    /// Like [`Reader::fill`], but it returns false after `wait`.
+    pub(super) async fn fill(&mut self, wait: Duration) -> Result<bool> {
+        let outcome = timeout(wait, self.reader.fill()).await;
+        let now = Instant::now();
+        let elapsed = now - std::mem::replace(&mut self.last_read, now);
+        self.silence = if outcome.is_ok() { Duration::ZERO } else { self.silence + elapsed.min(MAX_SILENCE_STEP) };
+        self.wants_reply.store(self.silence >= PING_AFTER, Ordering::Relaxed);
+        outcome.unwrap_or(Ok(false))
     }
 
     /// The next item, if it has been read from the socket.
@@ -86,6 +120,7 @@ async fn report(
     mut writer: Writer,
     mut stored: watch::Receiver<Lsn>,
     mut received: watch::Receiver<Lsn>,
+    wants_reply: Arc<AtomicBool>,
 ) -> Result<()> {
     let mut ticks = tokio::time::interval(STATUS_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -99,17 +134,56 @@ async fn report(
         // leaves the slot as it is, and makes the server use the write position for that.
         let flushed = if is_response { Lsn::default() } else { *stored.borrow() };
         let written = flushed.max(*received.borrow());
-        writer.send(|out| status_update(written, flushed, out)).await?;
+        let wants_reply = wants_reply.swap(false, Ordering::Relaxed);
+        writer.send(|out| status_update(written, flushed, wants_reply, out)).await?;
     }
 }
 
-fn status_update(written: Lsn, flushed: Lsn, out: &mut BytesMut) -> std::io::Result<()> {
+fn status_update(written: Lsn, flushed: Lsn, wants_reply: bool, out: &mut BytesMut) -> std::io::Result<()> {
     let mut body = vec![b'r'];
     for position in [written, flushed, flushed] {
         body.put_u64(position.0);
     }
     body.put_i64(now_us() - EPOCH_US);
-    body.put_u8(0);
+    body.put_u8(wants_reply.into());
     postgres_protocol::message::frontend::CopyData::new(&body[..])?.write(out);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    const WAIT: Duration = Duration::from_millis(500);
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_server_is_not_silent_but_one_that_hangs_is() {
+        let (client, mut server) = tokio::io::duplex(1 << 16);
+        let (_stored, confirmed) = watch::channel(Lsn::default());
+        let mut feed = Feed::over(Wire::over(Box::new(client)), 1, confirmed);
+        let hangs_at = Instant::now() + Duration::from_secs(1000);
+        tokio::spawn(async move {
+            let mut update = [0; 39];
+            while server.read_exact(&mut update).await.is_ok() {
+                if update.ends_with(&[1]) && Instant::now() < hangs_at {
+                    let keepalive = [&b"d\0\0\0\x16k"[..], &[0; 17]].concat();
+                    server.write_all(&keepalive).await.unwrap();
+                }
+            }
+        });
+
+        // A paused task does not read.
+        tokio::time::sleep(Duration::from_secs(500)).await;
+        while Instant::now() < hangs_at {
+            feed.fill(WAIT).await.unwrap();
+            while feed.buffered().unwrap().is_some() {}
+            assert!(feed.silence < 2 * PING_AFTER, "{:?}", feed.silence);
+        }
+        for _ in 0..100 {
+            feed.fill(WAIT).await.unwrap();
+        }
+        assert!(feed.silence >= 99 * WAIT, "{:?}", feed.silence);
+    }
 }

@@ -70,7 +70,7 @@ pub(super) async fn find_released(catalog: &Catalog, name: &str) -> Result<Optio
         if tokio::time::Instant::now() >= deadline {
             return Err(Error::failed(format!(
                 "the server process {process} uses the replication slot {name}; stop the other connector, or give \
-                 this one its own `slot.name`"
+                 this one its own `slot.name`; if that process hangs, end it on the server"
             )));
         }
         tokio::time::sleep(RELEASE_POLL_INTERVAL).await;

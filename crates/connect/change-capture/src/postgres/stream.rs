@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use connect_api::read::Part;
 use connect_api::{Error, Result};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::attributes::Names;
 use super::backfill::Backfill;
@@ -15,6 +15,7 @@ use super::capture::Capture;
 use super::catalog::Definition;
 use super::column_ids::{self, Identified};
 use super::events::{Source, now_us};
+use super::liveness::Silence;
 use super::offset::{Lsn, Offset, Partial};
 use super::pgoutput::{Cell, Change, Event, Relation};
 use super::replication::{Feed, Item};
@@ -95,12 +96,14 @@ impl<'a> Stream<'a> {
         }
         let mut feed = Feed::open(&settings, self.offset.resume, self.capture.stored.clone()).await?;
         let tick = settings.heartbeat_interval().unwrap_or(Duration::MAX).min(IDLE_OFFSET_INTERVAL);
+        let mut silence = Silence::new(settings.config.warnings());
         loop {
             self.capture.check_drift().await?;
             self.capture.schedule_repairs().await?;
             let is_busy = self.backfill.step(self.capture, &self.offset, self.backlog.is_none()).await?;
             let wait = if is_busy { Duration::ZERO } else { tick };
-            let has_more = timeout(wait, feed.fill()).await.unwrap_or(Ok(false))?;
+            let has_more = feed.fill(wait).await?;
+            silence.check(&feed, &self.capture.catalog).await?;
             while let Some(item) = feed.buffered()? {
                 if self.process(item).await?.is_break() {
                     return self.capture.flush(&self.offset).await;

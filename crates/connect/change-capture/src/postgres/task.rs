@@ -14,7 +14,7 @@ use super::config::Settings;
 use super::drift::{self, Watcher};
 use super::incarnation::{self, Incarnation};
 use super::offset::{self, Lsn, Offset, Progress};
-use super::slot;
+use super::{liveness, slot};
 use crate::incremental::{Queue, topic};
 
 /// The time between updates of the slot's details in the task's status.
@@ -46,6 +46,8 @@ impl PostgresTask {
         let has_slot = matches!(start, Start::NewSlot(_) | Start::Continue(..));
         let (stored, confirmed) = watch::channel(Lsn::default());
         let (sender, batches) = mpsc::channel(1);
+        // The channel must close when the capture ends.
+        let failures = sender.downgrade();
         let mut background = JoinSet::new();
         let mut capture =
             Capture::new(settings.clone(), catalog.clone(), host.clone(), confirmed, sender, context.is_transactional)?;
@@ -73,7 +75,7 @@ impl PostgresTask {
                 background.spawn(topic::read(context.connector, host.clone(), position, sender));
             }
             background.spawn(watcher.run(capture.drift.sender()));
-            background.spawn(monitor(settings.clone(), catalog.clone(), host.clone()));
+            background.spawn(monitor(settings.clone(), catalog.clone(), host.clone(), failures));
         }
         background.spawn(capture.run(start));
         let drops_slot = has_slot && settings.config.flag("slot.drop.on.stop");
@@ -109,9 +111,34 @@ async fn plan(
     slot::continuation(slot, stored, slot::wal_end(catalog).await?, divergence, follows_loss, settings)
 }
 
-/// Shows the WAL that the slot retains, also while the task is paused.
-async fn monitor(settings: Arc<Settings>, catalog: Catalog, host: Arc<dyn TaskHost>) {
-    while let (Ok(slot), Ok(end)) = (slot::find(&catalog, settings.slot()).await, slot::wal_end(&catalog).await) {
+/// Shows the WAL that the slot retains, also while the task is paused. It fails the task if the server is gone, because
+/// the capture may then wait in any of its queries.
+async fn monitor(
+    settings: Arc<Settings>,
+    catalog: Catalog,
+    host: Arc<dyn TaskHost>,
+    failures: mpsc::WeakSender<Result<SourceBatch>>,
+) {
+    loop {
+        let query = async { (slot::find(&catalog, settings.slot()).await, slot::wal_end(&catalog).await) };
+        let outage = async {
+            tokio::time::sleep(liveness::QUERY_TIMEOUT).await;
+            host.set_detail("slot", serde_json::Value::Null);
+            liveness::until_unreachable(&settings.endpoint).await
+        };
+        let outcome = tokio::select! {
+            biased;
+            outcome = query => outcome,
+            error = outage => {
+                if let Some(failures) = failures.upgrade() {
+                    // The task may be gone.
+                    let _ = failures.send(Err(error)).await;
+                }
+                return;
+            }
+        };
+        let (Ok(slot), Ok(end)) = outcome else { break };
+
         let behind = |position: Option<Lsn>| position.map(|position| end.0.saturating_sub(position.0));
         let detail = slot.map(|slot| {
             json!({

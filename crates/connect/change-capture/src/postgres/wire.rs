@@ -50,9 +50,13 @@ impl Wire {
         Ok(wire)
     }
 
-    async fn start(socket: Box<dyn Socket>, endpoint: &Endpoint, purpose: Purpose) -> Result<Wire> {
+    pub(super) fn over(socket: Box<dyn Socket>) -> Wire {
         let (reader, writer) = tokio::io::split(socket);
-        let mut wire = Wire { reader: Reader { socket: reader, buffer: BytesMut::new() }, writer: Writer(writer) };
+        Wire { reader: Reader { socket: reader, buffer: BytesMut::new() }, writer: Writer(writer) }
+    }
+
+    async fn start(socket: Box<dyn Socket>, endpoint: &Endpoint, purpose: Purpose) -> Result<Wire> {
+        let mut wire = Wire::over(socket);
         let mut parameters = vec![
             ("user", endpoint.user.as_str()),
             ("database", endpoint.database.as_str()),

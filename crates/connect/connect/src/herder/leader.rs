@@ -179,7 +179,7 @@ impl Herder {
         self.statuses.reset_topics(name);
         tracing::info!(connector = name, "deleted a connector");
         if let Err(error) = crate::offsets::topic_ids::TopicIds::of(&self.environment.offsets, name).clear().await {
-            tracing::warn!(connector = name, %error, "cannot remove the ids of a deleted sink's topics");
+            tracing::warn!(connector = name, %error, "cannot remove the ids of a deleted connector's topics");
         }
         let mut secrets = self.catalog.masker(&config).secrets(&config);
         if let Ok((connector, context)) = self.catalog.prepare(name, &config, &mut secrets).await

@@ -1,5 +1,5 @@
-//! The ids of a sink's topics. A deleted topic loses its committed offsets, so only these show a stopped sink that its
-//! topic was recreated. They are stored like the [differences](super::differences).
+//! The ids of a connector's topics. Only these show a source, or a sink that was stopped, that its topic was recreated.
+//! They are stored like the [differences](super::differences).
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::{Change, ConnectorOffsets, OffsetStore};
 
 const NAME_PREFIX: &str = "__vltava.topic-ids.";
 /// Further topics of a connector get no entry.
-const MAX_TOPICS: usize = 10_000;
+pub(crate) const MAX_TOPICS: usize = 10_000;
 
 #[derive(PartialEq)]
 pub(crate) struct TopicId {

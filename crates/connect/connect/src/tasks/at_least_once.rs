@@ -14,7 +14,7 @@ use vltava_client::Producer;
 use super::control::until;
 use super::errors::BadRecord;
 use super::sender::{Sent, located, send_failure, without_restart};
-use super::source::{Notice, PendingOffsets, Shared, UNACKNOWLEDGED, delivered};
+use super::source::{Notice, PendingOffsets, Shared, delivered};
 use crate::stall::{KAFKA_STALL_TIMEOUT, Stall};
 
 /// What a record and a batch in flight cost besides their keys and values.
@@ -97,15 +97,13 @@ struct Acknowledger {
 
 impl Acknowledger {
     async fn run(mut self, mut jobs: mpsc::UnboundedReceiver<Job>) {
-        let (control, stall_timeout) = (self.shared.control.clone(), self.shared.stall_timeout);
+        let outputs = self.shared.outputs.clone();
         loop {
             let (outcome, flushed) = tokio::select! {
                 biased;
                 () = until(self.due) => (self.store().await, None),
                 job = jobs.recv() => match job {
-                    Some(Job::Batch(sent, _permit)) => {
-                        (control.monitor.watch(stall_timeout, UNACKNOWLEDGED, self.acknowledge(sent)).await, None)
-                    }
+                    Some(Job::Batch(sent, _permit)) => (outputs.watch(self.acknowledge(sent)).await, None),
                     Some(Job::Flush(done)) => (self.store().await, Some(done)),
                     None => return,
                 },

@@ -203,6 +203,7 @@ impl ErrorHandler {
                 return Err(Box::pin(self.queue_error(queue, &error)).await);
             }
         }
+        self.control.monitor.tolerated.lock().add(message);
         metrics.skipped.add(1);
         self.control.set_detail("skipped_records", metrics.skipped.value().into());
         Ok(())

@@ -6,14 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use connect_api::{
-    Config, Connector, ConnectorContext, Error, Result, SinkOffsets, SinkRecord, SourceOffset, SourcePartition, Task,
-    TaskContext, TaskHost,
+    Config, Connector, ConnectorContext, Error, RecreatedTopic, Result, SinkOffsets, SinkRecord, SourceOffset,
+    SourcePartition, Task, TaskContext, TaskHost,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use vltava_client::{IsolationLevel, OffsetSpec};
 
 use super::control::Control;
 use super::errors::{BadRecord, ErrorHandler};
+use super::output_topics::OutputTopics;
 use super::pipeline::{Failure, Pipeline, Stage};
 use super::{TaskEnvironment, TaskSpec};
 use crate::offsets::ConnectorOffsets;
@@ -83,8 +84,17 @@ pub(super) type CommitRequest = (SinkOffsets, oneshot::Sender<Result<()>>);
 
 /// The services that depend on the task's direction.
 pub(super) enum Services {
-    Source { offsets: Arc<StoredOffsets>, interrupt: watch::Receiver<bool>, loss_id: Option<String> },
-    Sink { commits: mpsc::Sender<CommitRequest>, admin: vltava_client::Admin, group: String },
+    Source {
+        offsets: Arc<StoredOffsets>,
+        interrupt: watch::Receiver<bool>,
+        loss_id: Option<String>,
+        outputs: Arc<OutputTopics>,
+    },
+    Sink {
+        commits: mpsc::Sender<CommitRequest>,
+        admin: vltava_client::Admin,
+        group: String,
+    },
 }
 
 struct Host {
@@ -113,6 +123,15 @@ impl TaskHost for Host {
     fn loss_id(&self) -> Option<String> {
         let Services::Source { loss_id, .. } = &self.services else { return None };
         loss_id.clone()
+    }
+
+    fn take_recreated_topics(&self) -> Vec<RecreatedTopic> {
+        let Services::Source { outputs, .. } = &self.services else { return Vec::new() };
+        outputs.take_recreated()
+    }
+
+    fn set_offline_input(&self, topic: Option<&str>) {
+        self.control.monitor.set_offline_input(topic);
     }
 
     fn reader(&self) -> Result<vltava_client::Admin> {

@@ -10,7 +10,8 @@
 //! | What does a source do after a restore or a failover? | `offsets.rs` |
 //! | When are a sink's offsets committed? | `sink.rs` |
 //! | How is a failed task restarted? | `restart.rs` |
-//! | When does a task raise a condition? | `monitor.rs`, `observer.rs` |
+//! | When does a task raise a condition? | `monitor.rs`, `observer.rs`, `leaders.rs`, `skips.rs` |
+//! | What notices a missing or recreated topic? | `output_topics.rs` for a source, `subscription.rs` for a sink |
 
 mod at_least_once;
 mod control;
@@ -20,15 +21,18 @@ mod exactly_once;
 mod host;
 mod inherited_secret;
 mod keys;
+mod leaders;
 mod missing_topics;
 mod monitor;
 mod observer;
 mod offsets;
+mod output_topics;
 pub(crate) mod pipeline;
 mod restart;
 mod sender;
 mod settings;
 mod sink;
+mod skips;
 mod source;
 mod subscription;
 #[cfg(test)]

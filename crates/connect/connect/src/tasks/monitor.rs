@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use conditions::table::services::TASK_STALLED;
-use conditions::{Condition, Conditions, Kind};
+use conditions::{Condition, Conditions, Kind, Raiser};
 use connect_api::Result;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -32,6 +32,21 @@ struct Stalled {
     last: Instant,
 }
 
+/// The bad records that a task has skipped since they were last judged.
+#[derive(Default)]
+pub(super) struct Tolerated {
+    pub count: u64,
+    pub last_error: String,
+}
+
+impl Tolerated {
+    pub fn add(&mut self, mut error: String) {
+        error.truncate(error.floor_char_boundary(super::MAX_WARNING_BYTES));
+        self.count += 1;
+        self.last_error = error;
+    }
+}
+
 pub(super) struct Monitor {
     pub conditions: Conditions,
     pub connector: String,
@@ -42,6 +57,10 @@ pub(super) struct Monitor {
     pub bad_record: Mutex<Option<String>>,
     /// A source has begun to wait for its interruption since the last check.
     pub has_waited: AtomicBool,
+    pub tolerated: Mutex<Tolerated>,
+    /// The topic with an offline partition that a source waits to read.
+    offline_input: Mutex<Option<String>>,
+    offline_input_raiser: Raiser,
     stall_raised: Notify,
     last_stall: Mutex<Option<Stalled>>,
     differences: Differences,
@@ -60,6 +79,9 @@ impl Monitor {
             missing_grant: Mutex::default(),
             bad_record: Mutex::default(),
             has_waited: AtomicBool::new(false),
+            tolerated: Mutex::default(),
+            offline_input: Mutex::default(),
+            offline_input_raiser: environment.conditions.raiser(),
             stall_raised: Notify::new(),
             last_stall: Mutex::default(),
             differences: Differences::of(&environment.offsets, &spec.connector),
@@ -77,6 +99,17 @@ impl Monitor {
         kind.because(cause).connector(&self.connector).task(self.task as i32)
     }
 
+    /// The stall of a task that needs an offline partition. The value `input` makes it an effect of that outage.
+    pub fn offline_condition(&self, topic: &str) -> Condition {
+        self.condition(&TASK_STALLED, &format!("a partition of the topic {topic} has no leader")).with("input", topic)
+    }
+
+    /// See [`TaskHost::set_offline_input`](connect_api::TaskHost::set_offline_input).
+    pub fn set_offline_input(&self, topic: Option<&str>) {
+        *self.offline_input.lock() = topic.map(str::to_owned);
+        self.offline_input_raiser.set(topic.map(|topic| self.offline_condition(topic)));
+    }
+
     /// Notes how long each stall lasts, whichever operation has raised it.
     pub async fn keep_following_stalls(&self) -> Infallible {
         loop {
@@ -92,7 +125,7 @@ impl Monitor {
         }
     }
 
-    fn is_stalled(&self) -> bool {
+    pub fn is_stalled(&self) -> bool {
         self.conditions.list().conditions.iter().any(|active| {
             active.name == TASK_STALLED.name
                 && active.subject.connector.as_deref() == Some(self.connector.as_str())
@@ -127,6 +160,11 @@ impl Monitor {
 
     /// Counts a failure of an operation that holds up the records. Returns whether the task is stalled.
     pub fn failed(&self, stall: &mut Stall, what: &str, error: &str) -> bool {
+        // The failures that follow from an offline input are no further problem.
+        if self.offline_input.lock().is_some() {
+            stall.succeeded();
+            return true;
+        }
         stall.failed(&self.conditions, || self.condition(&TASK_STALLED, &crate::cause::summary(what, error)))
     }
 

@@ -43,7 +43,7 @@ impl Series {
     fn failed_in_background(&mut self, error: &str) {
         let monitor = &self.control.monitor;
         let cause = || match error {
-            Retrying::BEHIND => error.to_owned(),
+            _ if error.starts_with(Retrying::BEHIND) => error.to_owned(),
             _ => cause::summary("its attempts keep failing", error),
         };
         self.stall.failed(&monitor.conditions, || monitor.condition(&TASK_DEGRADED, &cause()).key(self.operation));

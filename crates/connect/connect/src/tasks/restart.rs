@@ -78,6 +78,7 @@ pub(super) async fn supervise(
         () = control.report_details() => {}
         () = control.monitor.keep_storing_differences() => {}
         never = control.monitor.keep_following_stalls() => match never {},
+        never = super::skips::keep_judging(&control) => match never {},
         () = running => {}
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use connect_api::{Error, ErrorKind, Record, Result, SourceBatch, Verdict};
+use connect_api::{Error, ErrorKind, Record, Result, SourceBatch, Text, Verdict};
 use runtime::Clock;
 use vltava_client::{Delivery, ErrorCode, Producer, ProducerConfig, ProducerRecord, SendError};
 
@@ -10,6 +10,7 @@ use super::control::Control;
 use super::errors::{Attempts, BadRecord, ErrorHandler, Remedy};
 use super::host::Start;
 use super::keys::check_topic;
+use super::output_topics::OutputTopics;
 use super::pipeline::{Failure, Pipeline, Stage, ends_read};
 use super::topics::{ActiveTopics, TopicCreator};
 use crate::offsets::Change;
@@ -50,6 +51,9 @@ pub(super) struct Sender {
     errors: Arc<ErrorHandler>,
     control: Arc<Control>,
     active: ActiveTopics,
+    outputs: Arc<OutputTopics>,
+    /// The topic of the batch's previous record, which `outputs` knows already.
+    last_topic: Option<Text>,
     creator: Option<TopicCreator>,
     is_transactional: bool,
     routes_by_content: bool,
@@ -61,13 +65,20 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    pub fn new(start: &Start, producer: Producer, errors: Arc<ErrorHandler>) -> Result<Sender> {
+    pub fn new(
+        start: &Start,
+        producer: Producer,
+        errors: Arc<ErrorHandler>,
+        outputs: Arc<OutputTopics>,
+    ) -> Result<Sender> {
         Ok(Sender {
             producer,
             pipeline: start.pipeline()?,
             errors,
             control: start.control.clone(),
             active: ActiveTopics::new(start.control.owner.clone()),
+            outputs,
+            last_topic: None,
             creator: TopicCreator::new(start)?,
             is_transactional: start.environment.settings.exactly_once,
             routes_by_content: start.context.config.routes_by_content(),
@@ -85,6 +96,7 @@ impl Sender {
         let SourceBatch { records, offsets, ticket, ends_transaction } = batch;
         self.control.metrics.add_batch(records.len());
         self.active.begin_batch();
+        self.last_topic = None;
         let now_ms = self.clock.now_ms();
         let mut originals = if self.errors.needs_originals() { records.clone() } else { Vec::new() };
         let mut deliveries = Vec::with_capacity(records.len());
@@ -135,6 +147,10 @@ impl Sender {
         // The source has named the topic of a read's end as the transforms would. They expect rows.
         if !ends_read(record) && self.pipeline.transform(record)? == Verdict::Drop {
             return Ok(None);
+        }
+        if self.last_topic.as_ref() != Some(&record.topic) {
+            self.outputs.note(&record.topic);
+            self.last_topic = Some(record.topic.clone());
         }
         if record.partition == Some(Record::ALL_PARTITIONS) {
             return Box::pin(self.broadcast(record, now_ms)).await;

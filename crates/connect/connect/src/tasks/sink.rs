@@ -3,7 +3,7 @@
 //! The loop keeps polling while the task is paused or waits for a retry, so that it stays in its group. Before it
 //! gives up partitions, it flushes the task and commits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use connect_api::{
     CommittedOffset, ConsumerRecord, Error, ErrorKind, Record, Result, SinkOffsets, SinkRecord, SinkTask, Task,
     TopicPartition, Verdict, Warnings, read,
 };
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -168,6 +169,8 @@ pub(super) struct Sink {
     /// The offset of the first record that was read from each open partition.
     first_offsets: BTreeMap<TopicPartition, i64>,
     warnings: Warnings,
+    /// The partitions whose leaders are watched.
+    watched: Arc<Mutex<BTreeSet<TopicPartition>>>,
     /// They end with the task.
     _watches: JoinSet<()>,
 }
@@ -198,6 +201,8 @@ impl Sink {
             settings.bootstrap_servers().is_some_and(|own| properties.get("bootstrap.servers") != Some(own));
         let warnings = start.context.config.warnings().clone();
         let mut watches = JoinSet::new();
+        let watched = Arc::new(Mutex::default());
+        watches.spawn(super::leaders::watch_sink(consumer.admin().clone(), control.clone(), watched.clone()));
         if is_other_cluster {
             watches.spawn(watch_cluster(consumer.admin().clone(), control.clone()));
         }
@@ -234,6 +239,7 @@ impl Sink {
             progress: Progress::default(),
             first_offsets: BTreeMap::new(),
             warnings,
+            watched,
             _watches: watches,
         })
     }
@@ -338,6 +344,8 @@ impl Sink {
     async fn rebalance(&mut self, first: Event) -> Result<()> {
         let (mut next, mut is_revoking) = (Some(first), false);
         while let Some(event) = next {
+            // Lost partitions stay watched, because a broker that the task cannot reach may be its coordinator too.
+            let is_lost = matches!(event, Event::Lost(_));
             match event {
                 Event::Assigned(partitions) => self.open(partitions).await?,
                 Event::Revoked(partitions) => {
@@ -346,6 +354,9 @@ impl Sink {
                     is_revoking = true;
                 }
                 Event::Lost(partitions) => self.close(partitions).await?,
+            }
+            if !is_lost {
+                *self.watched.lock() = self.member.open.keys().cloned().collect();
             }
             next = self.events.try_recv().ok();
         }

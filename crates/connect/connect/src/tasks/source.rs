@@ -7,6 +7,7 @@ use std::time::Duration;
 use connect_api::{Delivered, Error, ErrorKind, Result, SourceBatch, SourceTask, Task};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 use vltava_client::{Producer, RecordMetadata};
 
 use super::at_least_once::AtLeastOnce;
@@ -14,9 +15,11 @@ use super::control::{Control, until};
 use super::errors::{Attempts, ErrorHandler};
 use super::exactly_once::{self, ExactlyOnce};
 use super::host::{Services, Start, StoredOffsets};
+use super::output_topics::OutputTopics;
 use super::sender::{Sender, max_bytes_in_flight};
 use super::{Target, TaskState};
 use crate::metrics::ClientKind;
+use crate::offsets::topic_ids::TopicIds;
 use crate::offsets::{Change, canonical};
 use crate::stall::KAFKA_STALL_TIMEOUT;
 
@@ -27,9 +30,6 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// After a retriable error, a `poll` that lasts this much longer than twice the failed one waits for data, so it works.
 const RECOVERY_MARGIN: Duration = Duration::from_secs(3);
 const MAX_RECOVERY_TIME: Duration = Duration::from_secs(120);
-/// The cause of a source whose records do not reach Kafka.
-pub(super) const UNACKNOWLEDGED: &str = "Kafka has not acknowledged its records; check that their topics exist and have enough in-sync replicas. With \
-     topic.creation.default.partitions and topic.creation.default.replication.factor, the connector creates them";
 
 /// Something that the loop passes on to the task, or that ends it. The limit on bytes in flight bounds their number.
 pub(super) enum Notice {
@@ -66,8 +66,7 @@ pub(super) fn delivered(metadata: &RecordMetadata) -> Option<Delivered> {
 pub(super) struct Shared {
     pub producer: Producer,
     pub max_bytes_in_flight: usize,
-    /// How long an acknowledgement may take before the task is stalled.
-    pub stall_timeout: Duration,
+    pub outputs: Arc<OutputTopics>,
     pub offsets: Arc<StoredOffsets>,
     pub errors: Arc<ErrorHandler>,
     pub control: Arc<Control>,
@@ -95,11 +94,12 @@ pub(super) struct Source {
     /// The notice that has interrupted the last poll.
     first_notice: Option<Notice>,
     interrupt: watch::Sender<bool>,
-    stall_timeout: Duration,
+    outputs: Arc<OutputTopics>,
     errors: Arc<ErrorHandler>,
     control: Arc<Control>,
     /// Whether a call of the plug-in has failed. Its errors may be about another cluster.
     has_plugin_failed: bool,
+    _id_comparison: AbortOnDropHandle<()>,
 }
 
 impl Source {
@@ -121,12 +121,13 @@ impl Source {
         let loss_id = Box::pin(start.review_loss(&offsets)).await?;
         let offsets = Arc::new(StoredOffsets::new(offsets));
         let errors = ErrorHandler::start(&start, Some(&producer)).await?;
-        let sender = Sender::new(&start, producer.clone(), errors.clone())?;
+        let outputs = Arc::new(OutputTopics::new(producer.admin(), control.clone(), stall_timeout));
+        let sender = Sender::new(&start, producer.clone(), errors.clone(), outputs.clone())?;
         let (notifier, notices) = mpsc::unbounded_channel();
         let shared = Shared {
             producer,
             max_bytes_in_flight,
-            stall_timeout,
+            outputs: outputs.clone(),
             offsets: offsets.clone(),
             errors: errors.clone(),
             control: control.clone(),
@@ -137,11 +138,12 @@ impl Source {
             false => Guarantee::AtLeastOnce(AtLeastOnce::new(environment.settings.commit_interval, shared)),
         };
         let (interrupt, interrupted) = watch::channel(false);
-        let Task::Source(task) =
-            start.task(errors.clone(), Services::Source { offsets, interrupt: interrupted, loss_id }).await?
-        else {
+        let services = Services::Source { offsets, interrupt: interrupted, loss_id, outputs: outputs.clone() };
+        let Task::Source(task) = start.task(errors.clone(), services).await? else {
             return Err(Error::fatal("the source connector started a sink task"));
         };
+        let ids = TopicIds::of(&environment.offsets, &spec.connector);
+        let id_comparison = tokio::spawn(outputs.clone().keep_comparing_ids(ids));
         Ok(Source {
             task: Some(task),
             sender,
@@ -149,10 +151,11 @@ impl Source {
             notices,
             first_notice: None,
             interrupt,
-            stall_timeout,
+            outputs,
             errors,
             control,
             has_plugin_failed: false,
+            _id_comparison: AbortOnDropHandle::new(id_comparison),
         })
     }
 
@@ -185,6 +188,7 @@ impl Source {
         let (control, errors) = (self.control.clone(), self.errors.clone());
         let mut recovery_time = None;
         let interrupt = self.interrupt.clone();
+        let outputs = self.outputs.clone();
         loop {
             self.pass_notices().await?;
             let target = self.control.target();
@@ -195,6 +199,7 @@ impl Source {
             } else if target == Target::Pause && may_pause {
                 self.commit().await?;
                 attempts.stall.succeeded();
+                control.monitor.set_offline_input(None);
                 self.control.set_state(TaskState::Paused);
                 self.control.changed(Target::Pause).await;
                 self.control.set_state(TaskState::Running);
@@ -228,7 +233,7 @@ impl Source {
             if !batch.records.is_empty() {
                 control.metrics.batch_times.record_since(began);
             }
-            control.monitor.watch(self.stall_timeout, UNACKNOWLEDGED, self.send(batch)).await?;
+            outputs.watch(self.send(batch)).await?;
             // A busy source must not keep its thread from the producer and from other tasks.
             tokio::task::yield_now().await;
         }
@@ -287,7 +292,7 @@ impl Source {
             Guarantee::AtLeastOnce(acknowledger) => acknowledger.flush().await,
             Guarantee::ExactlyOnce(transactions) if transactions.waits_for_connector() => {}
             Guarantee::ExactlyOnce(transactions) => {
-                self.control.monitor.watch(self.stall_timeout, UNACKNOWLEDGED, transactions.commit()).await?;
+                self.outputs.watch(transactions.commit()).await?;
             }
         }
         self.pass_notices().await

@@ -36,6 +36,10 @@ async fn started_connectors_are_reported_while_no_worker_fetches_their_topic() {
         let own = all.into_iter().filter(|active| active.name == "connector-unserved");
         Vec::from_iter(own.filter_map(|active| active.subject.connector))
     };
+    let warns_of_copy = async || {
+        let all = health::conditions::read(&admin, &Subject::default()).await;
+        all.iter().any(|active| active.remedy.contains("start no worker on a copy"))
+    };
     let fetch_as = async |client_id: &str| {
         let address = broker.address().to_string();
         let keys = [("bootstrap.servers", address.as_str()), ("client.id", client_id), ("fetch.max.wait.ms", "2000")];
@@ -47,8 +51,10 @@ async fn started_connectors_are_reported_while_no_worker_fetches_their_topic() {
 
     fetch_as("vltava-mirror-standby").await;
     assert_eq!(unserved().await, ["started"]);
+    assert!(warns_of_copy().await);
     fetch_as("connect-cluster-configs").await;
     assert_eq!(unserved().await, [""; 0]);
     sleep(LONG).await;
     assert_eq!(unserved().await, ["started"]);
+    assert!(!warns_of_copy().await, "a worker has read the topic");
 }

@@ -1,6 +1,6 @@
 //! Collects the rows of each step into a batch.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +27,9 @@ const BEHIND_MS: i64 = 30_000;
 const BEHIND_KEY: &str = "every.ms (behind)";
 /// Between two steps, the delay is updated this often.
 const TICK: Duration = Duration::from_secs(1);
+/// While a due step reports nothing, the query looks for offline partitions of its topics this often.
+const OFFLINE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const OFFLINE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct QueryTask {
     host: Arc<dyn TaskHost>,
@@ -56,8 +59,12 @@ pub(super) struct QueryTask {
     warned_behind_ms: i64,
     /// Raises a condition while the delay is long.
     keeping_up: Retrying,
-    /// The keys of the warnings that say what the run waits for.
-    waits: BTreeSet<String>,
+    /// The warnings that say what the run waits for, by key.
+    waits: BTreeMap<String, String>,
+    /// The topics that the query reads.
+    inputs: BTreeSet<String>,
+    inputs_checked_at: Instant,
+    has_offline_input: bool,
 }
 
 impl QueryTask {
@@ -102,7 +109,10 @@ impl QueryTask {
             behind_ms: i64::MAX,
             warned_behind_ms: 0,
             keeping_up: config.warnings().retrying_in_background("run its steps on time"),
-            waits: BTreeSet::new(),
+            waits: BTreeMap::new(),
+            inputs: BTreeSet::new(),
+            inputs_checked_at: Instant::now(),
+            has_offline_input: false,
         })
     }
 
@@ -125,7 +135,7 @@ impl QueryTask {
 
     /// The status outlives a run and a task, and the next run reports only the waits that it finds itself.
     fn end_waits(&mut self) {
-        for key in std::mem::take(&mut self.waits) {
+        for key in std::mem::take(&mut self.waits).into_keys() {
             self.warnings.withdraw(&key);
         }
     }
@@ -136,6 +146,7 @@ impl QueryTask {
             Event::Table { topic, .. } if *topic == *self.topic => {
                 return Err(Error::fatal(format!("the query reads {topic}, so it cannot write to it")));
             }
+            Event::Table { topic, .. } => _ = self.inputs.insert(topic),
             Event::Columns(names) => self.columns = names,
             // A record has its times as numbers.
             Event::TimeColumns(_) => {}
@@ -150,8 +161,8 @@ impl QueryTask {
             Event::Warning(text) => self.warnings.warn(&warning_key(&text), text),
             Event::Waiting(text) => {
                 let key = warning_key(&text);
-                self.warnings.warn(&key, text);
-                self.waits.insert(key);
+                self.warnings.warn(&key, &text);
+                self.waits.insert(key, text);
             }
             Event::Resolved(text) => {
                 let key = warning_key(&text);
@@ -160,7 +171,7 @@ impl QueryTask {
             }
             Event::Skipped { count, first } => self.host.skip_at(&"the window", count, &first),
             Event::Step(step) => return self.batch(step).map(Some),
-            Event::Table { .. } | Event::Progress { .. } | Event::StepStart(_) | Event::Masked { .. } => {}
+            Event::Progress { .. } | Event::StepStart(_) | Event::Masked { .. } => {}
         }
         Ok(None)
     }
@@ -181,6 +192,7 @@ impl QueryTask {
         // A query that waits for a topic's first record is not too slow.
         self.due_ms = (!step.lacks_input).then(|| self.schedule.next_due_ms(step.position.end_ms));
         self.reported_at = Instant::now();
+        self.set_offline_input(None);
         self.host.set_due_ms(self.due_ms);
         self.host.set_detail("behind_ms", step.behind_ms.into());
         if is_on_schedule {
@@ -193,14 +205,48 @@ impl QueryTask {
     }
 
     /// A step that is slow or stuck reports nothing, so the clock gives the delay meanwhile.
-    fn tick(&mut self) {
+    async fn tick(&mut self) {
         let Some(due_ms) = self.due_ms else { return };
         let behind_ms = (clock().now_ms() - due_ms).max(0);
         self.host.set_detail("behind_ms", behind_ms.into());
+        let is_late = u128::from(behind_ms.unsigned_abs()) >= OFFLINE_CHECK_INTERVAL.as_millis();
+        if is_late && self.reported_at.max(self.inputs_checked_at).elapsed() >= OFFLINE_CHECK_INTERVAL {
+            self.check_inputs().await;
+        }
+
         // Within a step the delay always grows, also in a query that catches up.
-        if self.reported_at.elapsed() >= Duration::from_millis(self.delay_limit_ms().unsigned_abs()) {
+        let is_stuck = self.reported_at.elapsed() >= Duration::from_millis(self.delay_limit_ms().unsigned_abs());
+        if is_stuck && !self.has_offline_input {
             self.report_delay(behind_ms, false);
         }
+    }
+
+    /// The run waits for an offline partition without an error, which would look like a slow query.
+    async fn check_inputs(&mut self) {
+        let described = self.admin.within(OFFLINE_CHECK_TIMEOUT).describe_topics(self.inputs.clone()).await;
+        self.inputs_checked_at = Instant::now();
+        let mut topics = described.values().flatten();
+        match topics.find(|topic| topic.partitions.iter().any(|partition| partition.leader.is_none())) {
+            Some(topic) => self.set_offline_input(Some(&topic.name)),
+            None if described.values().all(Result::is_ok) => self.set_offline_input(None),
+            // Without an answer, the last one stands.
+            None => {}
+        }
+    }
+
+    fn set_offline_input(&mut self, topic: Option<&str>) {
+        if topic.is_none() && !self.has_offline_input {
+            return;
+        }
+        self.has_offline_input = topic.is_some();
+        self.host.set_offline_input(topic);
+
+        // The outage explains the delay, and the query catches up after it.
+        self.keeping_up.succeeded();
+        self.warnings.withdraw(BEHIND_KEY);
+        self.warned_behind_ms = 0;
+        self.behind_ms = i64::MAX;
+        self.reported_at = Instant::now();
     }
 
     fn delay_limit_ms(&self) -> i64 {
@@ -213,6 +259,8 @@ impl QueryTask {
         let limit_ms = self.delay_limit_ms();
         if behind_ms < limit_ms {
             self.keeping_up.succeeded();
+        } else if is_held_back && !self.waits.is_empty() {
+            self.keeping_up.held_back(Vec::from_iter(self.waits.values().cloned()).join("; "));
         } else if is_held_back || !is_catching_up {
             self.keeping_up.failed(Retrying::BEHIND);
         }
@@ -236,6 +284,7 @@ impl QueryTask {
 impl Drop for QueryTask {
     fn drop(&mut self) {
         self.end_waits();
+        self.set_offline_input(None);
         self.warnings.withdraw(BEHIND_KEY);
     }
 }
@@ -261,7 +310,7 @@ impl SourceTask for QueryTask {
                     return Ok(SourceBatch::default());
                 }
                 _ = self.ticks.tick() => {
-                    self.tick();
+                    self.tick().await;
                     continue;
                 }
             };

@@ -40,6 +40,10 @@ const MAX_CONDITIONS: usize = 100;
 const TABLE_REMEDY_WITH_IDENTITY: &str = "if the table service runs, let it read the topic with \
     `vltava acls add --service tables --role tables --topic {topic}`; otherwise set vltava.tables.listener on the nodes; \
     or do without the table: `vltava configs alter --topic {topic} --set vltava.table.enable=false`";
+/// The remedy for a config topic that is unlikely to be another cluster's.
+const STOPPED_WORKERS_REMEDY: &str = "start the workers that have run these connectors, as with \
+    `systemctl start vltava-connect` on each of their machines, or correct what their logs report; their \
+    config.storage.topic is {topic}";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Work {
@@ -110,9 +114,13 @@ impl Unserved {
         let mut found = Vec::new();
         for partition in unfetched {
             let connectors = self.config_topics.started_connectors(partition.topic_id());
+            let sign = self.signs.get(&(partition.topic_id(), Work::Connectors));
+            // MirrorMaker 2 puts its source's name and a dot before the name of a copy.
+            let may_be_copy = sign.is_none_or(|sign| sign.fetched_ms.is_none()) || partition.topic_name().contains('.');
+            let remedy = if may_be_copy { CONNECTOR_UNSERVED.remedy } else { STOPPED_WORKERS_REMEDY };
             for connector in connectors.into_iter().take(MAX_CONDITIONS - found.len()) {
                 let condition = CONNECTOR_UNSERVED.because("no worker runs, or none can read the topic");
-                found.push(condition.topic(partition.topic_name()).connector(connector));
+                found.push(condition.topic(partition.topic_name()).connector(connector).remedy(remedy));
             }
         }
         found

@@ -231,10 +231,14 @@ fn log_settings(proxy: &Proxy, topic: &str) -> LogSettings {
 
 impl Rig {
     pub async fn new(worker: &[(&str, &str)]) -> Rig {
+        Rig::with_broker(&[], worker).await
+    }
+
+    pub async fn with_broker(broker_keys: &[(&str, &str)], worker: &[(&str, &str)]) -> Rig {
         let proxy = Proxy::start().await;
         let advertised = format!("PLAINTEXT://{}", proxy.address());
         let broker = [("group.initial.rebalance.delay.ms", "0"), ("advertised.listeners", &advertised)];
-        let broker = TestBroker::in_memory_with(&broker).await;
+        let broker = TestBroker::in_memory_with(&[&broker, broker_keys].concat()).await;
         proxy.pass_to(broker.address());
         let mut settings = properties(&[
             ("bootstrap.servers", &proxy.address().to_string()),

@@ -3,9 +3,11 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use connect_api::{
-    Config, Error, Record, Result, SourceBatch, SourcePartition, SourceTask, TaskContext, TaskHost, async_trait,
+    Config, Error, Record, Result, Retrying, SourceBatch, SourcePartition, SourceTask, TaskContext, TaskHost,
+    async_trait,
 };
 use connector_support::inexact;
 use futures_util::TryStreamExt;
@@ -26,6 +28,9 @@ use crate::mongo::{ID, Namespace, TOLERANCE, tolerates_errors};
 
 /// The BSON that one poll converts. A response has up to 16 MiB.
 const MAX_BATCH_BYTES: usize = 1 << 20;
+/// A response that is this much later than `poll.await.time.ms` stalls the task.
+const MAX_RESPONSE_DELAY: Duration = Duration::from_secs(45);
+const OVERDUE_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 const HISTORY_LOST: i32 = 286;
 const STREAM_FATAL: i32 = 280;
 const INVALID_TOKEN: i32 = 260;
@@ -69,6 +74,9 @@ pub(super) struct ChangeTask {
     rest: Option<(RawBatch, usize)>,
     fragments: Fragments,
     last_heartbeat: Instant,
+    /// When the response to the cursor's open request is reported as overdue.
+    overdue_at: Option<Instant>,
+    receiving: Retrying,
     /// It has the [`Watcher`], which ends with the task.
     _background: JoinSet<()>,
 }
@@ -154,6 +162,8 @@ impl ChangeTask {
         }
         let (records, host, last_heartbeat) = (Records::new(&config)?, context.host, Instant::now());
         Ok(ChangeTask {
+            overdue_at: None,
+            receiving: config.warnings().retrying("receive changes"),
             config,
             host,
             client,
@@ -192,10 +202,23 @@ impl ChangeTask {
                 self.queries.watch(&self.client, Start::After(&self.token)).await?
             }
         };
+        // An idle server responds too. The worker cannot notice one that hangs, because this call waits for it as for data.
+        let limit = self.config.millis("poll.await.time.ms") + MAX_RESPONSE_DELAY;
+        let overdue_at = *self.overdue_at.get_or_insert_with(|| Instant::now() + limit);
         // The cursor keeps its request across an interruption.
         let response = tokio::select! {
-            response = self.client.within(cursor.try_next()) => Some(response?),
+            biased;
+            response = self.client.within(cursor.try_next()) => {
+                self.overdue_at = None;
+                self.receiving.succeeded();
+                Some(response?)
+            }
             () = self.host.interrupted() => None,
+            () = tokio::time::sleep_until(overdue_at) => {
+                self.overdue_at = Some(Instant::now() + OVERDUE_REPORT_INTERVAL);
+                self.receiving.failed(format_args!("MongoDB has sent no response within {limit:?}"));
+                None
+            }
         };
         match (&response, &mut self.copy) {
             (Some(None), Some(copy)) => drop(copy.remaining.pop_front()),

@@ -303,3 +303,32 @@ async fn fingerprint_with_one_hash_is_still_compared() {
         assert_eq!(fixture.host.warnings().messages().contains_key("database (DDL)"), is_reported, "{sql}");
     }
 }
+
+#[tokio::test]
+async fn task_fails_when_the_server_stops_responding() {
+    // With a heartbeat's query, the capture waits for that instead of the stream.
+    for config in [&[][..], &[("heartbeat.interval.ms", "1"), ("heartbeat.action.query", "SELECT 1")]] {
+        let Some(mut fixture) = Fixture::new(TABLE, config).await else { return };
+        let proxy = testkit::Proxy::start().await;
+        proxy.pass_to(([127, 0, 0, 1], fixture.db.port).into());
+        fixture.set(&[("database.port", &proxy.address().port().to_string())]);
+        fixture.start().await.unwrap();
+        fixture.next().await;
+        fixture.drain().await;
+
+        // Nothing arrives from now on, so the time can be virtual.
+        proxy.pause();
+        tokio::time::pause();
+        let mut task = fixture.task.take().unwrap();
+        let failure = async {
+            loop {
+                if let Err(error) = task.poll().await {
+                    break error;
+                }
+            }
+        };
+        let error = tokio::time::timeout(Duration::from_secs(70), failure).await.expect("the task fails");
+        tokio::time::resume();
+        assert!(error.kind == ErrorKind::Failed && error.message.contains("no response within"), "{error}");
+    }
+}

@@ -1,0 +1,83 @@
+//! Finds the partition whose leader a task cannot use.
+//!
+//! Clients retry such a leader without an error, and continue with the other partitions. So the worker asks each leader
+//! itself, with the task's own client.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use conditions::Condition;
+use conditions::table::services::TASK_STALLED;
+use connect_api::TopicPartition;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use vltava_client::{Admin, AdminError, IsolationLevel, OffsetSpec, TopicDescription};
+
+use super::Target;
+use super::control::Control;
+use super::monitor::Monitor;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+const UNREACHABLE_REMEDY: &str = "check for a firewall between the worker and the broker's address in \
+    `vltava cluster describe`, and that the broker runs; the task then continues";
+
+/// The stall of a task that needs partitions of these topics, if one has no leader or its leader is silent.
+pub(super) async fn find_obstacle(
+    admin: &Admin,
+    monitor: &Monitor,
+    topics: &[&TopicDescription],
+    is_wanted: impl Fn(&TopicPartition) -> bool,
+) -> Option<Condition> {
+    // One partition of each leader stands for all of them.
+    let mut by_leader = BTreeMap::new();
+    for topic in topics {
+        for described in &topic.partitions {
+            let partition = TopicPartition::new(topic.name.as_str(), described.partition);
+            match described.leader {
+                _ if !is_wanted(&partition) => {}
+                Some(leader) => _ = by_leader.entry(leader).or_insert(partition),
+                None => return Some(monitor.offline_condition(&topic.name)),
+            }
+        }
+    }
+
+    let admin = admin.within(CHECK_TIMEOUT);
+    let mut probes = Vec::new();
+    for partition in by_leader.values() {
+        probes.push(is_silent(&admin, partition.clone()));
+    }
+    let position = join_all(probes).await.into_iter().position(|is_silent| is_silent)?;
+    let (leader, partition) = by_leader.into_iter().nth(position)?;
+    let cause = format!("it gets no response from broker {leader}, which leads {partition}");
+    Some(monitor.condition(&TASK_STALLED, &cause).remedy(UNREACHABLE_REMEDY))
+}
+
+async fn is_silent(admin: &Admin, partition: TopicPartition) -> bool {
+    let listed = admin.list_offsets([(partition, OffsetSpec::Latest)], IsolationLevel::ReadUncommitted).await;
+    // A rejection is a response.
+    listed.into_values().any(|outcome| match outcome {
+        Err(AdminError::TimedOut { last, .. }) => !matches!(last.as_deref(), Some(AdminError::Refused { .. })),
+        Err(AdminError::Request(_)) => true,
+        _ => false,
+    })
+}
+
+/// Holds a condition while a sink cannot read one of its `partitions`, and never returns.
+pub(super) async fn watch_sink(admin: Admin, control: Arc<Control>, partitions: Arc<Mutex<BTreeSet<TopicPartition>>>) {
+    let raiser = control.monitor.conditions.raiser();
+    let mut had_obstacle = false;
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let wanted = if control.target() == Target::Run { partitions.lock().clone() } else { BTreeSet::new() };
+        let names = BTreeSet::from_iter(wanted.iter().map(|partition| partition.topic.to_string()));
+        let described = admin.describe_topics(names).await;
+        let topics = Vec::from_iter(described.values().flatten());
+        let obstacle = find_obstacle(&admin, &control.monitor, &topics, |partition| wanted.contains(partition)).await;
+
+        // A failover ends before the second check.
+        let lasts = std::mem::replace(&mut had_obstacle, obstacle.is_some());
+        raiser.set(obstacle.filter(|_| lasts));
+    }
+}

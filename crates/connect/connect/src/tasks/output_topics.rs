@@ -1,0 +1,181 @@
+//! Watches the topics that a source writes.
+//!
+//! A producer waits for a missing topic without an error, and writes to a recreated one as if nothing had happened. So the
+//! worker looks at the topics itself: to name the one that holds up the records, and to notice one that has lost them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use conditions::Condition;
+use conditions::table::services::TASK_STALLED;
+use connect_api::{Error, Observer, RecreatedTopic, Result};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+use vltava_client::environment::clock;
+use vltava_client::{Admin, ErrorCode};
+
+use super::control::Control;
+use super::leaders;
+use crate::offsets::topic_ids::{MAX_TOPICS, TopicId, TopicIds};
+
+/// The time between two comparisons of the topics' ids.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// A topic is checked this long after its first record, which may have to create it.
+const NEW_TOPIC_DELAY: Duration = Duration::from_secs(2);
+/// A deleted topic that has had no record for this long, such as a dropped table's, explains no later stall.
+const UNUSED_AFTER: Duration = Duration::from_secs(60);
+/// The search for a stall's cause starts this long before the stall is reported, so that the log has the cause too.
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(2);
+const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(3);
+
+const UNACKNOWLEDGED: &str =
+    "Kafka has not acknowledged its records; check that their topics exist and have enough in-sync replicas";
+const MISSING_TOPIC_REMEDY: &str = "run `vltava topics create {topic}`, and the task continues; with \
+    topic.creation.default.partitions and topic.creation.default.replication.factor, and the permission Create, the \
+    connector creates new topics itself";
+const RECREATED: &str = "the topic was deleted and created again, so it lacks the records that the source had written; to \
+    write them again, stop the connector, and move its offsets back or reset them";
+
+pub(super) struct OutputTopics {
+    /// That of the task's producer.
+    admin: Admin,
+    control: Arc<Control>,
+    /// How long an acknowledgement may take before the task is stalled.
+    stall_timeout: Duration,
+    /// When this run last had a record for each topic.
+    used: Mutex<BTreeMap<String, Instant>>,
+    added: Notify,
+    /// The recreated topics that the plug-in has not asked for yet.
+    recreated: Mutex<BTreeSet<String>>,
+}
+
+impl OutputTopics {
+    pub fn new(admin: Admin, control: Arc<Control>, stall_timeout: Duration) -> OutputTopics {
+        let added = Notify::new();
+        OutputTopics { admin, control, stall_timeout, used: Mutex::default(), added, recreated: Mutex::default() }
+    }
+
+    /// Notes the topic of a record that is about to be sent.
+    pub fn note(&self, topic: &str) {
+        let mut used = self.used.lock();
+        if let Some(used_at) = used.get_mut(topic) {
+            *used_at = Instant::now();
+        } else if used.len() < MAX_TOPICS {
+            used.insert(topic.to_owned(), Instant::now());
+            self.added.notify_one();
+        }
+    }
+
+    /// Awaits `work`, which waits for Kafka. The task is stalled while that takes too long.
+    pub async fn watch<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        if let Ok(outcome) = timeout(self.stall_timeout.saturating_sub(DIAGNOSIS_TIMEOUT), &mut work).await {
+            return outcome;
+        }
+        tokio::select! {
+            biased;
+            outcome = work => outcome,
+            never = Box::pin(self.keep_reporting_stall()) => match never {},
+        }
+    }
+
+    async fn keep_reporting_stall(&self) -> Infallible {
+        let raiser = self.control.monitor.conditions.raiser();
+        let (first, ()) = tokio::join!(biased; timeout(DIAGNOSIS_TIMEOUT, self.diagnose()), sleep(DIAGNOSIS_TIMEOUT));
+        let mut found = first.unwrap_or(None);
+        let since_ms = clock().now_ms() - self.stall_timeout.as_millis() as i64;
+        loop {
+            let condition = found.unwrap_or_else(|| self.control.monitor.condition(&TASK_STALLED, UNACKNOWLEDGED));
+            raiser.set([condition.since(since_ms)]);
+            sleep(DIAGNOSIS_INTERVAL).await;
+            found = self.diagnose().await;
+        }
+    }
+
+    /// The condition of a stall, if a topic or a leader explains it.
+    async fn diagnose(&self) -> Option<Condition> {
+        let monitor = &self.control.monitor;
+        let names = Vec::from_iter(self.used.lock().keys().cloned());
+        let described = self.admin.describe_topics(names).await;
+        for (name, topic) in &described {
+            if topic.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
+                let condition = monitor.condition(&TASK_STALLED, &format!("the topic {name} does not exist"));
+                return Some(condition.remedy(MISSING_TOPIC_REMEDY).with("topic", name));
+            }
+        }
+        let topics = Vec::from_iter(described.values().flatten());
+        leaders::find_obstacle(&self.admin, monitor, &topics, |_| true).await
+    }
+
+    /// See [`TaskHost::take_recreated_topics`](connect_api::TaskHost::take_recreated_topics).
+    pub fn take_recreated(&self) -> Vec<RecreatedTopic> {
+        let names = std::mem::take(&mut *self.recreated.lock());
+        names.into_iter().map(|name| RecreatedTopic { key: difference_key(&name), name }).collect()
+    }
+
+    /// Compares the ids of the topics with the stored ones, and never returns.
+    pub async fn keep_comparing_ids(self: Arc<Self>, ids: TopicIds) {
+        let mut denied = BTreeSet::new();
+        loop {
+            if timeout(CHECK_INTERVAL, self.added.notified()).await.is_ok() {
+                sleep(NEW_TOPIC_DELAY).await;
+            }
+            let mut names = BTreeSet::from_iter(self.used.lock().keys().cloned());
+            // The first task also watches the topics of earlier runs, whose source may have been idle since.
+            if self.control.monitor.task == 0 {
+                names.extend(ids.all().into_keys().filter(|name| !denied.contains(name)));
+            }
+
+            let mut current = BTreeMap::new();
+            for (name, topic) in self.admin.describe_topics(names).await {
+                match topic.map_err(|error| error.code()) {
+                    Ok(topic) if !topic.id.is_zero() => _ = current.insert(name, topic.id.to_string()),
+                    Err(Some(ErrorCode::UnknownTopicOrPartition)) => self.note_missing(&name),
+                    // Brokers log each denial.
+                    Err(Some(ErrorCode::TopicAuthorizationFailed)) => _ = denied.insert(name),
+                    _ => {}
+                }
+            }
+            if let Err(error) = self.compare_ids(&ids, current).await {
+                let (connector, error) = (&self.control.monitor.connector, self.control.owner.scrub(&error.message));
+                tracing::warn!(connector, error, "cannot store the ids of the source's topics; retrying");
+            }
+        }
+    }
+
+    fn note_missing(&self, topic: &str) {
+        let is_stalled = self.control.monitor.is_stalled();
+        let mut used = self.used.lock();
+        if !is_stalled && used.get(topic).is_some_and(|used_at| used_at.elapsed() >= UNUSED_AFTER) {
+            used.remove(topic);
+        }
+    }
+
+    /// `current` has the id of each topic by its name.
+    async fn compare_ids(&self, ids: &TopicIds, mut current: BTreeMap<String, String>) -> Result<()> {
+        let known = ids.all();
+        current.retain(|name, id| known.get(name).is_none_or(|old| old.topic != *id));
+        if current.is_empty() {
+            return Ok(());
+        }
+
+        let cluster = self.admin.describe_cluster(false).await.map_err(Error::failed)?.cluster_id;
+        // A mirror on another cluster has another id, but the same records.
+        for name in current.keys().filter(|name| known.get(*name).is_some_and(|old| old.cluster == cluster)) {
+            self.control.copy_differs(&difference_key(name), None, RECREATED);
+            self.recreated.lock().insert(name.clone());
+        }
+        // With the new ids, no later run would find the difference.
+        self.control.monitor.store_differences().await?;
+        let changed = current.into_iter().map(|(name, topic)| (name, TopicId { cluster: cluster.clone(), topic }));
+        ids.set(changed.collect()).await
+    }
+}
+
+fn difference_key(topic: &str) -> String {
+    format!("{topic} (recreated)")
+}

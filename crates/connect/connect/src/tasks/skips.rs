@@ -1,0 +1,54 @@
+//! The condition of a task that skips nearly all of its records.
+//!
+//! `errors.tolerance=all` is meant for single bad records. With a wrong converter, such a task runs without lag and copies
+//! nothing. The counters are sampled, because a sink may reject a record long after it has taken it.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use conditions::table::services::TASK_DEGRADED;
+
+use super::TaskState;
+use super::control::Control;
+use crate::cause;
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+/// Fewer bad records in a row are what the tolerance is for.
+const MIN_BAD_RECORDS: u64 = 5;
+/// The share of bad records from which an interval counts as bad. It allows for records that are counted in the next one.
+const BAD_PERCENT: u64 = 90;
+const REMEDY: &str = "correct the converter, the transforms or the data; `vltava connect status {connector} --url {url}` \
+    shows the last error; to copy the skipped records, move the connector's offsets back";
+
+/// Holds the condition until the task copies records again.
+pub(super) async fn keep_judging(control: &Control) -> Infallible {
+    let (metrics, monitor) = (&control.metrics, &control.monitor);
+    let raiser = monitor.conditions.raiser();
+    // The records that transforms drop are neither good nor bad.
+    let total_records = || metrics.read.value().saturating_sub(metrics.filtered.value());
+    let mut earlier_total = total_records();
+    let mut bad_in_a_row = 0;
+    let mut last_cause = String::new();
+    loop {
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+        let total = total_records();
+        let records = total.saturating_sub(std::mem::replace(&mut earlier_total, total));
+        let tolerated = std::mem::take(&mut *monitor.tolerated.lock());
+
+        if tolerated.count * 100 < records * BAD_PERCENT {
+            bad_in_a_row = 0;
+        } else if tolerated.count > 0 {
+            bad_in_a_row += tolerated.count;
+            last_cause = cause::summary("it skips nearly all records as bad", &tolerated.last_error);
+        }
+
+        let is_raised = bad_in_a_row >= MIN_BAD_RECORDS;
+        if !is_raised {
+            control.set_detail("skipping", serde_json::Value::Null);
+        } else if tolerated.count > 0 {
+            control.set_detail("skipping", tolerated.last_error.into());
+        }
+        let condition = || monitor.condition(&TASK_DEGRADED, &last_cause).key("copy its records").remedy(REMEDY);
+        raiser.set((is_raised && metrics.state() == TaskState::Running).then(condition));
+    }
+}
