@@ -35,6 +35,7 @@ const REASONS: &[(&str, &str)] = &[
     ("the schema has the type", "the data does not match its schema"),
     ("its schema is required", "a required value is missing"),
     ("are not a binary", "the data has the wrong size for the converter"),
+    ("not known to have the same records", "the target has other records at these offsets, as after a restore"),
     ("no response within", "the other system does not respond"),
     ("cannot write to the dead letter queue", "the dead letter queue cannot be written"),
 ];

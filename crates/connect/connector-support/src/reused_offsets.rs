@@ -18,7 +18,8 @@ pub fn overwrites(config: &Config) -> bool {
 /// `existing` is the conflicting document or object. `remedy` keeps both it and the new records.
 pub fn failure(existing: impl Display, remedy: &str) -> Error {
     Error::fatal(format!(
-        "{existing} exists and is not known to have the same records, as after the topic was recreated or the sink's \
-         offsets were reset. To keep both, {remedy}. To replace it, set `{KEY}=overwrite`"
+        "{existing} exists and is not known to have the same records, as after a restore or a failover of the cluster, \
+         or after the topic was recreated or the sink's offsets were reset. To keep both, {remedy}. To replace it, set \
+         `{KEY}=overwrite`, although it may have the only copy of records that the topic has lost"
     ))
 }

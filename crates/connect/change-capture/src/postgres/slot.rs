@@ -137,6 +137,10 @@ pub(super) fn continuation(
             let gap = Gap { subject: "slot", message, starts_again: false };
             return Ok(Start::Continue(Offset { resume, partial: None, ..stored }, Some(gap)));
         }
+        // The loss gives each table a difference, whose read also covers the changes in between.
+        Some(resume) if follows_loss && !may_start_again => {
+            return Ok(Start::Continue(Offset { resume, partial: None, ..stored }, None));
+        }
         Some(confirmed) => (format!("is at {confirmed}, ahead of the stored offset"), confirmed),
     };
     let time = jiff::Timestamp::from_microsecond(stored.time_us).ok().filter(|_| stored.time_us > 0);

@@ -20,8 +20,7 @@ use super::monitor::Monitor;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
-const UNREACHABLE_REMEDY: &str = "check for a firewall between the worker and the broker's address in \
-    `vltava cluster describe`, and that the broker runs; the task then continues";
+const UNREACHABLE_ADVICE: &str = "check that the broker runs, and for a firewall between it and the worker";
 
 /// The stall of a task that needs partitions of these topics, if one has no leader or its leader is silent.
 pub(super) async fn find_obstacle(
@@ -50,8 +49,8 @@ pub(super) async fn find_obstacle(
     }
     let position = join_all(probes).await.into_iter().position(|is_silent| is_silent)?;
     let (leader, partition) = by_leader.into_iter().nth(position)?;
-    let cause = format!("it gets no response from broker {leader}, which leads {partition}");
-    Some(monitor.condition(&TASK_STALLED, &cause).remedy(UNREACHABLE_REMEDY))
+    let cause = format!("it gets no response from broker {leader}, which leads {partition}; {UNREACHABLE_ADVICE}");
+    Some(monitor.condition(&TASK_STALLED, &cause))
 }
 
 async fn is_silent(admin: &Admin, partition: TopicPartition) -> bool {

@@ -34,9 +34,8 @@ const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(3);
 
 const UNACKNOWLEDGED: &str =
     "Kafka has not acknowledged its records; check that their topics exist and have enough in-sync replicas";
-const MISSING_TOPIC_REMEDY: &str = "run `vltava topics create {topic}`, and the task continues; with \
-    topic.creation.default.partitions and topic.creation.default.replication.factor, and the permission Create, the \
-    connector creates new topics itself";
+const CREATION_ADVICE: &str = "with topic.creation.default.partitions and topic.creation.default.replication.factor, and \
+    the permission Create, the connector creates new topics itself";
 const RECREATED: &str = "the topic was deleted and created again, so it lacks the records that the source had written; to \
     write them again, stop the connector, and move its offsets back or reset them";
 
@@ -103,8 +102,10 @@ impl OutputTopics {
         let described = self.admin.describe_topics(names).await;
         for (name, topic) in &described {
             if topic.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
-                let condition = monitor.condition(&TASK_STALLED, &format!("the topic {name} does not exist"));
-                return Some(condition.remedy(MISSING_TOPIC_REMEDY).with("topic", name));
+                // A broker renders a service's remedies from its own table, so the command travels in the cause.
+                let cause =
+                    format!("the topic {name} does not exist; run `vltava topics create {name}`; {CREATION_ADVICE}");
+                return Some(monitor.condition(&TASK_STALLED, &cause));
             }
         }
         let topics = Vec::from_iter(described.values().flatten());

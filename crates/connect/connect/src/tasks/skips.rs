@@ -17,8 +17,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 const MIN_BAD_RECORDS: u64 = 5;
 /// The share of bad records from which an interval counts as bad. It allows for records that are counted in the next one.
 const BAD_PERCENT: u64 = 90;
-const REMEDY: &str = "correct the converter, the transforms or the data; `vltava connect status {connector} --url {url}` \
-    shows the last error; to copy the skipped records, move the connector's offsets back";
+const ADVICE: &str =
+    "correct the converter, the transforms or the data, and move the offsets back to copy those records";
 
 /// Holds the condition until the task copies records again.
 pub(super) async fn keep_judging(control: &Control) -> Infallible {
@@ -39,7 +39,8 @@ pub(super) async fn keep_judging(control: &Control) -> Infallible {
             bad_in_a_row = 0;
         } else if tolerated.count > 0 {
             bad_in_a_row += tolerated.count;
-            last_cause = cause::summary("it skips nearly all records as bad", &tolerated.last_error);
+            let summary = cause::summary("it skips nearly all records as bad", &tolerated.last_error);
+            last_cause = format!("{summary}; {ADVICE}");
         }
 
         let is_raised = bad_in_a_row >= MIN_BAD_RECORDS;
@@ -48,7 +49,7 @@ pub(super) async fn keep_judging(control: &Control) -> Infallible {
         } else if tolerated.count > 0 {
             control.set_detail("skipping", tolerated.last_error.into());
         }
-        let condition = || monitor.condition(&TASK_DEGRADED, &last_cause).key("copy its records").remedy(REMEDY);
+        let condition = || monitor.condition(&TASK_DEGRADED, &last_cause).key("copy its records");
         raiser.set((is_raised && metrics.state() == TaskState::Running).then(condition));
     }
 }

@@ -95,8 +95,8 @@ async fn stalled_source_names_its_missing_topic() {
             rig.world.append(&["line"]);
             sleep(Duration::from_secs(20)).await;
             let stalled = conditions(&rig).pop().expect("a condition");
-            assert_eq!(stalled.cause, "the topic lines does not exist", "{support}, {position}");
-            assert_eq!(stalled.command, "vltava topics create lines");
+            let expected = "the topic lines does not exist; run `vltava topics create lines`";
+            assert!(stalled.cause.starts_with(expected), "{support}, {position}: {}", stalled.cause);
 
             create_lines(&rig).await;
             eventually_eq("the task continues", async || rig.world.stored.load(Ordering::SeqCst), position).await;
@@ -171,7 +171,8 @@ async fn sink_has_a_condition_while_it_only_skips() {
     ] {
         rig.produce(1, values).await;
         sleep(Duration::from_secs(20)).await;
-        assert_eq!(conditions(&rig).pop().map(|active| active.cause), expected, "{values:?}");
+        let cause = conditions(&rig).pop().and_then(|active| Some(active.cause.split_once(';')?.0.to_owned()));
+        assert_eq!(cause, expected, "{values:?}");
     }
 }
 
@@ -195,7 +196,7 @@ async fn tasks_name_the_leader_that_they_cannot_reach_and_the_partition_without_
     rig.world.append(&["first"]);
     rig.world.has_output(1).await;
     let tasks_with = async |cause: &str| {
-        let stalled = conditions(&rig).into_iter().filter(|active| active.cause == cause);
+        let stalled = conditions(&rig).into_iter().filter(|active| active.cause.starts_with(cause));
         Vec::from_iter(stalled.filter_map(|active| active.subject.task))
     };
 

@@ -145,9 +145,11 @@ async fn table_is_read_again_after_a_restore_of_the_cluster() {
 
 #[tokio::test]
 async fn without_the_key_a_restore_of_the_cluster_names_the_table() {
-    let Some(mut fixture) = after_a_restore(&[], true).await else { return };
-    assert_eq!(fixture.drain().await.len(), 0);
-    assert_eq!(Vec::from_iter(fixture.host.warnings().messages().into_keys()), ["public.t (loss)"]);
+    for keeps_offset in [true, false] {
+        let Some(mut fixture) = after_a_restore(&[], keeps_offset).await else { return };
+        assert_eq!(fixture.drain().await.len(), 0);
+        assert_eq!(Vec::from_iter(fixture.host.warnings().messages().into_keys()), ["public.t (loss)"]);
+    }
 }
 
 #[tokio::test]
