@@ -36,6 +36,7 @@ const REASONS: &[(&str, &str)] = &[
     ("its schema is required", "a required value is missing"),
     ("are not a binary", "the data has the wrong size for the converter"),
     ("not known to have the same records", "the target has other records at these offsets, as after a restore"),
+    ("was invalidated", "the database has removed changes that the task still needs"),
     ("no response within", "the other system does not respond"),
     ("cannot write to the dead letter queue", "the dead letter queue cannot be written"),
 ];

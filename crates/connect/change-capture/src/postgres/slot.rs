@@ -31,7 +31,7 @@ pub(super) struct Slot {
     is_suitable: bool,
     /// The server process that uses it.
     user: Option<i32>,
-    is_invalidated: bool,
+    pub is_invalidated: bool,
     /// It is missing while the slot is being created.
     pub confirmed: Option<Lsn>,
     /// The start of the WAL that it retains.

@@ -119,6 +119,7 @@ async fn monitor(
     host: Arc<dyn TaskHost>,
     failures: mpsc::WeakSender<Result<SourceBatch>>,
 ) {
+    let mut keeping_slot = settings.config.warnings().retrying("keep its position in the WAL");
     loop {
         let query = async { (slot::find(&catalog, settings.slot()).await, slot::wal_end(&catalog).await) };
         let outage = async {
@@ -138,6 +139,13 @@ async fn monitor(
             }
         };
         let (Ok(slot), Ok(end)) = outcome else { break };
+
+        // A paused task does not read the stream, so it would fail only when it is resumed.
+        if slot.is_some_and(|slot| slot.is_invalidated) {
+            keeping_slot.failed("the replication slot was invalidated, for example by `max_slot_wal_keep_size`");
+        } else {
+            keeping_slot.succeeded();
+        }
 
         let behind = |position: Option<Lsn>| position.map(|position| end.0.saturating_sub(position.0));
         let detail = slot.map(|slot| {
