@@ -143,6 +143,17 @@ def without_bucket():
     return cluster
 
 
+def stalled(topic):
+    return f"the table of topic {topic} makes no progress"
+
+
+def with_stalled_tables(cluster, node, cause):
+    """The cause explains the table of `orders`, and not that of `jobs`."""
+    cluster.condition(node, "table-stalled", stalled("jobs"))
+    cluster.report(node, "vltava_condition_problem", name="table-stalled", problem=stalled("orders"))
+    return cluster.report(node, "vltava_explained_problem", name="table-stalled", problem=stalled("orders"), cause=cause)
+
+
 def flapping_cause():
     cluster = Cluster().condition(1, "backup-behind", "behind")
     for start in range(FAULT, END, 2 * STEP):
@@ -220,6 +231,15 @@ CASES = {
     "an effect whose cause has no alert": (
         [Cluster().report(1, UNDER_MIN_ISR).effect(1, "under-min-isr", "hung-disk")], [alert("UnderMinIsr")]),
     "an outage of the bucket": ([without_bucket()], [alert("StoreFailing")]),
+    "an outage of the bucket, and a table with a cause of its own": (
+        [with_stalled_tables(without_bucket(), 3, "store-failing")],
+        [alert("StoreFailing"), alert("TableStalled", problem=stalled("jobs"))]),
+    "a dead node, and a table with a cause of its own": (
+        [with_stalled_tables(with_dead_third(), 1, "broker-down")],
+        [THIRD_DOWN, alert("TableStalled", problem=stalled("jobs"))]),
+    "tables whose store fails while the nodes' store works": (
+        [with_stalled_tables(Cluster(), 1, "store-failing")],
+        [alert("TableStalled", problem=stalled(topic)) for topic in ("jobs", "orders")]),
     "a cause that keeps ending": ([flapping_cause()], [alert("BackupBehind")]),
     "a stuck follower": (
         [Cluster().lag(2).condition(2, "replica-stuck", STUCK)],

@@ -83,6 +83,10 @@ groups:
       - record: instance:vltava_effect:info
         expr: vltava_problem_effect{job!=""} and on (namespace, job, cluster, cause) cause:vltava_alerting:count
 
+      # The single problems that are such effects, although others of the same name may have causes of their own.
+      - record: instance:vltava_explained_problem:info
+        expr: vltava_explained_problem{job!=""} and on (namespace, job, cluster, cause) cause:vltava_alerting:count
+
       # The other conditions that each process has raised.
       - record: instance:vltava_condition:unexplained
         expr: vltava_condition{job!=""} > 0 unless on (namespace, job, cluster, instance, name) instance:vltava_effect:info
@@ -91,7 +95,8 @@ groups:
       # configuration that drops the problems. Its series have no label `problem`.
       - record: instance:vltava_problem:unexplained
         expr: |
-          (vltava_condition_problem{job!=""} unless on (namespace, job, cluster, instance, name) instance:vltava_effect:info)
+          (vltava_condition_problem{job!=""} unless on (namespace, job, cluster, instance, name) instance:vltava_effect:info
+            unless on (namespace, job, cluster, instance, name, problem) instance:vltava_explained_problem:info)
           or (instance:vltava_condition:unexplained unless on (namespace, job, cluster, instance, name) vltava_condition_problem{job!=""})
 
       # The log directories with less than 10% free or evictable, or with less than six hours left. The last part is
@@ -226,7 +231,7 @@ groups:
         labels: {condition: disk-low, severity: warning}
         annotations:
           summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''disk-low''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}Log directory {{ $labels.logDirectory }} of node {{ $labels.instance }} in cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }} is low on space'
-          description: 'A log directory has less than 10% free or evictable, or will be full within six hours at the present rate. If the object store fails, repair that, which frees the disk and loses nothing; otherwise enlarge the disk; only without a working object store, lower retention.bytes or retention.ms of the largest topics in `vltava topics list --long`, which deletes their oldest records. `vltava cluster health` prints the cause and the whole remedy.'
+          description: 'A log directory has less than 10% free or evictable, or will be full within six hours at the present rate. If the object store fails, repair that, which frees the disk and loses nothing; otherwise remove other programs'' files, or enlarge the disk; only without a working object store, lower retention.bytes or retention.ms of the largest topics in `vltava topics list --long`, which deletes their oldest records. `vltava cluster health` prints the cause and the whole remedy.'
           details: '`vltava cluster health` prints the cause and the whole remedy.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/full-disk.md'
 
@@ -250,7 +255,7 @@ groups:
         labels: {condition: full-disk, severity: error}
         annotations:
           summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''full-disk''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}full-disk on {{ $labels.instance }}{{ end }}'
-          description: 'A disk is full, so the broker rejects writes to it and hands its partitions to other replicas where it can. If the object store fails, repair that, which frees the disk and loses nothing; otherwise enlarge the disk; only without a working object store, lower retention.bytes or retention.ms of the largest topics in `vltava topics list --long`, which deletes their oldest records. `vltava cluster conditions --name full-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'A disk is full, so the broker rejects writes to it and hands its partitions to other replicas where it can. If the object store fails, repair that, which frees the disk and loses nothing; otherwise remove other programs'' files, or enlarge the disk; only without a working object store, lower retention.bytes or retention.ms of the largest topics in `vltava topics list --long`, which deletes their oldest records. `vltava cluster conditions --name full-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name full-disk` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/full-disk.md'
 
@@ -297,7 +302,7 @@ groups:
         labels: {condition: controller-failing, severity: error}
         annotations:
           summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''controller-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''controller-failing''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}controller-failing{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
-          description: 'A broker''s heartbeats or ISR changes fail. Leaders cannot change their ISRs, and the broker may be fenced. Start the controllers that `vltava quorum describe` lacks, or correct the broker''s network, its credentials or its ClusterAction permission. `vltava cluster conditions --name controller-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'A broker''s heartbeats or ISR changes fail. Leaders cannot change their ISRs, and the broker may be fenced. Start the controllers that are down, and check with `vltava quorum describe`; or correct the broker''s network, its credentials or its ClusterAction permission. `vltava cluster conditions --name controller-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name controller-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#controller-failing'
 
@@ -928,7 +933,7 @@ groups:
         labels: {condition: store-catalog-unavailable, severity: error}
         annotations:
           summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''store-catalog-unavailable''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}store-catalog-unavailable on {{ $labels.instance }}{{ end }}'
-          description: 'A broker cannot create, read or write `__remote_log_metadata`. Start the brokers that `vltava cluster describe --fenced` shows as fenced, and correct the ACLs; only while the controller quorum has a leader, and if its replicas are lost for good and all brokers run Vltava, `vltava topics delete __remote_log_metadata -X client.id=__admin_client` has it rebuilt from the store. `vltava cluster conditions --name store-catalog-unavailable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'A broker cannot create, read or write `__remote_log_metadata`. Start the brokers that `vltava cluster describe --fenced` shows as fenced or unreachable, and correct the ACLs; only while the controller quorum has a leader, and if its replicas are lost for good and all brokers run Vltava, `vltava topics delete __remote_log_metadata -X client.id=__admin_client` has it rebuilt from the store. `vltava cluster conditions --name store-catalog-unavailable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name store-catalog-unavailable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#store-catalog-unavailable'
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use conditions::ClientImpact;
 use conditions::table::cluster::TOO_FEW_BROKERS;
+use conditions::table::logs::LEADER_UNREACHABLE;
 use types::{NodeId, SharedSort, TopicPartition};
 use vltava_client::{Admin, AdminError, LogDir};
 use wire::fitness::{Cause, Problem, Stage};
@@ -29,6 +30,8 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
         tokio::join!(crate::alerts::read(admin, &alive, style), cut_off::read(admin, &snapshot));
     alerts.extend(crate::tiers::differing_stores(admin, &snapshot).await);
     alerts.extend(crate::mirrors::read(admin, &snapshot.alive(), &alerts).await);
+    let unreached = alerts.iter().filter(|it| it.check == LEADER_UNREACHABLE.name);
+    snapshot.avoided = unreached.flat_map(|it| it.nodes.iter().copied()).collect();
     let quorum = match voters {
         Ok(voters) => {
             snapshot.voters = Some(voters);
@@ -295,11 +298,11 @@ fn explain_waiting_election(running: &[NodeId], down: &[NodeId], partitions: &[T
 /// Partitions that are interrupted by every restart of one of their brokers.
 pub fn no_redundancy(snapshot: &Snapshot) -> Option<Finding> {
     let is_affected = |it: &Partition| snapshot.brokers.len() > 1 && it.needs_every_replica();
-    let affected = snapshot.partitions.iter().filter(|it| is_affected(it));
-    let first = affected.min_by_key(|it| it.key.topic.starts_with('_'))?;
+    let mut affected: Vec<&Partition> = snapshot.partitions.iter().filter(|it| is_affected(it)).collect();
+    affected.shared_sort_by_key(|it| it.key.topic.starts_with('_'));
     Finding::warning("no-redundancy", "partitions do not tolerate the stop of one broker")
         .cause("their replication factor is not greater than min.insync.replicas")
-        .remedy(remedies::redundancy(snapshot, first))
+        .remedy(remedies::redundancy(snapshot, &affected))
         .affecting(snapshot.select(is_affected))
 }
 
@@ -317,15 +320,19 @@ fn shared_racks(snapshot: &Snapshot) -> Option<Finding> {
 }
 
 fn displaced_leaders(snapshot: &Snapshot) -> Option<Finding> {
+    let may_lead = |id: &NodeId| !snapshot.unfit.contains_key(id) && !snapshot.avoided.contains(id);
     let is_displaced = |it: &Partition| {
-        let preferred =
-            it.replicas.first().copied().filter(|id| it.isr.contains(id) && !snapshot.unfit.contains_key(id));
+        let preferred = it.replicas.first().copied().filter(|id| it.isr.contains(id) && may_lead(id));
         it.reassignment.is_none() && it.leader.is_some() && preferred.is_some() && preferred != it.leader
     };
-    Finding::warning("not-preferred-leader", "partitions are not led by their preferred leader")
+    let finding = Finding::warning("not-preferred-leader", "partitions are not led by their preferred leader")
         .cause("a restart or a reassignment has left them with another leader")
-        .remedy("run `vltava partitions elect --all`, or wait for auto.leader.rebalance.enable")
-        .affecting(snapshot.select(is_displaced))
+        .affecting(snapshot.select(is_displaced))?;
+
+    let would_fail = |it: &Partition| it.leader != it.replicas.first().copied() && !is_displaced(it);
+    let only = snapshot.partitions.iter().any(would_fail).then_some(&finding.partitions[..]);
+    let remedy = remedies::preferred_election(only);
+    Some(finding.remedy(remedy))
 }
 
 fn reassignments(snapshot: &Snapshot) -> Option<Finding> {
@@ -444,5 +451,25 @@ mod tests {
         }
         assert_eq!(checks(&snapshot), ["no-redundancy", "shared-rack", "not-preferred-leader"]);
         assert!(findings(&snapshot).iter().all(|it| it.severity == Severity::Warning));
+    }
+
+    #[test]
+    fn election_of_preferred_leaders_leaves_out_those_that_cannot_lead() {
+        let mut snapshot = Snapshot::example(3, &[(&[1, 2], &[2, 1], 1), (&[3, 2], &[2, 3], 1)]);
+        let command = |snapshot: &Snapshot| displaced_leaders(snapshot).unwrap().commands().collect::<String>();
+        assert_eq!(command(&snapshot), "vltava partitions elect --all");
+        snapshot.unfit.insert(3, Vec::new());
+        assert_eq!(command(&snapshot), "vltava partitions elect t:0");
+        snapshot.avoided.insert(1);
+        assert_eq!(displaced_leaders(&snapshot), None);
+    }
+
+    #[test]
+    fn partition_that_needs_more_brokers_does_not_hide_the_command_for_another() {
+        let mut snapshot = Snapshot::example(3, &[(&[1, 2, 3], &[1, 2, 3], 3), (&[2], &[2], 1)]);
+        snapshot.partitions[0].key = TopicPartition::new("strict", 0);
+        let remedy = no_redundancy(&snapshot).unwrap().remedy;
+        assert!(remedy.contains("`vltava partitions reassign t:1=2,1"), "{remedy}");
+        assert!(remedy.contains("for topic strict, add replicas when 4 brokers run"), "{remedy}");
     }
 }

@@ -37,7 +37,15 @@ pub(crate) async fn read(admin: &Admin, snapshot: &Snapshot) -> Vec<NodeId> {
             listed.iter().any(|other| other.id == node.id).then_some(node.id)
         });
     }
-    probes.join_all().await.into_iter().flatten().collect()
+    let mut listing_themselves: Vec<NodeId> = probes.join_all().await.into_iter().flatten().collect();
+    if listing_themselves.is_empty() {
+        return listing_themselves;
+    }
+
+    // A broker that has returned since the snapshot lists itself too, so it must still be fenced after its response.
+    let Ok(cluster) = admin.describe_cluster(true).await else { return Vec::new() };
+    listing_themselves.retain(|id| cluster.nodes.iter().any(|it| it.node.id == *id && it.is_fenced));
+    listing_themselves
 }
 
 /// Corrects the finding that one of these brokers is down.

@@ -14,6 +14,7 @@ pub mod fitness;
 pub mod lag;
 pub mod metadata_lag;
 pub mod mirrors;
+pub mod nodes;
 pub mod problems;
 pub mod remedies;
 pub mod safe_to_stop;

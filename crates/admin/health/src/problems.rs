@@ -126,6 +126,37 @@ mod tests {
         assert_eq!(problems, ["task-failed", "task-failed task-stalled", "task-stalled"]);
     }
 
+    fn reported(conditions: Vec<conditions::Condition>) -> Vec<Finding> {
+        let conditions = conditions.iter().map(|it| it.describe("a service", None, 1)).collect();
+        crate::conditions::findings(Listing { conditions, ..Listing::default() })
+    }
+
+    #[test]
+    fn outage_of_the_store_explains_only_the_tables_that_wait_for_it() {
+        let stalled = |topic, waits| table::tables::TABLE_STALLED.because("").topic(topic).waiting_for_store(waits);
+        let mut findings = vec![raised("store-failing", 1)];
+        findings.extend(reported(vec![stalled("a", true), stalled("b", true), stalled("denied", false)]));
+        assert_eq!(outline(&findings), ["store-failing table-stalled table-stalled", "table-stalled"]);
+        assert_eq!(group(&findings)[0].clients, findings[0].clients);
+    }
+
+    #[test]
+    fn dead_broker_explains_the_tasks_that_wait_for_its_topic() {
+        use table::services::{TASK_DEGRADED, TASK_STALLED};
+        let mut snapshot = Snapshot::example(3, &[(&[3], &[], 1)]);
+        snapshot.brokers.get_mut(&3).unwrap().liveness = Liveness::Fenced;
+        let stalled = |connector, task| TASK_STALLED.because("").connector(connector).task(task);
+        let mut findings = examine(&snapshot);
+        findings.extend(reported(vec![
+            stalled("query", 0).with("input", "t"),
+            TASK_DEGRADED.because("").connector("query").key("run its steps on time"),
+            // Its other task has a cause of its own.
+            stalled("sink", 0).with("input", "t"),
+            stalled("sink", 1),
+        ]));
+        assert_eq!(outline(&findings), ["broker-down offline task-degraded task-stalled", "task-stalled"]);
+    }
+
     #[test]
     fn effect_keeps_a_remedy_that_adds_a_way_on() {
         let findings = [raised("store-failing", 1), raised("backup-behind", 1), raised("diskless-backlog", 1)];

@@ -157,8 +157,36 @@ pub fn empty_start(snapshot: &Snapshot, is_selected: impl Fn(&Partition) -> bool
     })
 }
 
-/// How a partition gets one replica more than `min.insync.replicas`.
-pub(crate) fn redundancy(snapshot: &Snapshot, partition: &Partition) -> String {
+/// A preferred election in all partitions, or `only` in these, because it would fail in others.
+pub(crate) fn preferred_election(only: Option<&[TopicPartition]>) -> String {
+    const WAIT: &str = "or wait for auto.leader.rebalance.enable";
+    let Some(partitions) = only else { return format!("run `vltava partitions elect --all`, {WAIT}") };
+    let named = partitions.iter().take(MAX_NAMED_PARTITIONS).map(|it| format!("{}:{}", it.topic, it.partition));
+    let scope = match partitions.len() > MAX_NAMED_PARTITIONS {
+        true => format!(" for the first {MAX_NAMED_PARTITIONS}"),
+        false => String::new(),
+    };
+    format!("run `vltava partitions elect {}`{scope}, {WAIT}", positional(named.collect()))
+}
+
+/// How partitions get one replica more than `min.insync.replicas`: the first that can now, and the first that cannot.
+pub(crate) fn redundancy(snapshot: &Snapshot, partitions: &[&Partition]) -> String {
+    let plans = || partitions.iter().map(|partition| (&partition.key.topic, redundant_assignment(snapshot, partition)));
+    let possible = plans().find_map(|(_, plan)| plan.ok());
+    let waiting = plans().find_map(|(topic, plan)| Some((topic, plan.err()?)));
+
+    let mut clauses = Vec::new();
+    if let Some(assignment) = possible {
+        clauses.push(format!("add replicas to each, as with `vltava partitions reassign {assignment}`"));
+    }
+    if let Some((topic, needed)) = waiting {
+        clauses.push(format!("for topic {topic}, add replicas when {needed} brokers run, including their own"));
+    }
+    format!("{}, or lower min.insync.replicas", clauses.join("; "))
+}
+
+/// The argument of the reassignment, or else the number of running brokers that it needs.
+fn redundant_assignment(snapshot: &Snapshot, partition: &Partition) -> Result<String, usize> {
     let TopicPartition { topic, partition: number } = &partition.key;
     let needed = snapshot.configured_min_isr(topic).max(partition.replicas.len()) + 1;
     let spare = snapshot.alive().into_iter().filter(|id| {
@@ -167,11 +195,10 @@ pub(crate) fn redundancy(snapshot: &Snapshot, partition: &Partition) -> String {
     });
     let replicas: Vec<NodeId> = partition.replicas.iter().copied().chain(spare).take(needed).collect();
     if replicas.len() < needed || !replicas.iter().all(|id| snapshot.is_alive(*id)) {
-        return format!("add replicas when {needed} brokers run, including their own, or lower min.insync.replicas");
+        return Err(needed);
     }
     let ids: Vec<String> = replicas.iter().map(NodeId::to_string).collect();
-    let assignment = positional(vec![format!("{topic}:{number}={}", ids.join(","))]);
-    format!("add replicas to each, as with `vltava partitions reassign {assignment}`, or lower min.insync.replicas")
+    Ok(positional(vec![format!("{topic}:{number}={}", ids.join(","))]))
 }
 
 /// A topic's name needs no quotes, but it may start with a hyphen.
@@ -225,9 +252,9 @@ mod tests {
     fn replicas_are_added_only_on_running_brokers() {
         let mut snapshot = Snapshot::example(3, &[(&[2], &[2], 1)]);
         snapshot.topic_configs.insert("t".to_owned(), [("min.insync.replicas".to_owned(), "2".to_owned())].into());
-        assert!(redundancy(&snapshot, &snapshot.partitions[0]).contains("`vltava partitions reassign t:0=2,1,3`"));
+        assert!(redundancy(&snapshot, &[&snapshot.partitions[0]]).contains("`vltava partitions reassign t:0=2,1,3`"));
         snapshot.brokers.get_mut(&3).unwrap().liveness = Liveness::Fenced;
-        assert!(!redundancy(&snapshot, &snapshot.partitions[0]).contains('`'));
+        assert!(!redundancy(&snapshot, &[&snapshot.partitions[0]]).contains('`'));
     }
 
     #[test]

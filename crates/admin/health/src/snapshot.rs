@@ -138,6 +138,8 @@ pub struct Snapshot {
     pub brokers: BTreeMap<NodeId, Broker>,
     /// The nodes that cannot work.
     pub unfit: Unfit,
+    /// The brokers that other brokers cannot reach, if the caller has added them. The controller avoids them as leaders.
+    pub avoided: BTreeSet<NodeId>,
     /// The configuration files of the brokers that have reported theirs.
     pub files: BTreeMap<NodeId, String>,
     /// What the brokers can free by themselves. It is read only if a disk is nearly filled.
@@ -459,7 +461,7 @@ fn request_listing(request: DescribeActivityRequest) -> DescribeActivityRequest 
 }
 
 /// Lists the brokers and connects to each: a broker that has just died stays unfenced until its session times out.
-async fn read_brokers(admin: &Admin, style: Style) -> Result<Snapshot, AdminError> {
+pub(crate) async fn read_brokers(admin: &Admin, style: Style) -> Result<Snapshot, AdminError> {
     let Snapshot { cluster_id, mut brokers, .. } = list_brokers(admin).await?;
     let admin = admin.within(PROBE_TIMEOUT);
     let listed: Vec<NodeId> = brokers.iter().filter(|(_, it)| it.liveness == Liveness::Alive).map(|it| *it.0).collect();

@@ -250,6 +250,8 @@ impl Conditions {
         raised.retain(|it| !findings.iter().any(|check| check.check == it.check && check.nodes == it.nodes));
         findings.extend(raised);
         judgement::print(&findings, page);
+        let causes = judgement::causes_by_problem(&findings);
+        let causes_of = |name: &str, problem: &str| causes.get(&(name, problem)).cloned().unwrap_or_default();
 
         let mut found: BTreeMap<&str, (usize, TimestampMs)> = BTreeMap::new();
         let mut add = |name, count: usize, since_ms: TimestampMs| {
@@ -262,7 +264,8 @@ impl Conditions {
         for (name, of_name) in &state.names {
             for Entry { condition, .. } in of_name.announced() {
                 let problem = condition.problem(&state.reporter, state.node);
-                problems.entry(*name).or_default().add(condition.kind, &condition.subject, problem);
+                let causes = causes_of(name, &problem);
+                problems.entry(*name).or_default().add(condition.kind, &condition.subject, problem, causes);
             }
             if let Some(since_ms) = of_name.announced().map(|it| it.since_ms).min() {
                 add(*name, of_name.announced().count() + of_name.unlisted, since_ms);
@@ -277,7 +280,8 @@ impl Conditions {
         for active in self.0.reports.lock().conditions() {
             let Some(kind) = table::kind(&active.name) else { continue };
             add(kind.name, 1, active.since_ms);
-            problems.entry(kind.name).or_default().add(kind, &active.subject, active.problem.clone());
+            let causes = causes_of(kind.name, &active.problem);
+            problems.entry(kind.name).or_default().add(kind, &active.subject, active.problem.clone(), causes);
         }
         for kind in table::all().filter(|it| it.source == Source::Service || it.source == Source::Node && is_node) {
             let labels = [("name", kind.name), ("severity", kind.severity.name())];

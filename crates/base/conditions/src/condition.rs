@@ -11,6 +11,11 @@ use crate::{Kind, Owner, Severity, template};
 /// A longer cause is truncated.
 const MAX_CAUSE_BYTES: usize = 1_024;
 
+/// The value that names the topic for which a task waits.
+pub(crate) const INPUT: &str = "input";
+/// The value that marks a condition whose cause is a failed request to the object store.
+pub(crate) const WAITS_FOR_STORE: &str = "waits_for_store";
+
 /// What a condition is about. The name and the subject identify a condition within a process.
 ///
 /// A caller needs Describe on the topic and on the group. It needs Describe on the cluster if the subject has neither,
@@ -165,6 +170,11 @@ impl Condition {
     pub fn with(mut self, name: &str, value: impl Display) -> Condition {
         self.values.insert(name.to_owned(), value.to_string());
         self
+    }
+
+    /// States whether the cause is a failed request to the object store. Only then does an outage of the store explain it.
+    pub fn waiting_for_store(self, is_waiting: bool) -> Condition {
+        if is_waiting { self.with(WAITS_FOR_STORE, true) } else { self }
     }
 
     /// Replaces the row's remedy, which covers all cases, with the one for this case.

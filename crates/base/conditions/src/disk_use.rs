@@ -15,6 +15,8 @@ const AWAIT_UPLOADS: &str = "the object store works, and the broker frees the di
 const TIER_TOPICS: &str = "the object store works, but little on this disk is tiered: set remote.storage.enable=true on \
      the largest topics in `vltava topics list --long`, which loses nothing; or remove other programs' files, or \
      enlarge the disk";
+const REMOVE_OTHER_FILES: &str = "the partitions take little of this disk, as `vltava logdirs describe` shows, so no \
+     setting of a topic frees it: find and remove other programs' files on this file system, or enlarge the disk";
 
 /// Whether a broker can evict segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +52,8 @@ pub struct DiskUse {
     pub active_bytes: u64,
     /// The deleted files that unread responses keep open.
     pub deleted_bytes: u64,
+    /// The used space that is not in the broker's partitions. It includes the metadata log and reserved blocks.
+    pub other_bytes: u64,
 }
 
 impl DiskUse {
@@ -60,9 +64,15 @@ impl DiskUse {
 
     /// Adds the figures to the cause of a condition.
     pub fn explain(&self, cause: &str) -> String {
+        let mut cause = cause.to_owned();
+        // A small part of each disk is not in partitions.
+        if self.other_bytes > self.total_bytes / 4 {
+            cause += &format!("; {} of the disk are not in the broker's partitions", format_size(self.other_bytes));
+        }
+
         let deleted = format!("{} are deleted but still open for unread responses", format_size(self.deleted_bytes));
         let state = match self.eviction {
-            Eviction::NoStore | Eviction::Disabled if self.deleted_bytes == 0 => return cause.to_owned(),
+            Eviction::NoStore | Eviction::Disabled if self.deleted_bytes == 0 => return cause,
             Eviction::NoStore | Eviction::Disabled => return format!("{cause}; {deleted}"),
             Eviction::Working => "are evictable",
             Eviction::Failing => "are evictable when the object store works again",
@@ -79,6 +89,8 @@ impl DiskUse {
         let parts = [self.stored_bytes, self.uploading_bytes, self.active_bytes, self.deleted_bytes];
         let freed_bytes = parts.into_iter().fold(0, u64::saturating_add);
         match self.eviction {
+            // Even without any partition, the disk would stay close to `disk-low`.
+            _ if self.other_bytes > self.total_bytes - self.total_bytes / 8 => REMOVE_OTHER_FILES,
             Eviction::NoStore => WITHOUT_STORE,
             Eviction::Failing => FREE_SPACE,
             Eviction::Disabled => ENABLE_EVICTION,
@@ -103,5 +115,16 @@ mod tests {
         }
         assert_eq!([99, 100].map(|bytes| remedy(Eviction::Working, bytes)), [TIER_TOPICS, AWAIT_UPLOADS]);
         assert!(remedy(Eviction::NoStore, 0).contains("retention.bytes"));
+    }
+
+    #[test]
+    fn disk_that_other_files_have_filled_is_not_blamed_on_topics() {
+        for eviction in [Eviction::NoStore, Eviction::Disabled, Eviction::Working, Eviction::Failing] {
+            let disk = |other_bytes| DiskUse { eviction, total_bytes: 1_000, other_bytes, ..DiskUse::default() };
+            assert_eq!(disk(900).remedy(), REMOVE_OTHER_FILES);
+            assert!(disk(900).explain("it is full").starts_with("it is full; 900 B of the disk are not in"));
+            assert_ne!(disk(100).remedy(), REMOVE_OTHER_FILES);
+            assert!(!disk(100).explain("it is full").contains("not in"));
+        }
     }
 }

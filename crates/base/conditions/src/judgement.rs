@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use observe::Page;
 use types::{NodeId, SharedSort, TopicPartition};
 
+use crate::condition::{INPUT, WAITS_FOR_STORE};
 use crate::finding::Finding;
 use crate::table::cluster::{NO_QUORUM, UNDER_REPLICATED};
 use crate::{Active, ClientImpact, Severity, table};
@@ -47,6 +48,8 @@ enum Scope {
     Store,
     /// The object store, for all nodes. Each node notices an outage in its own way, and at its own time.
     Bucket,
+    /// The same, if each of its conditions waits for the store.
+    BucketIfAwaited,
     /// The speed of the metadata log on its nodes.
     MetadataLogs,
     /// The speed of metadata commits, for all nodes.
@@ -59,6 +62,8 @@ enum Scope {
     Partitions,
     /// The availability of its topics.
     Topics,
+    /// The availability of the topics for which its tasks wait, if each of them waits for one.
+    Inputs,
     /// The availability of this topic.
     Topic(&'static str),
     /// The processes that report it.
@@ -134,11 +139,13 @@ const RULES: &[Rule] = {
         (&["history-stalled"], &[Topic("__vltava_history"), Quorum, Space, AnyBroker], &[]),
         (&["dead-letter-copy-failing", "registry-failing"], &[Topics], &[]),
         (&["worker-stalled", "table-writer-stalled"], &[Topics, Quorum], &[Reporters]),
-        (&["table-stalled"], &[Reporters, Topics], &[]),
+        (&["table-stalled"], &[Reporters, Topics, BucketIfAwaited], &[]),
+        (&["table-unmaintained"], &[BucketIfAwaited], &[]),
         (&["connector-failed"], &[Reporters], &[Connectors]),
         // It stays raised while the restarted task stalls.
         (&["task-failed"], &[Reporters, Connectors], &[Connectors]),
-        (&["task-stalled", "task-degraded"], &[Reporters, Connectors], &[]),
+        (&["task-stalled"], &[Reporters, Connectors, Inputs], &[Connectors]),
+        (&["task-degraded"], &[Reporters, Connectors, Inputs], &[]),
         (&["mirror-paused", "mirror-stalled"], &[], &[Mirrors]),
         (&["mirror-lag", "mirror-sync", "mirror-waiting"], &[Mirrors], &[]),
     ]
@@ -156,7 +163,8 @@ fn parts(finding: &Finding, scope: Scope) -> Vec<Part<'_>> {
         Scope::ReporterReplicas => conditions.filter_map(|it| it.reporting_node).map(Part::Replicas).collect(),
         Scope::Space => nodes.map(Part::Space).collect(),
         Scope::Store => nodes.map(Part::Store).collect(),
-        Scope::Bucket => vec![Part::Bucket],
+        Scope::BucketIfAwaited if !awaits_store(finding) => Vec::new(),
+        Scope::Bucket | Scope::BucketIfAwaited => vec![Part::Bucket],
         Scope::MetadataLogs => nodes.map(Part::MetadataLog).collect(),
         Scope::CommitsIfAllRun if !finding.nodes.is_empty() => Vec::new(),
         Scope::Commits | Scope::CommitsIfAllRun => vec![Part::Commits],
@@ -166,12 +174,20 @@ fn parts(finding: &Finding, scope: Scope) -> Vec<Part<'_>> {
             let of_partitions = finding.partitions.iter().map(|it| &*it.topic);
             subjects.filter_map(|it| it.topic.as_deref()).chain(of_partitions).map(Part::Topic).collect()
         }
+        Scope::Inputs => {
+            let inputs: Option<Vec<Part<'_>>> = conditions.map(|it| Some(Part::Topic(it.values.get(INPUT)?))).collect();
+            inputs.unwrap_or_default()
+        }
         Scope::Topic(name) => vec![Part::Topic(name)],
         Scope::Reporters => conditions.map(|it| Part::Reporter(&it.reporter)).collect(),
         Scope::Connectors => subjects.filter_map(|it| it.connector.as_deref()).map(Part::Connector).collect(),
         Scope::Mirrors => subjects.filter_map(|it| it.mirror.as_deref()).map(Part::Mirror).collect(),
         Scope::Check => vec![Part::Check(finding.check)],
     }
+}
+
+fn awaits_store(finding: &Finding) -> bool {
+    !finding.conditions.is_empty() && finding.conditions.iter().all(|it| it.values.contains_key(WAITS_FOR_STORE))
 }
 
 /// Puts each finding of a health check into exactly one problem. Errors come first, and otherwise the order stays.
@@ -216,6 +232,14 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
     for (cause, clients) in shared {
         let problem = &mut problems[positions[&cause]];
         problem.clients = problem.clients.min(clients);
+    }
+    for problem in &mut problems {
+        // The case that a cause names includes those of its effects.
+        if let own @ ClientImpact::AffectedIf(_) = findings[problem.cause].clients
+            && problem.clients != ClientImpact::Affected
+        {
+            problem.clients = own;
+        }
     }
     problems.shared_sort_by_key(|it| it.severity);
     problems
@@ -265,6 +289,24 @@ pub fn print(findings: &[Finding], page: &mut Page) {
     for (name, cause) in effects.into_iter().filter(|(name, _)| !causes.contains_key(name)) {
         page.gauge("vltava_problem_effect", &[("name", name), ("cause", cause)], 1.0);
     }
+}
+
+/// For the check and the problem of each finding that is an effect, the checks whose alerts cover it.
+pub(crate) fn causes_by_problem(findings: &[Finding]) -> BTreeMap<(&str, &str), BTreeSet<&'static str>> {
+    let mut causes: BTreeMap<(&str, &str), BTreeSet<&'static str>> = BTreeMap::new();
+    for problem in group(findings) {
+        for effect in problem.effects.iter().map(|index| &findings[*index]) {
+            causes.entry((effect.check, &effect.problem)).or_default().insert(findings[problem.cause].check);
+        }
+    }
+
+    // A service reports to one broker, which may not be the one that has noticed the outage.
+    let of_bucket = RULES.iter().filter(|(.., breaks)| breaks.contains(&Scope::Bucket));
+    let of_bucket = of_bucket.flat_map(|(checks, ..)| checks.iter().copied());
+    for finding in findings.iter().filter(|it| awaits_store(it)) {
+        causes.entry((finding.check, &finding.problem)).or_default().extend(of_bucket.clone());
+    }
+    causes
 }
 
 fn rule_of(check: &str) -> Option<(usize, &'static Rule)> {

@@ -1,6 +1,7 @@
-//! The metric `vltava_condition_problem`, from which an alert takes its subject.
+//! The metric `vltava_condition_problem`, from which an alert takes its subject, and `vltava_explained_problem`, which
+//! marks those of its series that are effects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use observe::Page;
 use types::NodeId;
@@ -14,10 +15,17 @@ const MAX_TEXT_BYTES: usize = 400;
 
 /// The subjects of one kind, counted by their problem and by the other broker that it is about.
 #[derive(Debug, Default)]
-pub(crate) struct Problems(BTreeMap<(String, Option<NodeId>), usize>);
+pub(crate) struct Problems(BTreeMap<(String, Option<NodeId>), Series>);
+
+#[derive(Debug, Default)]
+struct Series {
+    count: usize,
+    /// The checks that explain it.
+    causes: BTreeSet<&'static str>,
+}
 
 impl Problems {
-    pub(crate) fn add(&mut self, kind: &Kind, subject: &Subject, mut problem: String) {
+    pub(crate) fn add(&mut self, kind: &Kind, subject: &Subject, mut problem: String, causes: BTreeSet<&'static str>) {
         // A problem without placeholders does not identify its subject.
         if template::placeholders(kind.problem).next().is_none()
             && let Some(topic) = &subject.topic
@@ -26,20 +34,29 @@ impl Problems {
         }
         problem.truncate(problem.floor_char_boundary(MAX_TEXT_BYTES));
 
-        *self.0.entry((problem, subject.node)).or_default() += 1;
-        // The first ones in this order stay, so an alert keeps its series from one scrape to the next.
-        if self.0.len() > MAX_SERIES {
-            self.0.pop_last();
+        self.0.entry((problem, subject.node)).or_insert(Series { count: 0, causes }).count += 1;
+        // The first ones in this order stay, so an alert keeps its series from one scrape to the next. Effects have no
+        // alert, so they must not take the place of a problem that has one.
+        if self.0.len() > MAX_SERIES
+            && let Some((last, _)) = self.0.iter().max_by_key(|(_, series)| !series.causes.is_empty())
+        {
+            self.0.remove(&last.clone());
         }
     }
 
     pub(crate) fn print(&self, kind: &Kind, page: &mut Page) {
-        for ((problem, broker), count) in &self.0 {
+        let mut effects = BTreeSet::new();
+        for ((problem, broker), series) in &self.0 {
             let broker = broker.map(|id| id.to_string());
             let mut labels =
                 vec![("name", kind.name), ("severity", kind.severity.name()), ("problem", problem.as_str())];
             labels.extend(broker.as_deref().map(|id| ("broker", id)));
-            page.gauge("vltava_condition_problem", &labels, *count as f64);
+            page.gauge("vltava_condition_problem", &labels, series.count as f64);
+            effects.extend(series.causes.iter().map(|cause| (problem.as_str(), *cause)));
+        }
+
+        for (problem, cause) in effects {
+            page.gauge("vltava_explained_problem", &[("name", kind.name), ("problem", problem), ("cause", cause)], 1.0);
         }
     }
 }

@@ -79,6 +79,10 @@
       - record: instance:vltava_effect:info
         expr: vltava_problem_effect{} and on ($CLUSTER, cause) cause:vltava_alerting:count
 
+      # The single problems that are such effects, although others of the same name may have causes of their own.
+      - record: instance:vltava_explained_problem:info
+        expr: vltava_explained_problem{} and on ($CLUSTER, cause) cause:vltava_alerting:count
+
       # The other conditions that each process has raised.
       - record: instance:vltava_condition:unexplained
         expr: vltava_condition{} > 0 unless on ($TARGET, name) instance:vltava_effect:info
@@ -87,7 +91,8 @@
       # configuration that drops the problems. Its series have no label `problem`.
       - record: instance:vltava_problem:unexplained
         expr: |
-          (vltava_condition_problem{} unless on ($TARGET, name) instance:vltava_effect:info)
+          (vltava_condition_problem{} unless on ($TARGET, name) instance:vltava_effect:info
+            unless on ($TARGET, name, problem) instance:vltava_explained_problem:info)
           or (instance:vltava_condition:unexplained unless on ($TARGET, name) vltava_condition_problem{})
 
       # The log directories with less than 10% free or evictable, or with less than six hours left. The last part is

@@ -163,3 +163,31 @@ fn metrics_name_a_bounded_number_of_problems() {
     assert!(series.iter().all(|it| it.len() < 500));
     assert_eq!(metric(&conditions, "dead-letters-disabled"), 30);
 }
+
+#[test]
+fn single_problems_are_marked_as_effects_and_never_hide_one_with_its_own_cause() {
+    let (conditions, _) = board();
+    let raiser = conditions.raiser();
+    let stalled = |topic: &str| table::tables::TABLE_STALLED.because("a cause").topic(topic).with("url", "u");
+    for number in 0..30 {
+        raiser.raise_now(stalled(&format!("a{number}")).waiting_for_store(true));
+    }
+    raiser.raise_now(stalled("solo"));
+    raiser.raise_now(stalled("users"));
+
+    let offline = conditions::finding::Finding::error("offline", "");
+    let offline = offline.affecting([types::TopicPartition::new("solo", 0)]).unwrap();
+    let (registry, printed) = (Registry::default(), conditions.clone());
+    registry.collect_with(move |page| printed.print_with(vec![offline.clone()], page));
+    let page = registry.print();
+    let count =
+        |metric: &str, text: &str| page.lines().filter(|it| it.starts_with(metric) && it.contains(text)).count();
+    assert_eq!(count("vltava_condition_problem", "topic users"), 1);
+    assert_eq!(count("vltava_explained_problem", "topic users"), 0);
+    assert_eq!(count("vltava_explained_problem", "cause=\"store-failing\""), 9);
+
+    raiser.clear_where(&table::tables::TABLE_STALLED, |it| it.topic.as_ref().is_some_and(|name| name.starts_with('a')));
+    let page = registry.print();
+    let effects: Vec<&str> = page.lines().filter(|it| it.starts_with("vltava_explained_problem")).collect();
+    assert!(matches!(effects[..], [only] if only.contains("topic solo") && only.contains("offline")), "{effects:?}");
+}

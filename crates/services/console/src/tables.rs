@@ -41,6 +41,9 @@ struct Table {
     lag: Option<i64>,
     committed_ms: Option<i64>,
     location: Option<String>,
+    /// What the service could not read.
+    #[serde(default, skip_serializing)]
+    unknown: Vec<String>,
     #[serde(default)]
     columns: Vec<Column>,
     #[serde(default)]
@@ -67,6 +70,11 @@ struct Partition {
 impl Table {
     fn link(&self) -> String {
         link(&self.topic)
+    }
+
+    fn note_unknowns(&self, context: &Context) {
+        let unknowns = context.admin().unknowns();
+        self.unknown.iter().for_each(|sentence| unknowns.note(sentence));
     }
 
     fn tone(&self) -> &'static str {
@@ -117,7 +125,9 @@ fn service(context: &Context) -> Result<RestClient, Error> {
 }
 
 async fn get<T: DeserializeOwned>(service: &RestClient, path: &[&str]) -> Result<T, Error> {
-    serde_json::from_value(service.call(Method::GET, path, "", None).await?)
+    // The service then responds with what it has, while a leader or the catalog does not.
+    let query = format!("timeout-ms={}", service.timeout.as_millis());
+    serde_json::from_value(service.call(Method::GET, path, &query, None).await?)
         .map_err(|error| Error::of_service(502, format!("The table service's response is invalid: {error}")))
 }
 
@@ -144,6 +154,7 @@ async fn list(context: Context) -> Outcome {
         _ => {}
     }
     let tables = listing.page_of(tables);
+    tables.iter().for_each(|table| table.note_unknowns(&context));
     let findings = Findings::of_conditions(&context, table_conditions(&context, None).await).await;
     context.page("Tables", &List { is_configured: service.is_some(), findings, listing, tables })
 }
@@ -151,6 +162,7 @@ async fn list(context: Context) -> Outcome {
 async fn load(context: &Context, form: Form) -> Result<Page, Error> {
     let topic = context.name("topic");
     let table: Table = get(&service(context)?, &["tables", topic]).await?;
+    table.note_unknowns(context);
     let conditions = table_conditions(context, Some(topic)).await;
     // A running table has a cause if it may differ from its topic.
     let can_resume = table.state == "stopped" || (table.state == "running" && table.cause.is_some());

@@ -24,6 +24,12 @@ pub(crate) enum Error {
     Stopped(String),
 }
 
+impl Error {
+    pub(crate) fn is_of_store(&self) -> bool {
+        matches!(self, Error::Table(iceberg::Error::Store(_)))
+    }
+}
+
 impl From<std::io::Error> for Error {
     fn from(error: std::io::Error) -> Error {
         Error::Table(error.into())

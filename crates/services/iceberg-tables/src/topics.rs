@@ -49,6 +49,10 @@ pub(crate) struct Topic {
     pub(crate) watched_ms: i64,
     /// By partition. `None` if the leader has not responded.
     pub(crate) logs: Vec<Option<Log>>,
+    /// By partition. They are beyond the logs' ends while a transaction is open.
+    pub(crate) high_watermarks: Vec<i64>,
+    /// Why the first of the missing logs could not be described.
+    pub(crate) log_failure: Option<String>,
     /// The logs were described after this time.
     pub(crate) described_ms: i64,
 }
@@ -76,19 +80,21 @@ impl Topic {
         (0..).zip(&self.logs).filter_map(|(partition, log)| Some((partition, (*log)?.end))).collect()
     }
 
-    /// The offsets that are not read yet. `None` if an end is unknown.
+    /// The offsets that can be read now, and are not read yet. `None` if an end is unknown.
     pub(crate) fn lag(&self, progress: &Progress) -> Option<i64> {
         let position = |partition: usize| progress.positions.get(partition).map_or(0, |position| position.0);
         self.logs.iter().enumerate().map(|(partition, log)| Some(((*log)?.end - position(partition)).max(0))).sum()
     }
 
     /// The table's lag, for its description and for its metric: the offsets after the `committed` progress. A table
-    /// without progress in this topic lacks all of its records.
+    /// without progress in this topic lacks all of its records. As in a group's lag, those behind an open transaction count.
     pub(crate) fn table_lag(&self, committed: Option<&Progress>) -> Option<i64> {
-        match committed.filter(|progress| self.has_id(&progress.topic_id)) {
+        let readable = match committed.filter(|progress| self.has_id(&progress.topic_id)) {
             Some(progress) => self.lag(progress),
             None => self.lag(&Progress::initial(self, 0)),
-        }
+        };
+        let unstable = self.ends().into_values().zip(&self.high_watermarks).map(|(end, high)| (high - end).max(0));
+        Some(readable? + unstable.sum::<i64>())
     }
 
     /// Continues the watch of the `previous` description, which is usually one `interval` older.
@@ -123,6 +129,8 @@ impl Topic {
             tombstone_retention_ms: is_compacted.then_some(retention_ms),
             watched_ms: now_ms,
             logs: vec![None; description.partitions.len()],
+            high_watermarks: Vec::new(),
+            log_failure: None,
             described_ms: now_ms,
         }
     }
@@ -213,6 +221,13 @@ impl Shared {
 
     /// Describes these topics now, whether they are enabled or not. Those that do not exist are left out.
     pub(crate) async fn describe(&self, names: Vec<String>) -> Result<Vec<Topic>> {
+        let mut topics = self.describe_without_logs(names).await?;
+        describe_logs(&self.admin, &mut topics).await;
+        Ok(topics)
+    }
+
+    /// The same without a request to the leaders, so it also does not wait for one that is down.
+    pub(crate) async fn describe_without_logs(&self, names: Vec<String>) -> Result<Vec<Topic>> {
         let mut descriptions = Vec::new();
         for described in self.admin.describe_topics(names).await.into_values() {
             match described {
@@ -221,21 +236,18 @@ impl Shared {
                 Err(error) => return Err(unavailable(&error)),
             }
         }
-        let (mut topics, failures) = self.with_configs(&descriptions).await;
+        let (topics, failures) = self.with_configs(&descriptions).await;
         if let Some((_, error)) = failures.first() {
             return Err(unavailable(error));
         }
-        describe_logs(&self.admin, &mut topics).await;
         Ok(topics)
     }
 
     /// Describes a topic with all its logs.
     pub(crate) async fn describe_whole(&self, name: &str) -> Result<Option<Topic>> {
         let topic = self.describe(vec![name.to_owned()]).await?.pop();
-        match topic.as_ref().and_then(|topic| topic.logs.iter().position(Option::is_none)) {
-            Some(partition) => {
-                Err(Error::Unavailable(format!("the leader of partition {partition} does not return its offsets")))
-            }
+        match topic.as_ref().and_then(|topic| topic.log_failure.clone()) {
+            Some(cause) => Err(Error::Unavailable(cause)),
             None => Ok(topic),
         }
     }
@@ -256,18 +268,36 @@ pub(crate) async fn describe_logs(admin: &Admin, topics: &mut [Topic]) {
     let partition = |topic: &Topic, index: usize| TopicPartition::new(topic.name.as_str(), index as i32);
     let all: Vec<TopicPartition> =
         topics.iter().flat_map(|it| (0..it.logs.len()).map(|index| partition(it, index))).collect();
-    let list = |spec| {
+    let list = |spec, isolation| {
         let partitions: Vec<_> = all.iter().map(|partition| (partition.clone(), spec)).collect();
-        admin.list_offsets(partitions, IsolationLevel::ReadCommitted)
+        admin.list_offsets(partitions, isolation)
     };
-    let (starts, ends) = tokio::join!(list(OffsetSpec::Earliest), list(OffsetSpec::Latest));
+    // In this order, a record that arrives meanwhile does not seem to be behind an open transaction.
+    let (highs, starts, ends) = tokio::join!(
+        biased;
+        list(OffsetSpec::Latest, IsolationLevel::ReadUncommitted),
+        list(OffsetSpec::Earliest, IsolationLevel::ReadCommitted),
+        list(OffsetSpec::Latest, IsolationLevel::ReadCommitted),
+    );
+
     for topic in topics {
         let log = |index| {
             let partition = partition(topic, index);
             let (start, end) = (starts.get(&partition)?.as_ref().ok()?, ends.get(&partition)?.as_ref().ok()?);
-            Some(Log { start: start.offset?, end: end.offset?, leader_epoch: end.leader_epoch })
+            let high_watermark = highs.get(&partition)?.as_ref().ok()?.offset?;
+            Some((Log { start: start.offset?, end: end.offset?, leader_epoch: end.leader_epoch }, high_watermark))
         };
-        topic.logs = (0..topic.logs.len()).map(log).collect();
+        let described: Vec<Option<(Log, i64)>> = (0..topic.logs.len()).map(log).collect();
+        let failure = described.iter().position(Option::is_none).map(|index| {
+            let partition = partition(topic, index);
+            let error = [&ends, &starts, &highs].into_iter().find_map(|it| it.get(&partition)?.as_ref().err());
+            let reason = error.map(|error| format!(": {error}")).unwrap_or_default();
+            format!("the leader of partition {index} does not return its offsets{reason}")
+        });
+
+        topic.logs = described.iter().map(|it| it.map(|(log, _)| log)).collect();
+        topic.high_watermarks = described.iter().map(|it| it.map_or(0, |(_, high)| high)).collect();
+        topic.log_failure = failure;
     }
 }
 

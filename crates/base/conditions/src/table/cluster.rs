@@ -6,9 +6,9 @@ use crate::Source::Cluster;
 
 /// What to do about a disk that is full or nearly full. A rebalance is no remedy where every broker has a replica of
 /// each partition.
-pub const FREE_SPACE: &str = "if the object store fails, repair that, which frees the disk and loses nothing; otherwise enlarge \
-     the disk; only without a working object store, lower retention.bytes or retention.ms of the largest topics in \
-     `vltava topics list --long`, which deletes their oldest records";
+pub const FREE_SPACE: &str = "if the object store fails, repair that, which frees the disk and loses nothing; otherwise remove \
+     other programs' files, or enlarge the disk; only without a working object store, lower retention.bytes or \
+     retention.ms of the largest topics in `vltava topics list --long`, which deletes their oldest records";
 
 kinds! {
     /// The controller quorum has no reachable leader, so nothing fails over.

@@ -54,8 +54,8 @@ kinds! {
     CONTROLLER_FAILING = Kind::error("controller-failing")
         .problem("requests of {reporter} to the controller fail")
         .remedy(
-            "start the controllers that `vltava quorum describe` lacks, or correct the broker's network, its credentials \
-             or its ClusterAction permission",
+            "start the controllers that are down, and check with `vltava quorum describe`; or correct the broker's \
+             network, its credentials or its ClusterAction permission",
         )
         .after_seconds(5);
 

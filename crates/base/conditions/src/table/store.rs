@@ -3,7 +3,8 @@
 use crate::Kind;
 use crate::Source::Cluster;
 
-pub(super) const USES_BUCKET: &str = "they read records that only the bucket has, or wait for uploads";
+pub(super) const USES_BUCKET: &str =
+    "they read records that only the bucket has, query its tables, or wait for uploads";
 const CHECK: &str =
     "remove the cause, and the broker continues by itself; `vltava store check {file}` on that node tests the store";
 
@@ -98,8 +99,8 @@ kinds! {
         .affects_clients_if(USES_BUCKET)
         .problem("{reporter} cannot use the list of remote segments")
         .remedy(
-            "start the brokers that `vltava cluster describe --fenced` shows as fenced, and correct the ACLs; only while \
-             the controller quorum has a leader, and if its replicas are lost for good and all brokers run Vltava, \
+            "start the brokers that `vltava cluster describe --fenced` shows as fenced or unreachable, and correct the \
+             ACLs; only while the controller quorum has a leader, and if its replicas are lost for good and all brokers run Vltava, \
              `vltava topics delete __remote_log_metadata -X client.id=__admin_client` has it rebuilt from the store",
         )
         .after_seconds(8);

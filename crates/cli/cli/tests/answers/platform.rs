@@ -34,7 +34,7 @@ pub(super) enum Fault {
     Denied(AclOperation, AclResourceType, &'static str),
     /// A broker runs, and the caller cannot connect to it.
     Unreachable,
-    /// Every operation on the bucket fails. The nodes' conditions can outlast that.
+    /// Every operation on the nodes' bucket and on that of the tables fails. The nodes' conditions can outlast that.
     Bucket,
     StoppedBroker,
 }
@@ -340,7 +340,7 @@ impl Platform {
             Fault::Request(request) => self.switches.lock().unwrap().failing = Some(request.clone()),
             Fault::Denied(operation, kind, name) => self.change(&denial("add", *operation, *kind, name)).await,
             Fault::Unreachable => self.switches.lock().unwrap().unreachable = Some(FAULTY_BROKER),
-            Fault::Bucket => self.change("ln -sfn file bucket").await,
+            Fault::Bucket => self.change("ln -sfn file bucket && ln -sfn file lake").await,
             Fault::StoppedBroker => unreachable!("see `stop_broker`"),
         }
     }
@@ -350,7 +350,7 @@ impl Platform {
             Fault::Request(_) => self.switches.lock().unwrap().failing = None,
             Fault::Denied(operation, kind, name) => self.change(&denial("remove", *operation, *kind, name)).await,
             Fault::Unreachable => self.switches.lock().unwrap().unreachable = None,
-            Fault::Bucket => self.change("ln -sfn objects bucket").await,
+            Fault::Bucket => self.change("ln -sfn objects bucket && ln -sfn tables lake").await,
             Fault::StoppedBroker => unreachable!("the broker stays stopped"),
         }
     }

@@ -246,3 +246,25 @@ async fn resend_rejects_what_could_repeat_or_revive_records_and_names_the_way_on
         assert!(operator.run(&format!("vltava log resend {} --local-progress", local.display())).contains(sent));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn broker_that_the_others_cannot_reach_is_reported_although_it_leads_nothing() {
+    testkit::simulate();
+    let cluster = TestCluster::combined(3).proxied().set("vltava.failure.detection.timeout.ms", "800").start().await;
+    let admin = vltava_client::Admin::new(vltava_client::AdminConfig::new(cluster.bootstrap_servers())).unwrap();
+    admin.create_topics([vltava_client::NewTopic::new("t", 3, 3)], vltava_client::Execution::Apply).await;
+    cluster.await_metadata().await;
+    let style = health::Style { error: ToString::to_string, size: |bytes| bytes.to_string(), progress: |_, _, _| () };
+    let examine = async || health::checks::examine(&admin, style).await.unwrap();
+
+    cluster.replication_proxy(3).pause();
+    tokio::time::sleep(std::time::Duration::from_secs(120)).await;
+    let (findings, snapshot) = examine().await;
+    assert!(snapshot.partitions.iter().all(|partition| partition.leader != Some(3)));
+    assert!(findings.iter().any(|it| it.check == "leader-unreachable" && it.nodes == [3]), "{findings:?}");
+    assert!(findings.iter().all(|it| it.check != "not-preferred-leader"), "{findings:?}");
+
+    cluster.replication_proxy(3).resume();
+    tokio::time::sleep(std::time::Duration::from_secs(60)).await;
+    assert!(examine().await.0.iter().all(|it| it.check != "leader-unreachable"));
+}

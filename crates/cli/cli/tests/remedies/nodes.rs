@@ -259,3 +259,20 @@ async fn broker_reports_its_absent_controller_and_its_unregistration() {
     operator.run("vltava topics create t");
     assert_eq!(cluster.metric(1, series), Some(0.0));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn descriptions_name_the_dead_voters_of_a_lost_quorum() {
+    let mut cluster = TestCluster::combined(3).start().await;
+    let operator = Operator::of(cluster.address(3));
+    operator.change(&cluster, "vltava topics create orders --replication-factor 3").await;
+    cluster.kill(1).await;
+    cluster.kill(2).await;
+
+    let described = operator.run("vltava cluster describe --timeout-ms 5000 2>&1");
+    assert_eq!(described.lines().filter(|line| line.ends_with(" unreachable")).count(), 2, "{described}");
+    assert!(described.contains("nodes 1, 2 are down") && !described.contains("format a new one"), "{described}");
+    let quorum = operator.run("! vltava quorum describe --timeout-ms 5000 2>&1");
+    assert!(quorum.contains("nodes 1, 2 are down"), "{quorum}");
+    let topic = operator.run("vltava topics describe orders --timeout-ms 5000 2>&1");
+    assert!(topic.contains("PARTITION") && topic.contains("the reassignments could not be read"), "{topic}");
+}

@@ -240,3 +240,32 @@ async fn copy_of_a_share_group_is_deleted_with_the_original_and_not_before() {
     source.until("vltava groups delete workers", |_| true).await;
     target.until("vltava groups list", |it| !it.contains("workers")).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn topics_of_connect_need_a_backup_whatever_their_names_are() {
+    let bucket = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", bucket.path().display());
+    let site = Site::first(&[
+        ("vltava.store.url", &url),
+        ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
+        ("rlmm.config.remote.log.metadata.topic.replication.factor", "1"),
+    ])
+    .await;
+    for (topic, record) in [
+        ("app-config", r#"color|{"properties":{}}"#),
+        ("capture-status", r#"status-connector-db|{"state":"RUNNING"}"#),
+        ("capture-config", r#"connector-db|{"properties":{}}"#),
+        ("capture-positions", r#"["db",{"server":"db"}]|{"lsn":7}"#),
+    ] {
+        site.shell.run(&format!("vltava topics create {topic} --config cleanup.policy=compact"));
+        site.shell.run(&format!("echo '{record}' | vltava produce {topic} --key-separator '|'"));
+    }
+
+    site.shell.wait_for_count("state-not-backed-up", 2).await;
+    let listed = site.shell.run("vltava cluster conditions --name state-not-backed-up");
+    assert!(listed.contains("topic capture-config") && listed.contains("topic capture-positions"), "{listed}");
+    for left in [1, 0] {
+        site.shell.run_command(&site.shell.wait_for("state-not-backed-up").await);
+        site.shell.wait_for_count("state-not-backed-up", left).await;
+    }
+}

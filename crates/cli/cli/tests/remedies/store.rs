@@ -62,6 +62,8 @@ async fn missing_object_is_skipped_and_a_lost_bucket_is_claimed() {
     std::fs::remove_file(&segments(&bucket)[0]).unwrap();
     let reader = operator.spawn("vltava consume events --from 0");
     let condition = operator.wait_for("store-object-missing").await;
+    // The store responds, so the missing object is not a failure of the store.
+    assert!(operator.run("vltava cluster conditions --name store-failing").contains("no conditions"));
     drop(reader);
     operator.run_command(&condition);
     operator.wait_until_cleared("store-object-missing").await;

@@ -26,6 +26,7 @@ mod snapshot;
 
 use std::process::ExitCode;
 
+use ::health::nodes::{self, Nodes};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use terminal::connect::{Connect, block_on};
@@ -115,18 +116,23 @@ impl Describe {
         let mut report = Report::new();
         report.line(format!("cluster {}", cluster.cluster_id));
         let mut table = Table::new(&["NODE", "ADDRESS", "RACK", "STATE"]);
-        let mut nodes = Vec::new();
+        let mut documents = Vec::new();
+        // The requests for the load and the conditions record what a broker does not report.
+        let unrecorded = admin.unrecorded();
+        let probed = if admin.is_for_controllers() { None } else { Nodes::read(&unrecorded, STYLE).await.ok() };
+        let unreachable = probed.as_ref().map(Nodes::unreachable).unwrap_or_default();
         // Brokers name an arbitrary broker as the controller, because each of them forwards requests.
         let controller = cluster.controller.filter(|_| admin.is_for_controllers() || cluster.nodes.len() == 1);
         let active: Vec<i32> = cluster.nodes.iter().filter(|it| !it.is_fenced).map(|it| it.node.id).collect();
         for it in cluster.nodes {
             let role = match (it.is_fenced, controller == Some(it.node.id)) {
                 (true, _) => "fenced",
+                _ if unreachable.contains(&it.node.id) => "unreachable",
                 (_, true) => "controller",
                 _ => "alive",
             };
             table.row([it.node.id.to_string(), it.node.address(), dash(it.node.rack.as_ref()), role.to_owned()]);
-            nodes.push(json!({
+            documents.push(json!({
                 "id": it.node.id, "host": it.node.host, "port": it.node.port, "rack": it.node.rack,
                 "fenced": it.is_fenced,
             }));
@@ -134,7 +140,10 @@ impl Describe {
         report.table(&table, "no nodes");
         report.set("cluster_id", cluster.cluster_id);
         report.set("controller", cluster.controller);
-        report.set("nodes", Value::Array(nodes));
+        report.set("nodes", Value::Array(documents));
+        if !unreachable.is_empty() {
+            report.set("unreachable", unreachable.clone());
+        }
         if !self.fenced {
             activity::stopped::note(admin, "it is not listed; --fenced includes it").await;
         }
@@ -144,6 +153,18 @@ impl Describe {
         if !admin.is_for_controllers() {
             let mut found = ::health::conditions::read(admin, &Default::default()).await;
             found.retain(|it| it.reporting_node.is_some() && it.subject.topic.is_none() && it.subject.group.is_none());
+            // Dead voters are unreachable brokers, or they make the brokers raise conditions.
+            let is_in_doubt =
+                !unreachable.is_empty() || found.iter().any(|it| it.severity == ::conditions::Severity::Error);
+            if let Some(probed) = probed.filter(|_| is_in_doubt)
+                && let Some(no_quorum) = probed.lost_quorum(&unrecorded, STYLE).await
+            {
+                let (problem, cause, remedy) = (&no_quorum.problem, &no_quorum.cause, &no_quorum.remedy);
+                admin
+                    .unknowns()
+                    .note(format!("{problem} ({cause}), so the brokers' metadata may be outdated; {remedy}"));
+                nodes::defer_to_quorum(&no_quorum, &mut found);
+            }
             crate::conditions::add(&mut report, &found);
         }
         Ok(report)

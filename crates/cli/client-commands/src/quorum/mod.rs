@@ -3,15 +3,22 @@
 pub mod voters;
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use health::Style;
 use health::metadata_lag;
 pub use health::metadata_lag::leader_end;
+use health::nodes::Nodes;
 use serde_json::{Value, json};
 use terminal::connect::Connect;
 use terminal::exit::Failure;
-use terminal::output::{Report, Table, dash, time};
-use vltava_client::{Admin, QuorumDescription, QuorumReplica};
+use terminal::output::{Report, Table, dash, explain, size, time};
+use vltava_client::{Admin, AdminError, QuorumDescription, QuorumReplica};
+
+/// How long the search for stopped voters may delay an error.
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(5);
+const STYLE: Style = Style { error: explain, size: size::format, progress: |_, _, _| () };
 
 /// Inspect the KRaft controller quorum and change its voters.
 #[derive(Debug, Args)]
@@ -50,7 +57,10 @@ impl Quorum {
 impl Describe {
     fn run(&self, connect: &Connect) -> Result<ExitCode, Failure> {
         connect.run(async |admin: Admin| {
-            let quorum = admin.describe_quorum().await?;
+            let quorum = match admin.describe_quorum().await {
+                Ok(quorum) => quorum,
+                Err(error) => return Err(explained(&admin, error).await),
+            };
             let mut report = Report::new();
             add_to_report(&mut report, &quorum);
             report.set("leader", quorum.leader);
@@ -67,6 +77,19 @@ impl Describe {
             report.set("nodes", nodes.collect::<Vec<_>>());
             Ok(report)
         })
+    }
+}
+
+/// The error names the node that has received the request, which may be the only one that runs.
+async fn explained(admin: &Admin, error: AdminError) -> Failure {
+    if admin.is_for_controllers() || !matches!(error, AdminError::TimedOut { .. }) {
+        return error.into();
+    }
+    let admin = admin.within(DIAGNOSIS_TIMEOUT.min(admin.timeout()));
+    let Ok(nodes) = Nodes::read(&admin, STYLE).await else { return error.into() };
+    match nodes.explain(&admin, &error, STYLE).await {
+        Some(finding) => Failure::new(format!("{}: {}; {}", finding.problem, finding.cause, finding.remedy)),
+        None => error.into(),
     }
 }
 

@@ -129,7 +129,19 @@ impl DescribedTopic {
 
 /// Everything about these topics.
 pub async fn gather(admin: &Admin, names: &[String]) -> Result<Each<String, DescribedTopic>, AdminError> {
-    complete(admin, admin.describe_topics(names).await).await
+    gather_with(admin, names, Moves::Required).await
+}
+
+/// Whether a description fails without the list of reassignments, which only the active controller has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Moves {
+    Required,
+    /// The recording client reports their absence.
+    Optional,
+}
+
+async fn gather_with(admin: &Admin, names: &[String], need: Moves) -> Result<Each<String, DescribedTopic>, AdminError> {
+    complete(admin, admin.describe_topics(names).await, need).await
 }
 
 /// Everything about the topic with this id.
@@ -139,7 +151,7 @@ pub async fn gather_by_id(admin: &Admin, id: Uuid) -> Result<Result<DescribedTop
         Ok(topic) => (topic.name.clone(), Ok(topic)),
         Err(error) => (id.to_string(), Err(error)),
     });
-    let all = complete(admin, named.collect()).await?;
+    let all = complete(admin, named.collect(), Moves::Required).await?;
     Ok(all.into_values().next().unwrap_or(Err(AdminError::Unanswered("describe_topics_by_id"))))
 }
 
@@ -147,6 +159,7 @@ pub async fn gather_by_id(admin: &Admin, id: Uuid) -> Result<Result<DescribedTop
 async fn complete(
     admin: &Admin,
     described: Each<String, TopicDescription>,
+    need: Moves,
 ) -> Result<Each<String, DescribedTopic>, AdminError> {
     let found = described.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(name, _)| ConfigResource::topic(name));
     let mut configs = admin.describe_configs(found, DescribeConfigs::default()).await;
@@ -161,6 +174,15 @@ async fn complete(
             code: ErrorCode::ClusterAuthorizationFailed | ErrorCode::UnsupportedVersion,
             ..
         }) => BTreeMap::new(),
+        Err(error) if need == Moves::Optional => {
+            // The failure may be that of the quorum, and then the leaders and ISRs are not current either.
+            admin.unknowns().note(format!(
+                "the reassignments could not be read, and the leaders and ISRs may be outdated if no controller is \
+                 active: {}",
+                terminal::output::explain(&error)
+            ));
+            BTreeMap::new()
+        }
         Err(error) => return Err(error),
     };
     let all = described.into_iter().map(|(name, outcome)| {
@@ -185,7 +207,7 @@ impl Describe {
             crate::hidden::note(admin, security::ResourceType::Topic).await;
         }
         let (mut report, mut topics) = (Report::new(), Vec::new());
-        let gathered = gather(admin, &names).await?;
+        let gathered = gather_with(admin, &names, Moves::Optional).await?;
         let found: Vec<&TopicDescription> = gathered.values().flatten().map(|it| &it.topic).collect();
         let (extents, usage) = match self.detail.timeout(admin, as_json) {
             Some(timeout) => {

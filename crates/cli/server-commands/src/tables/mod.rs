@@ -93,6 +93,10 @@ impl Tables {
             Verb::List(request) => {
                 let tables = request.endpoint.call(Method::GET, &[], None)?;
                 show_list(&tables, &mut report);
+                let unknown = warn_of_unknowns(items(&tables));
+                if !unknown.is_empty() {
+                    report.set("unknown", unknown);
+                }
                 report.set("tables", tables);
                 return Ok(report.print(request.json)?);
             }
@@ -105,6 +109,7 @@ impl Tables {
         let path: Vec<&str> = [named.topic.as_str()].into_iter().chain(suffix).collect();
         let response = named.request.endpoint.call(method, &path, query)?;
         show(&response, &mut report);
+        warn_of_unknowns(std::iter::once(&response));
         response.as_object().into_iter().flatten().for_each(|(key, value)| report.set(key, value.clone()));
         Ok(report.print(named.request.json)?)
     }
@@ -122,11 +127,24 @@ fn items(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
+/// Prints what the service could not read of these tables, and returns the sentences.
+fn warn_of_unknowns<'v>(tables: impl Iterator<Item = &'v Value>) -> Vec<String> {
+    let unknowns = vltava_client::Unknowns::default();
+    for sentence in tables.flat_map(|table| items(&table["unknown"])).filter_map(Value::as_str) {
+        unknowns.note(sentence);
+    }
+    terminal::output::warn_of_unknowns(&unknowns, &[])
+}
+
+fn size_cell(bytes: &Value) -> String {
+    bytes.as_u64().map_or("-".to_owned(), size::format)
+}
+
 fn show_list(tables: &Value, report: &mut Report) {
     let mut listing = Table::new(&["TOPIC", "STATE", "MODE", "ROWS", "LAG", "FILES", "SIZE"]);
     for table in items(tables) {
         let cells = ["topic", "state", "mode", "rows", "lag", "files"].map(|key| cell(&table[key]));
-        listing.row(cells.into_iter().chain([size::format(table["bytes"].as_u64().unwrap_or(0))]));
+        listing.row(cells.into_iter().chain([size_cell(&table["bytes"])]));
     }
     report.table(
         &listing,
@@ -136,14 +154,14 @@ fn show_list(tables: &Value, report: &mut Report) {
 
 fn show_table(table: &Value, report: &mut Report) {
     let cause = table["cause"].as_str().map(|cause| format!(": {cause}")).unwrap_or_default();
-    let (files, deletes, bytes) = (&table["files"], &table["delete_files"], table["bytes"].as_u64().unwrap_or(0));
+    let (files, deletes, bytes) = (cell(&table["files"]), cell(&table["delete_files"]), size_cell(&table["bytes"]));
     for (label, text) in [
         ("Table", cell(&table["table"])),
         ("State", format!("{}{cause}", cell(&table["state"]))),
         ("Mode", cell(&table["mode"])),
         ("Rows", cell(&table["rows"])),
         ("Lag", cell(&table["lag"])),
-        ("Files", format!("{files} with data, {deletes} with deletes, {}", size::format(bytes))),
+        ("Files", format!("{files} with data, {deletes} with deletes, {bytes}")),
         ("Snapshots", cell(&table["snapshots"])),
         ("Committed", table["committed_ms"].as_i64().map_or("-".to_owned(), time::format)),
         ("Location", cell(&table["location"])),

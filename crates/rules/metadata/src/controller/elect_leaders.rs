@@ -124,7 +124,7 @@ fn elect_one(draft: &mut Draft<'_>, election_type: ElectionType, name: &str, num
     Err(match election_type {
         ElectionType::Preferred => Refusal::new(
             ErrorCode::PreferredLeaderNotAvailable,
-            "The preferred replica cannot become leader: it is offline or not in the ISR.",
+            "The preferred replica cannot become leader: it is offline, not in the ISR, unfit, or unreachable for its followers.",
         ),
         ElectionType::Unclean => {
             Refusal::new(ErrorCode::EligibleLeadersNotAvailable, "No replica of the partition is online.")

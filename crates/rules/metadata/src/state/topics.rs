@@ -68,6 +68,17 @@ impl StateTopic {
         matches!(self, StateTopic::Changelog | StateTopic::Repartition)
     }
 
+    /// Whether the operator must still decide about the backup of a state topic. With `diskless.enable=false`, the loss
+    /// is accepted. The source still has a mirrored topic.
+    pub fn is_unprotected(image: &ClusterImage, name: &str, configs: &Configs) -> bool {
+        !configs.contains_key(DISKLESS) && image.read_only_topic(name).is_none()
+    }
+
+    /// Why such a topic needs a backup.
+    pub fn risk(self) -> String {
+        format!("it is not diskless, so after a restore {}", self.effect_of_loss())
+    }
+
     /// What happens to applications if its records are lost.
     pub fn effect_of_loss(self) -> &'static str {
         match self {

@@ -82,10 +82,21 @@ impl Disks {
 /// The use and the free bytes of each log directory; `None` for one that is offline.
 fn measure(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
     let remote = node.broker().remote.as_ref();
-    let partitions = remote.map(|_| node.all_partitions()).unwrap_or_default();
+    let partitions = node.all_partitions();
+    let sizes: Vec<Option<u64>> = node.directories.iter().map(|it| Some(it.space().ok()?.total)).collect();
+    let mut log_bytes: BTreeMap<u64, u64> = BTreeMap::new();
+    // Log directories of equal size may share a file system, so the partitions of all of them count for each.
+    for partition in &partitions {
+        if let Some(size) = sizes.get(partition.directory()).copied().flatten() {
+            *log_bytes.entry(size).or_default() += partition.size_on_disk();
+        }
+    }
+
     let measured = node.directories.iter().enumerate().map(|(index, directory)| {
         let space = directory.space().ok().filter(|_| !directory.is_offline())?;
         let cached = remote.map(|it| Cached::of(it, &partitions, index)).unwrap_or_default();
+        let deleted_bytes = node.memory.connections.deleted_bytes(directory.path());
+        let own_bytes = log_bytes.get(&space.total).copied().unwrap_or(0) + deleted_bytes;
         let disk = DiskUse {
             path: directory.path().display().to_string(),
             total_bytes: space.total,
@@ -93,7 +104,8 @@ fn measure(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
             stored_bytes: cached.bytes,
             uploading_bytes: cached.uploading_bytes,
             active_bytes: cached.active_bytes,
-            deleted_bytes: node.memory.connections.deleted_bytes(directory.path()),
+            deleted_bytes,
+            other_bytes: space.total.saturating_sub(space.available).saturating_sub(own_bytes),
         };
         Some((disk, space.available))
     });

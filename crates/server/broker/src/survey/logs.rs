@@ -183,10 +183,7 @@ fn store(node: &Node, has_tiered: bool) -> Vec<Condition> {
     const NO_OFFSETS: &str = "it has no vltava.store.url, so it cannot read the restored group offsets, and \
                               __consumer_offsets has no leader";
     match &node.broker().remote {
-        Some(remote) => {
-            let problem = remote.problem().or_else(|| remote.store.failure().map(Into::into));
-            Vec::from_iter(problem.map(|it| STORE_FAILING.because(it)))
-        }
+        Some(remote) => Vec::from_iter(remote.failure().map(|it| STORE_FAILING.because(it))),
         None if has_tiered || awaits_restored_offsets(node) => {
             let cause = if has_tiered { NO_STORE } else { NO_OFFSETS };
             let claim = node.cluster.image().store_claim();

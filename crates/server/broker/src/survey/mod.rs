@@ -10,10 +10,12 @@ mod losses;
 mod passwords;
 mod rejections;
 mod transactions;
+mod unnamed_state;
 mod unserved;
 
 use std::time::Duration;
 
+use conditions::table::logs::LEADER_UNREACHABLE;
 use conditions::table::nodes::{CERTIFICATE_EXPIRING, GROUP_DENIALS_IGNORED, TOKEN_KEYS_FAILING};
 use conditions::{Condition, Raiser};
 
@@ -23,6 +25,7 @@ pub(crate) use self::logs::{logs, strays};
 use self::passwords::Passwords;
 use self::rejections::RecentRejections;
 use self::transactions::OpenTransactions;
+use self::unnamed_state::UnnamedState;
 use self::unserved::Unserved;
 use broker_state::authentication::{Bearer, Ending};
 use broker_state::authorization::groups;
@@ -40,6 +43,7 @@ pub(crate) struct Survey {
     rejections: RecentRejections,
     passwords: Passwords,
     unserved: Unserved,
+    unnamed_state: UnnamedState,
     /// The directories' count of new strays when they were last listed.
     strays_added: Option<usize>,
 }
@@ -55,6 +59,7 @@ impl Survey {
             rejections: RecentRejections::default(),
             passwords: Passwords::default(),
             unserved: Unserved::default(),
+            unnamed_state: UnnamedState::default(),
             strays_added: None,
         }
     }
@@ -69,8 +74,9 @@ impl Survey {
         self.due = now + INTERVAL;
         internal_topics::clear_ended(node);
         let found = limits::conditions(node).into_iter().chain(certificates(node)).chain(token_keys(node));
-        let found = found.chain(ignored_group_denials(node)).chain(self.disks.conditions(node));
-        let found = found.chain(self.passwords.conditions(node));
+        let found =
+            found.chain(broken_links(node)).chain(ignored_group_denials(node)).chain(self.disks.conditions(node));
+        let found = found.chain(self.passwords.conditions(node)).chain(self.unnamed_state.conditions(node));
         let found = found.chain(self.unserved.conditions(node)).chain(denied_services::conditions(node));
         // A rejection comes last, so its cause replaces that of a limit which is only near.
         self.raiser.set(found.chain(self.transactions.conditions(node)).chain(self.rejections.conditions(node, now)));
@@ -86,6 +92,19 @@ impl Survey {
             self.strays_added = strays(node).is_some().then_some(added);
         }
     }
+}
+
+/// The controller moves the leaderships off a broker that the others cannot reach. The followers then have nothing to
+/// fetch from it, and end their own conditions.
+fn broken_links(node: &Node) -> Vec<Condition> {
+    let condition = |(from, to)| {
+        let cause = format!(
+            "the address of broker {to} for the other brokers does not respond, so the controller avoids it as a leader"
+        );
+        let follower = format!("broker {from}");
+        LEADER_UNREACHABLE.because(cause).node(to).key(&follower).with("reporter", follower)
+    };
+    node.detector.lasting_broken_links().into_iter().map(condition).collect()
 }
 
 /// Whether the node has an identity, so that only the cluster's own certificates can have the services' names.

@@ -155,6 +155,12 @@ impl FailureDetector {
         if self.is_enabled { self.machine.lock().not_reached_by(&brokers) } else { Vec::new() }
     }
 
+    /// On the active controller, the pairs of unfenced brokers of which the first has long failed to reach the second.
+    pub fn lasting_broken_links(&self) -> Vec<(NodeId, NodeId)> {
+        let (_, links) = self.broken_links.get();
+        links.0.iter().filter(|(_, lasts)| **lasts).map(|(link, _)| *link).collect()
+    }
+
     /// Runs as long as the node does, unless detection is disabled.
     pub async fn run(self: Arc<Self>) {
         if !self.is_enabled {

@@ -56,6 +56,14 @@ impl Remote {
         self.ownership.problem.lock().clone().or(recent.map(|it| it.1))
     }
 
+    /// Why this broker cannot use the store. A missing or corrupt object is no such reason, because the store has
+    /// responded. The read or the round that needs the object raises its own condition.
+    pub fn failure(&self) -> Option<RemoteError> {
+        let of_owner = self.ownership.problem.lock().clone();
+        let problem = of_owner.or_else(|| self.problem().filter(|error| !error.is_loss()));
+        problem.or_else(|| self.store.failure().map(Into::into))
+    }
+
     /// Whether the store is this cluster's, and its last requests have succeeded.
     pub(crate) fn is_usable(&self) -> bool {
         let are_uploads_failing = self.logs.partitions.store().uploads.are_failing.load(Ordering::Relaxed);

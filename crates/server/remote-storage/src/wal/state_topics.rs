@@ -35,15 +35,10 @@ impl Wal {
     }
 }
 
-/// With `diskless.enable=false`, the operator has accepted the loss. The source still has a mirrored topic.
+/// Only the topics that their names and configs identify. A leader's survey finds those that only their records do.
 fn unprotected(image: &ClusterImage) -> Vec<Condition> {
-    let topics = StateTopic::all(image)
-        .filter(|(name, _, configs)| !configs.contains_key("diskless.enable") && image.read_only_topic(name).is_none());
-    let conditions = topics.map(|(name, kind, _)| {
-        let cause = format!("it is not diskless, so after a restore {}", kind.effect_of_loss());
-        STATE_NOT_BACKED_UP.because(cause).topic(name)
-    });
-    conditions.collect()
+    let topics = StateTopic::all(image).filter(|(name, _, configs)| StateTopic::is_unprotected(image, name, configs));
+    topics.map(|(name, kind, _)| STATE_NOT_BACKED_UP.because(kind.risk()).topic(name)).collect()
 }
 
 /// The ordinary topics without any records in the store, although `vltava.backup.all.topics` is on. Without that

@@ -44,7 +44,8 @@ pub(crate) struct RestClient {
     http: reqwest::Client,
     pub(crate) url: String,
     credentials: Option<Credentials>,
-    timeout: Duration,
+    /// How long a reading request may take.
+    pub(crate) timeout: Duration,
 }
 
 impl RestClient {

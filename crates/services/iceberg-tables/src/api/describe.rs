@@ -1,12 +1,14 @@
 //! Describes tables from the catalog, the cluster and the conditions of all members.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use conditions::table::tables::TABLE_STALLED;
 use conditions::{Active, Owner, Subject};
 use futures_util::{StreamExt, stream};
 use iceberg::Table;
 use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
 
 use super::manage::table_name;
 use crate::Shared;
@@ -14,9 +16,27 @@ use crate::error::Result;
 use crate::options::{ADOPTED_PROPERTY, Mode, topic_of};
 use crate::progress::Progress;
 use crate::rows::{KafkaColumn, check_schema, kafka_field};
-use crate::topics::Topic;
+use crate::topics::{Topic, describe_logs};
 
 pub(super) const MAX_CONCURRENT_LOADS: usize = 8;
+
+/// A caller that names no timeout gets those of the catalog's and the cluster's clients, which are shorter than this.
+const MAX_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+/// When a description stops waiting, so that its caller gets a partial answer instead of none.
+#[derive(Clone, Copy)]
+pub(super) struct Deadlines {
+    catalog: Instant,
+    cluster: Instant,
+}
+
+impl Deadlines {
+    /// `timeout` is how long the caller waits for the response.
+    pub(super) fn of(timeout: Option<Duration>) -> Deadlines {
+        let (now, timeout) = (Instant::now(), timeout.unwrap_or(MAX_TIMEOUT).min(MAX_TIMEOUT));
+        Deadlines { catalog: now + timeout / 2, cluster: now + timeout * 3 / 4 }
+    }
+}
 
 /// What is kept of a table's metadata, which can be large.
 #[derive(Default)]
@@ -33,9 +53,15 @@ struct Stored {
     error_rows: Option<i64>,
     /// Why it cannot be loaded.
     failure: Option<String>,
+    /// The load was given up, which does not show that the writer fails too.
+    is_late: bool,
 }
 
 impl Stored {
+    fn late() -> Stored {
+        Stored { failure: Some("the catalog has not responded in time".to_owned()), is_late: true, ..Stored::default() }
+    }
+
     /// Only with `counts_errors` does it read the manifests.
     async fn load(shared: &Shared, name: &str, with_columns: bool, counts_errors: bool) -> Stored {
         let load = async {
@@ -102,7 +128,7 @@ impl Stored {
         name: &str,
         table_name: &str,
         topic: Option<&Topic>,
-        conditions: &[Active],
+        conditions: Option<&[Active]>,
     ) -> Option<Value> {
         // The catalog can have tables of other writers.
         let is_own = self.fields.as_ref().is_some_and(|fields| !fields["mode"].is_null());
@@ -110,10 +136,13 @@ impl Stored {
         if topic.is_none() && !is_own && self.failure.is_none() {
             return None;
         }
-        let own = || conditions.iter().filter(|condition| condition.subject.topic.as_deref() == Some(name));
+        let own =
+            || conditions.into_iter().flatten().filter(|condition| condition.subject.topic.as_deref() == Some(name));
         let stall = own().find(|condition| condition.name == TABLE_STALLED.name).map(|it| it.cause.clone());
         let obstacle = self.progress.as_ref().zip(topic).and_then(|(progress, topic)| progress.obstacle(topic));
-        let (state, cause) = match (topic, obstacle, self.failure.clone().or(stall)) {
+        let stall = self.failure.clone().filter(|_| !self.is_late).or(stall);
+        let (state, cause) = match (topic, obstacle, stall) {
+            (_, _, None) if self.is_late => ("unknown", self.failure.clone()),
             (None, ..) => ("disabled", self.failure.clone()),
             (_, Some(obstacle), _) => ("stopped", Some(obstacle)),
             (_, _, Some(stall)) => ("stalled", Some(stall)),
@@ -121,10 +150,12 @@ impl Stored {
             _ => ("running", self.progress.as_ref().and_then(|progress| progress.difference.clone())),
         };
         let lag = topic.filter(|_| self.failure.is_none()).and_then(|topic| topic.table_lag(self.progress.as_ref()));
+        // Only a table that is known not to exist is empty.
+        let count = self.failure.is_none().then_some(0);
         let mut fields = self.fields.clone().unwrap_or_else(|| {
             json!({
-                "mode": null, "rows": 0, "files": 0, "delete_files": 0, "bytes": 0, "snapshots": 0, "committed_ms": null,
-                "location": null, "metadata_location": null,
+                "mode": null, "rows": count, "files": count, "delete_files": count, "bytes": count, "snapshots": count,
+                "committed_ms": null, "location": null, "metadata_location": null,
             })
         });
         fields["topic"] = name.into();
@@ -132,6 +163,15 @@ impl Stored {
         fields["state"] = state.into();
         fields["cause"] = cause.into();
         fields["lag"] = lag.into();
+
+        let mut unknown = Vec::new();
+        unknown.extend(self.failure.as_ref().map(|cause| format!("the figures of tables could not be read: {cause}")));
+        let log_failure = topic.and_then(|topic| topic.log_failure.as_ref());
+        unknown.extend(log_failure.map(|cause| format!("the lag of table {name} is unknown: {cause}")));
+        unknown.extend(conditions.is_none().then(|| "the conditions of tables could not be read in time".to_owned()));
+        if !unknown.is_empty() {
+            fields["unknown"] = unknown.into();
+        }
         if let Some(report) = self.progress.as_ref().and_then(|progress| progress.last_read.as_ref()) {
             fields["last_read"] = json!(report);
         }
@@ -156,18 +196,36 @@ async fn conditions(shared: &Shared, topic: Option<&str>) -> Vec<Active> {
     conditions
 }
 
-pub(super) async fn list(shared: &Shared, is_visible: impl Fn(&str) -> bool) -> Result<Value> {
+/// The topics with the logs whose leaders respond in time, and the conditions if they arrive in time.
+async fn read_cluster(
+    shared: &Shared,
+    names: Vec<String>,
+    only: Option<&str>,
+    deadline: Instant,
+) -> Result<(Vec<Topic>, Option<Vec<Active>>)> {
+    let mut topics = shared.describe_without_logs(names).await?;
+    let admin = shared.admin.within(shared.admin.timeout().min(deadline.saturating_duration_since(Instant::now())));
+    let ((), conditions) =
+        tokio::join!(describe_logs(&admin, &mut topics), timeout_at(deadline, conditions(shared, only)));
+    Ok((topics, conditions.ok()))
+}
+
+pub(super) async fn list(shared: &Shared, deadlines: Deadlines, is_visible: impl Fn(&str) -> bool) -> Result<Value> {
     let enabled = shared.topics.borrow().clone();
     let enabled: Vec<_> = enabled.values().filter(|topic| is_visible(&topic.name)).collect();
     let mut names: BTreeSet<String> = enabled.iter().map(|topic| topic.table_name()).collect();
-    let listed = shared.lake.catalog.names().await.map_err(|error| error.to_string());
-    names.extend(listed.iter().flatten().filter(|name| types::validate_topic_name(name).is_ok()).cloned());
-    let failure = listed.err();
+    let listed = timeout_at(deadlines.catalog, shared.lake.catalog.names()).await.ok();
+    let listed = listed.map(|listed| listed.map_err(|error| error.to_string()));
+    names.extend(listed.iter().flatten().flatten().filter(|name| types::validate_topic_name(name).is_ok()).cloned());
     let loads = names.into_iter().map(|name| async {
         // Each load from a catalog that is down could take its whole timeout.
-        let stored = match &failure {
-            Some(failure) => Stored { failure: Some(failure.clone()), ..Stored::default() },
-            None => Stored::load(shared, &name, false, false).await,
+        let stored = match &listed {
+            None => Stored::late(),
+            Some(Err(failure)) => Stored { failure: Some(failure.clone()), ..Stored::default() },
+            Some(Ok(_)) => {
+                let load = timeout_at(deadlines.catalog, Stored::load(shared, &name, false, false));
+                load.await.unwrap_or_else(|_| Stored::late())
+            }
         };
         (name, stored)
     });
@@ -175,30 +233,38 @@ pub(super) async fn list(shared: &Shared, is_visible: impl Fn(&str) -> bool) -> 
         stream::iter(loads.collect::<Vec<_>>()).buffer_unordered(MAX_CONCURRENT_LOADS).collect().await;
 
     // By the names of the topic and of the table. The logs are described after the load, so that they are not behind it.
-    let topics = shared.describe(enabled.iter().map(|topic| topic.name.clone()).collect()).await?;
+    let names = enabled.iter().map(|topic| topic.name.clone()).collect();
+    let (topics, conditions) = read_cluster(shared, names, None, deadlines.cluster).await?;
     let owners =
         stored.iter().map(|(name, it)| ((it.topic.clone().unwrap_or_else(|| name.clone()), name.clone()), None));
     let mut entries: BTreeMap<(String, String), Option<&Topic>> =
         owners.filter(|((it, _), _)| is_visible(it)).collect();
     entries.extend(topics.iter().map(|topic| ((topic.name.clone(), topic.table_name()), Some(topic))));
 
-    let conditions = conditions(shared, None).await;
+    let conditions = conditions.as_deref();
     let none = Stored::default();
     let describe = |((name, table_name), topic): ((String, String), Option<&Topic>)| {
-        stored.get(&table_name)?.for_topic(&name, &none).describe(shared, &name, &table_name, topic, &conditions)
+        stored.get(&table_name)?.for_topic(&name, &none).describe(shared, &name, &table_name, topic, conditions)
     };
     Ok(entries.into_iter().filter_map(describe).collect())
 }
 
-pub(super) async fn one(shared: &Shared, name: &str, own_url: &str, shows_columns: bool) -> Result<Option<Value>> {
+pub(super) async fn one(
+    shared: &Shared,
+    deadlines: Deadlines,
+    name: &str,
+    own_url: &str,
+    shows_columns: bool,
+) -> Result<Option<Value>> {
     let table_name = table_name(shared, name).await?;
-    let loaded = Stored::load(shared, &table_name, shows_columns, true).await;
+    let load = timeout_at(deadlines.catalog, Stored::load(shared, &table_name, shows_columns, true));
+    let loaded = load.await.unwrap_or_else(|_| Stored::late());
     let none = Stored::default();
     let stored = loaded.for_topic(name, &none);
     // The logs are described after the load, so that they are not behind the table.
-    let topic = shared.describe(vec![name.to_owned()]).await?.pop();
-    let conditions = conditions(shared, Some(name)).await;
-    let Some(mut fields) = stored.describe(shared, name, &table_name, topic.as_ref(), &conditions) else {
+    let (mut topics, conditions) = read_cluster(shared, vec![name.to_owned()], Some(name), deadlines.cluster).await?;
+    let topic = topics.pop();
+    let Some(mut fields) = stored.describe(shared, name, &table_name, topic.as_ref(), conditions.as_deref()) else {
         return Ok(None);
     };
     let positions = stored.progress.as_ref().map_or(&[][..], |progress| &progress.positions);
@@ -214,6 +280,11 @@ pub(super) async fn one(shared: &Shared, name: &str, own_url: &str, shows_column
     fields["error_rows"] = stored.error_rows.into();
     fields["ignored_keys"] = topic.as_ref().map(|topic| stored.ignored_keys(topic)).unwrap_or_default().into();
     fields["columns"] = stored.columns.clone().into();
+    if !shows_columns && stored.fields.is_some() {
+        let mut unknown = fields["unknown"].as_array().cloned().unwrap_or_default();
+        unknown.push(format!("the columns of table {name} are hidden without Read on its topic").into());
+        fields["unknown"] = unknown.into();
+    }
     fields["connect"] = connection_lines(shared, &table_name, own_url);
     Ok(Some(fields))
 }

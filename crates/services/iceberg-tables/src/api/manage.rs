@@ -13,7 +13,7 @@ use crate::topics::is_standby;
 
 /// The name of a topic's table. Without the topic, only the tables know which one that is.
 pub(super) async fn table_name(shared: &Shared, topic: &str) -> Result<String> {
-    if let Some(topic) = shared.describe(vec![topic.to_owned()]).await?.pop() {
+    if let Some(topic) = shared.describe_without_logs(vec![topic.to_owned()]).await?.pop() {
         return Ok(topic.table_name());
     }
     let catalog = &shared.lake.catalog;

@@ -16,6 +16,7 @@ mod reset;
 mod tokens;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::Path;
@@ -80,8 +81,17 @@ fn own_url(shared: &Shared, headers: &HeaderMap) -> String {
     scheme.zip(host).map_or_else(|| shared.url.clone(), |(scheme, host)| format!("{scheme}://{host}"))
 }
 
-async fn list(shared: State, caller: Caller) -> Result<Response, HttpError> {
-    Ok(ok(&describe::list(&shared, |topic| caller.may(Operation::Describe, Resource::topic(topic))).await?))
+/// With `timeout-ms`, a caller states how long it waits.
+fn deadlines(uri: &Uri) -> Result<describe::Deadlines, HttpError> {
+    let text = uri.query().unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix("timeout-ms="));
+    let timeout_ms = text.map(str::parse).transpose();
+    let timeout_ms = timeout_ms.map_err(|_| HttpError::new(400, "timeout-ms must be a number of milliseconds"))?;
+    Ok(describe::Deadlines::of(timeout_ms.map(Duration::from_millis)))
+}
+
+async fn list(shared: State, caller: Caller, uri: Uri) -> Result<Response, HttpError> {
+    let is_visible = |topic: &str| caller.may(Operation::Describe, Resource::topic(topic));
+    Ok(ok(&describe::list(&shared, deadlines(&uri)?, is_visible).await?))
 }
 
 async fn describe(
@@ -89,11 +99,12 @@ async fn describe(
     caller: Caller,
     Path(topic): Path<String>,
     headers: HeaderMap,
+    uri: Uri,
 ) -> Result<Response, HttpError> {
     require(&caller, Operation::Describe, &topic)?;
     // The columns' names can come from the records.
     let shows_columns = caller.may(Operation::Read, Resource::topic(&topic));
-    Ok(ok(&describe::one(&shared, &topic, &own_url(&shared, &headers), shows_columns)
+    Ok(ok(&describe::one(&shared, deadlines(&uri)?, &topic, &own_url(&shared, &headers), shows_columns)
         .await?
         .ok_or_else(|| no_table(&topic))?))
 }

@@ -82,6 +82,8 @@ struct Slot {
     was_stopped: bool,
     /// It holds `table-differs`, and the conditions about errors in rows.
     difference: Raiser,
+    /// It holds `table-stalled` while a leader does not respond, and the writer continues with the other partitions.
+    silent_leader: Raiser,
     scans: Scans,
 }
 
@@ -265,7 +267,7 @@ impl Engine {
                 slot.retry.lasting(TABLE_STALLED.because(cause).topic(name)).min(RECHECK_INTERVAL)
             }
             Error::Stopped(cause) => slot.retry.lasting(TABLE_STOPPED.because(cause).topic(name)).min(RECHECK_INTERVAL),
-            _ => slot.retry.passing(TABLE_STALLED.because(error).topic(name)),
+            _ => slot.retry.passing(TABLE_STALLED.because(error).topic(name).waiting_for_store(error.is_of_store())),
         };
         slot.failed_at = (slot.retry.failures() > 0).then(|| slot.state.commits.load(Relaxed));
         tracing::debug!(topic = name, %error, "closed the writer of a table");
@@ -275,6 +277,7 @@ impl Engine {
         slot.phase = Phase::Closed(Instant::now() + pause);
         slot.committed = None;
         slot.scans.cancel();
+        slot.silent_leader.clear();
         self.memory -= std::mem::take(&mut slot.memory);
         if !std::mem::take(&mut slot.partitions).is_empty() {
             self.assign();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use conditions::table::tables::TABLE_STALLED;
 use tokio::time::Instant;
 use types::Backoff;
 
@@ -60,6 +61,8 @@ impl Engine {
                         writer.observe(topic.clone());
                         shared.writing.lock().insert(name.clone(), topic.options.retention_ms);
                     }
+                    let stalled = |cause| TABLE_STALLED.because(cause).topic(&name).key("partitions");
+                    slot.silent_leader.set(topic.log_failure.as_ref().map(stalled));
                     slot.scans.follow(&shared, writer);
                     if slot.is_stuck(now) {
                         let error = Error::Unavailable("the brokers do not return its records".to_owned());
@@ -88,6 +91,7 @@ impl Engine {
             failed_at: None,
             was_stopped: false,
             difference: self.shared.conditions.raiser(),
+            silent_leader: self.shared.conditions.raiser(),
             scans: Scans::new(&self.shared),
         };
         self.slots.insert(name.to_owned(), slot);

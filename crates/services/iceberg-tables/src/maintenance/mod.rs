@@ -58,7 +58,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 }
                 merged
             };
-            let outcome = match AssertUnwindSafe(work).catch_unwind().await {
+            let caught = AssertUnwindSafe(work).catch_unwind().await;
+            let is_of_store = matches!(&caught, Ok(Err(error)) if error.is_of_store());
+            let outcome = match caught {
                 Ok(outcome) => outcome.map_err(|error| error.to_string()),
                 Err(_) => Err("it has panicked; see the log".to_owned()),
             };
@@ -68,7 +70,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 Ok(_) => {}
                 Err(ref cause) => tracing::debug!(topic = name, cause, "the maintenance of a table has failed"),
             }
-            history.raiser.set(outcome.err().map(|cause| TABLE_UNMAINTAINED.because(cause).topic(&name)));
+            let failure = outcome.err().map(|cause| TABLE_UNMAINTAINED.because(cause).topic(&name));
+            history.raiser.set(failure.map(|it| it.waiting_for_store(is_of_store)));
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use conditions::Subject;
 use testkit::TestBroker;
-use vltava_client::{Admin, AdminConfig, Execution, NewTopic};
+use vltava_client::{Admin, AdminConfig, Execution, NewTopic, Producer, ProducerConfig, ProducerRecord};
 
 use super::*;
 use crate::topics::describe_logs;
@@ -58,4 +58,25 @@ async fn broker_reports_a_table_while_no_service_polls_its_topic() {
         tokio::time::sleep(Duration::from_secs(30)).await;
         assert_eq!(unserved().await, ["unseen"]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_behind_an_open_transaction_count_as_lag_but_not_as_readable() {
+    testkit::simulate();
+    let broker = TestBroker::in_memory().await;
+    let admin = Admin::new(AdminConfig::new(broker.address().to_string())).unwrap();
+    admin.create_topics([NewTopic::new(TOPIC, 3, 1)], Execution::Apply).await;
+    let mut config = ProducerConfig::new(broker.address().to_string());
+    config.transactional_id = Some("open".to_owned());
+    let producer = Producer::new(config).unwrap();
+    producer.init_transactions().await.unwrap();
+    producer.begin_transaction().unwrap();
+    for _ in 0..5 {
+        producer.send(ProducerRecord::to(TOPIC).value("{}")).await.unwrap().await.unwrap();
+    }
+
+    let mut topics = [World::new(1, &[], None).topic];
+    describe_logs(&admin, &mut topics).await;
+    let progress = Progress::initial(&topics[0], START_MS);
+    assert_eq!((topics[0].lag(&progress), topics[0].table_lag(Some(&progress))), (Some(0), Some(5)));
 }

@@ -104,6 +104,8 @@ impl World {
             tombstone_retention_ms: None,
             watched_ms: START_MS,
             logs: vec![Some(Log { start: 0, end: 1 << 40, leader_epoch: None }); 3],
+            high_watermarks: Vec::new(),
+            log_failure: None,
             described_ms: START_MS,
         };
         World { store, lake: Arc::new(lake), topic }

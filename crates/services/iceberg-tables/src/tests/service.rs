@@ -428,3 +428,59 @@ async fn location_that_overlaps_the_backup_is_rejected() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn table_whose_store_fails_has_no_figures_and_waits_for_the_store() {
+    let (broker, directory) = (TestBroker::in_memory_with(&QUICK_GROUPS).await, tempfile::tempdir().unwrap());
+    let servers = broker.address().to_string();
+    fill(servers.as_str().into(), &["orders".to_owned()], 5).await;
+    let lake = directory.path().join("lake");
+    std::fs::create_dir(&lake).unwrap();
+    let url = format!("file://{}", lake.display());
+    let tables = start(&directory, &[("bootstrap.servers", &servers), ("topics", "orders"), ("store.url", &url)]).await;
+    wait_for_rows(&tables, None, 1, 5).await;
+
+    std::fs::rename(&lake, directory.path().join("away")).unwrap();
+    std::fs::write(&lake, "").unwrap();
+    let listed = call(&tables, None, "GET /tables", "").await.1;
+    for table in [&listed[0], &call(&tables, None, "GET /tables/orders", "").await.1] {
+        assert!(
+            ["rows", "files", "delete_files", "bytes", "snapshots"].iter().all(|it| table[it].is_null()),
+            "{table}"
+        );
+        assert!(table["unknown"][0].as_str().is_some_and(|it| it.contains("could not be read")), "{table}");
+    }
+
+    let admin = Admin::new(AdminConfig::new(servers.as_str())).unwrap();
+    let read = async || health::conditions::read(&admin, &conditions::Subject::default()).await;
+    wait_until("the table waits for the store", read, |all| {
+        all.iter().any(|it| it.name == "table-stalled" && it.values.contains_key("waits_for_store"))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn partition_without_a_leader_is_named_and_stalls_a_table_whose_other_partition_moves() {
+    let mut cluster = testkit::TestCluster::separate(1, 2).set(QUICK_GROUPS[0].0, QUICK_GROUPS[0].1);
+    cluster = cluster.set("offsets.topic.replication.factor", "2").set("offsets.topic.num.partitions", "1");
+    let (mut cluster, directory) = (cluster.start().await, tempfile::tempdir().unwrap());
+    let [first, second] = cluster.brokers()[..] else { panic!("there are two brokers") };
+    let servers = cluster.address(first).to_string();
+    fill(servers.as_str().into(), &["orders".to_owned()], 5).await;
+    let tables = start(&directory, &[("bootstrap.servers", servers.as_str()), ("topics", "orders")]).await;
+    wait_for_rows(&tables, None, 1, 5).await;
+    cluster.stop(second).await;
+
+    // The request for the offsets ends at the caller's timeout, and not at the service's own.
+    let list = async || call(&tables, None, "GET /tables?timeout-ms=3000", "").await.1;
+    let listed = wait_until("the rows are listed", list, |listed| listed[0]["rows"] == 5).await;
+    let unknown = listed[0]["unknown"].to_string();
+    assert!(listed[0]["lag"].is_null() && unknown.contains("timed out") && !unknown.contains("10s"), "{listed}");
+
+    let admin = Admin::new(AdminConfig::new(servers.as_str())).unwrap();
+    let read = async || health::conditions::read(&admin, &conditions::Subject::default()).await;
+    wait_until("the table reports its partition", read, |all| {
+        all.iter().any(|it| it.name == "table-stalled" && it.subject.key.as_deref() == Some("partitions"))
+    })
+    .await;
+}

@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 use batch::{Batches, Records};
 use metadata::ClusterImage;
+use metadata::state::StateTopic;
 use parking_lot::Mutex;
 use replica_manager::partition::Partition;
 use types::{Offset, TimestampMs, Uuid};
 
-use self::state::{ConnectState, is_of_connect};
+use self::state::{ConnectState, is_of_connect, state_of};
 use super::PartitionId;
 
 /// The size of a read, and of one in a partition that may not be Connect's.
@@ -46,6 +47,8 @@ struct Scan {
     state: Option<ConnectState>,
     /// The other values before that record.
     foreign_values: usize,
+    /// What its records have shown the topic to hold.
+    holds: Option<StateTopic>,
     next_offset: Offset,
     read_ms: TimestampMs,
 }
@@ -94,6 +97,24 @@ impl ConnectorTopics {
         scanned
     }
 
+    /// Reads the start of a compacted partition, and returns which of Connect's state it holds. `None` while it has no
+    /// value that decides this. Waits for the disk.
+    pub fn recognize(partition: &Partition) -> Option<Option<StateTopic>> {
+        let mut scan = Scan { next_offset: partition.local_start(), ..Scan::default() };
+        let end = partition.high_watermark();
+        for _ in 0..MAX_FOREIGN_VALUES {
+            if scan.next_offset >= end {
+                break;
+            }
+            scan.read(partition, end, MAX_STATE_BYTES)?;
+            if scan.state.is_some() || scan.foreign_values > 0 {
+                return Some(scan.holds);
+            }
+        }
+        // No worker has left this many tombstones in a row.
+        (scan.next_offset < end).then_some(None)
+    }
+
     /// The connectors in a config topic that are neither paused nor stopped, as of the last [`Self::for_each`].
     pub fn started_connectors(&self, topic: Uuid) -> Vec<String> {
         let scans = self.0.lock();
@@ -138,6 +159,9 @@ impl Scan {
     }
 
     fn apply(&mut self, key: &str, value: Option<&[u8]>) {
+        if self.holds.is_none() && self.state.is_none() {
+            self.holds = value.and_then(|value| state_of(key, value));
+        }
         match (&mut self.state, value) {
             (Some(state), _) => state.apply(key, value),
             (None, Some(json)) if is_of_connect(key, json) => {

@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use metadata::state::StateTopic;
 use regex::bytes::{Regex, RegexBuilder};
 use serde_json::Value;
 
@@ -48,6 +49,18 @@ pub(super) fn is_of_connect(key: &str, value: &[u8]) -> bool {
     let is_config = || ["connector-", "task-"].iter().any(|it| key.starts_with(it)) && properties(value).is_some();
     let is_target_state = || key.starts_with("target-state-") && target_state(value).is_some();
     key == "session-key" || is_target_state() || STATUS_KEYS.iter().any(|it| key.starts_with(it)) || is_config()
+}
+
+/// The state that a topic with this record holds, whatever its name is. A worker can write its status topic again.
+pub(super) fn state_of(key: &str, value: &[u8]) -> Option<StateTopic> {
+    if is_of_connect(key, value) {
+        return (!STATUS_KEYS.iter().any(|it| key.starts_with(it))).then_some(StateTopic::ConnectConfigs);
+    }
+    // The key of an offset is the connector's name and its source partition.
+    let is_offset = key.starts_with('[')
+        && serde_json::from_str::<(String, Value)>(key).is_ok_and(|(_, partition)| partition.is_object())
+        && serde_json::from_slice::<Value>(value).is_ok_and(|offset| offset.is_object());
+    is_offset.then_some(StateTopic::ConnectOffsets)
 }
 
 fn properties(value: &[u8]) -> Option<serde_json::Map<String, Value>> {

@@ -3,6 +3,7 @@
 use groups::{GroupCoordinator, Soft};
 use request_path::request::Context;
 use security::{Operation, Resource};
+use serde_json::Value;
 use types::{CONSUMER_OFFSETS, Str};
 use wire::DescribeActivityRequest;
 use wire::describe_activity_response::{CommittedOffset, Group};
@@ -53,6 +54,7 @@ pub(super) fn list(
     let groups = ids.iter().zip(rebalances).filter_map(|(id, rebalances)| {
         coordinators.look_at(id, partitions, |ledger, soft| {
             let mut group = Group { rebalances, ..describe(ledger, soft, id)? };
+            unmark_connector_changes(&mut group);
             if request.include_offsets {
                 add_offsets(context, ledger, soft, &mut group, offsets_left);
                 offsets_left -= group.committed_offsets.len();
@@ -75,6 +77,16 @@ fn describe(ledger: &GroupCoordinator, soft: &Soft, id: &Str) -> Option<Group> {
     })
 }
 
+/// Connect's workers have no subscription. They rejoin with new metadata at each change of a connector, by design.
+fn unmark_connector_changes(group: &mut Group) {
+    let Some(latest) = group.rebalances.first_mut().filter(|_| group.protocol_type == "connect") else { return };
+    let mut details: Value = latest.details().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    if matches!(details["repeats"]["cause"].as_str(), Some("subscription" | "topics")) {
+        details["repeats"] = Value::Null;
+        latest.set_details(details.to_string());
+    }
+}
+
 fn add_offsets(context: &Context, ledger: &GroupCoordinator, soft: &Soft, group: &mut Group, limit: usize) {
     let offsets = ledger.committed_offsets(soft, &group.group_id);
     let mut visible = offsets.filter(|(topic, ..)| context.would_allow(Operation::Describe, Resource::topic(topic)));
@@ -87,4 +99,25 @@ fn add_offsets(context: &Context, ledger: &GroupCoordinator, soft: &Soft, group:
     });
     group.committed_offsets = offsets.collect();
     group.is_offset_list_truncated = visible.next().is_some();
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::describe_activity_response::Rebalance;
+
+    use super::*;
+
+    #[test]
+    fn group_of_workers_is_marked_for_their_failures_but_not_for_changed_connectors() {
+        let stays_marked = |protocol_type: &'static str, cause: &str| {
+            let mut rebalance = Rebalance::default();
+            rebalance.set_details(serde_json::json!({"repeats": {"cause": cause}}).to_string());
+            let mut group =
+                Group { protocol_type: protocol_type.into(), rebalances: vec![rebalance], ..Group::default() };
+            unmark_connector_changes(&mut group);
+            group.rebalances[0].details().is_some_and(|details| details.contains(cause))
+        };
+        assert!(!stays_marked("connect", "subscription") && !stays_marked("connect", "topics"));
+        assert!(stays_marked("connect", "session-timeout") && stays_marked("consumer", "subscription"));
+    }
 }
