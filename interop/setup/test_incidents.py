@@ -47,11 +47,13 @@ def test_lost_host_lost_disks_and_a_restore(machines, checks):
     machines.run(FIRST_RECORD)
 
     with checks.step("wrong properties replace none"):
+        machines.run("cp -a prod colleague")
         machines.run("echo num.partitions=many >> prod/node-1.example/node/server.properties")
         machines.fail("vltava setup deploy prod", "…the node would not start with the new server.properties…")
         machines.fail("ssh root@node-1.example grep many /etc/vltava/server.properties", "")
         machines.run("sed -i '$d' prod/node-1.example/node/server.properties")
         machines.run("vltava setup deploy prod", f"no host has changed; {HEALTHY}")
+        machines.run("vltava setup deploy colleague --no-start", "no host has changed; nothing was started")
 
     with checks.step("a revoked host is cut off and skipped"):
         machines.follow(*steps(f"{RUNBOOK}#revoke-a-lost-host"))
@@ -195,10 +197,16 @@ def test_older_copies_and_wrong_settings(machines, checks):
 
     with checks.step("the warnings about a running node's new file are printed"):
         machines.run("echo num.partitons=2 >> prod/node-1.example/node/server.properties")
-        machines.run("vltava setup deploy prod", "warning: node-1.example: node: …num.partitons…")
+        machines.run("vltava setup deploy prod", "only this copy of prod can deploy from now on; …\n"
+                     "warning: node-1.example: node: …num.partitons…")
     with checks.step("an older copy changes nothing"):
         machines.fail("vltava setup deploy old", "error: old is not the newest copy…")
         machines.run(f"{installed} | grep num.partitons")
+        machines.fail("vltava certs renew old --deploy", "error: old is not the newest copy: … UTC by …")
+        machines.run("cmp old/private/admin.pem prod/private/admin.pem")
+    with checks.step("a host without the package is not added"):
+        machines.fail("vltava setup add prod node-4.example --deploy", "error: nothing was written, …")
+        machines.run("test ! -e prod/node-4.example && test ! -e prod/private/issued/node-4.example")
     with checks.step("a file without an authorizer or a super user is rejected"):
         file = "prod/node-2.example/node/server.properties"
         for key, error in [("authorizer", "has no authorizer"), ("super.users", "lacks User:CN=admin")]:
@@ -212,6 +220,8 @@ def test_older_copies_and_wrong_settings(machines, checks):
         for log, length in earlier.items():
             assert "closed the connections of a revoked certificate" in log.read_text()[length:]
             assert "closed its connections" not in log.read_text()[length:]
+    with checks.step("a copy whose admin.pem is revoked learns that it is an older one"):
+        machines.fail("vltava certs revoke old node-3.example --deploy", "error: old is not the newest copy…")
 
     with checks.step("--restart-now undoes super users that lock deploy out"):
         machines.run(f"for h in {HOSTS}; do ssh root@$h 'cd /etc/vltava\n"

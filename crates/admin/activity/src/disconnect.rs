@@ -4,6 +4,8 @@ use types::{ErrorCode, NodeId};
 use vltava_client::{Admin, AdminError};
 use wire::DescribeActivityRequest;
 
+use crate::passwords::{self, Stored};
+
 /// What the brokers have done.
 #[derive(Debug, Default)]
 pub struct Disconnected {
@@ -15,6 +17,22 @@ pub struct Disconnected {
 
 /// Closes the connections of `User:name`, whose SCRAM credentials must be deleted. It needs Alter on the cluster.
 pub async fn user(admin: &Admin, name: &str) -> Result<Disconnected, AdminError> {
+    close(admin, name, DescribeActivityRequest::default()).await
+}
+
+/// The same for a user whose only password is this new one. `credentials` are from [`passwords::wait_for`].
+pub async fn user_with_new_password(
+    admin: &Admin,
+    name: &str,
+    password: &str,
+    credentials: &[Stored],
+) -> Result<Disconnected, AdminError> {
+    let mut request = DescribeActivityRequest::default();
+    request.set_password_query(&passwords::query(name, password, credentials));
+    close(admin, name, request).await
+}
+
+async fn close(admin: &Admin, name: &str, mut request: DescribeActivityRequest) -> Result<Disconnected, AdminError> {
     // Brokers before Kafka 4.0 do not list the fenced ones.
     let cluster = match admin.describe_cluster(true).await {
         Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => admin.describe_cluster(false).await?,
@@ -27,7 +45,6 @@ pub async fn user(admin: &Admin, name: &str) -> Result<Disconnected, AdminError>
     }
 
     let brokers: Vec<NodeId> = cluster.nodes.iter().filter(|it| !it.is_fenced).map(|it| it.node.id).collect();
-    let mut request = DescribeActivityRequest::default();
     request.set_disconnect(format!("User:{name}"));
 
     let cannot = "which cannot close them; remove the user's ACLs, or restart that broker";

@@ -154,14 +154,8 @@ async fn read(admin: &Admin, user: &str, password: &str) -> Result<Vec<Stored>, 
     let brokers: Vec<NodeId> = cluster.nodes.iter().map(|broker| broker.node.id).collect();
     let admin = admin.within(crate::brokers::TIMEOUT.min(admin.timeout()));
 
-    let salts = ask(&admin, &brokers, user, |_| Vec::new()).await?;
-    let check_value = |mechanism: ScramMechanism| match salts.iter().find(|stored| stored.mechanism == mechanism) {
-        Some(stored) if (MIN_ITERATIONS..=MAX_ITERATIONS).contains(&stored.iterations) => {
-            ScramCredential::of_password(mechanism.hash(), password, &stored.salt, stored.iterations).check_value()
-        }
-        _ => Vec::new(),
-    };
-    let compared = ask(&admin, &brokers, user, check_value).await?;
+    let salts = ask(&admin, &brokers, &query(user, password, &[])).await?;
+    let compared = ask(&admin, &brokers, &query(user, password, &salts)).await?;
 
     // With another salt, even the right password would differ.
     if !compared.iter().map(|stored| &stored.salt).eq(salts.iter().map(|stored| &stored.salt)) {
@@ -170,13 +164,14 @@ async fn read(admin: &Admin, user: &str, password: &str) -> Result<Vec<Stored>, 
     Ok(compared)
 }
 
-/// The user's credentials, if all of these brokers report the same.
-async fn ask(
-    admin: &Admin,
-    brokers: &[NodeId],
-    user: &str,
-    check_value: impl Fn(ScramMechanism) -> Vec<u8>,
-) -> Result<Vec<Stored>, PasswordError> {
+/// The query for all mechanisms. It compares the password with those credentials whose salts are given.
+pub(crate) fn query(user: &str, password: &str, salts: &[Stored]) -> PasswordQuery {
+    let check_value = |mechanism: ScramMechanism| match salts.iter().find(|stored| stored.mechanism == mechanism) {
+        Some(stored) if (MIN_ITERATIONS..=MAX_ITERATIONS).contains(&stored.iterations) => {
+            ScramCredential::of_password(mechanism.hash(), password, &stored.salt, stored.iterations).check_value()
+        }
+        _ => Vec::new(),
+    };
     let mut query = PasswordQuery::default();
     query.credentials.extend(ScramMechanism::ALL.map(|mechanism| password_query::Credential {
         name: user.into(),
@@ -184,8 +179,13 @@ async fn ask(
         check_value: check_value(mechanism).into(),
         ..password_query::Credential::default()
     }));
+    query
+}
+
+/// The user's credentials, if all of these brokers report the same.
+async fn ask(admin: &Admin, brokers: &[NodeId], query: &PasswordQuery) -> Result<Vec<Stored>, PasswordError> {
     let mut request = DescribeActivityRequest::default();
-    request.set_password_query(&query);
+    request.set_password_query(query);
 
     let mut agreed: Option<(NodeId, Vec<Stored>)> = None;
     for (id, response) in admin.describe_activity(brokers, &request).await {

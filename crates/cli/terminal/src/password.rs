@@ -22,8 +22,13 @@ pub struct Password {
 
 impl Password {
     /// Reads the password from the source that the flags name.
-    #[expect(clippy::disallowed_methods, reason = "the command line may read the environment")]
     pub fn read(&self) -> Result<Secret, Failure> {
+        Ok(Secret::from(self.read_text()?.as_str()))
+    }
+
+    /// The same, for a command that also derives keys from the password.
+    #[expect(clippy::disallowed_methods, reason = "the command line may read the environment")]
+    pub fn read_text(&self) -> Result<String, Failure> {
         let text = match (&self.password_file, &self.password_env) {
             (Some(file), _) => in_file(file)?,
             (None, Some(variable)) => std::env::var(variable).map_err(|_| {
@@ -32,7 +37,7 @@ impl Password {
             (None, None) => String::new(),
         };
         match text.lines().next() {
-            Some(password) if !password.is_empty() => Ok(Secret::from(password)),
+            Some(password) if !password.is_empty() => Ok(password.to_owned()),
             _ => Err(Failure::new("the password is empty".to_owned())),
         }
     }

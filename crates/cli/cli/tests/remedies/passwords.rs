@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use testkit::{Authority, BrokerProcess};
+use vltava_client::{Admin, AdminConfig};
 
 use super::{Operator, VLTAVA};
 
@@ -85,6 +86,18 @@ impl Site {
         output.status.success()
     }
 
+    /// A client with these properties, which has opened its connections.
+    async fn connected(&self, properties: &str) -> Admin {
+        let text = self.read(properties);
+        let lines = text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once('='));
+        let mut pairs: Vec<(String, String)> = lines.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        pairs.push(("bootstrap.servers".to_owned(), self.node.address_of("SASL_SSL").to_string()));
+        pairs.push(("default.api.timeout.ms".to_owned(), testkit::short_timeout_ms().to_string()));
+        let client = Admin::new(AdminConfig::from_properties(pairs).unwrap().0).unwrap();
+        client.describe_cluster(false).await.unwrap();
+        client
+    }
+
     fn keep_copy(&self, name: &str) {
         std::fs::copy(self.path(FILES[0]), self.path(name)).unwrap();
     }
@@ -122,7 +135,8 @@ async fn generated_files_work_through_a_rotation_and_keep_their_edits() {
 
     assert!(site.fail(ROTATE).contains("--keep-old 0"));
     site.keep_copy("second.properties");
-    assert_eq!(site.run("users rotate shop --keep-old 0"), "rewrote shop/; the old password no longer works\n");
+    let printed = site.run("users rotate shop --keep-old 0");
+    assert_eq!(printed.lines().next(), Some("rewrote shop/; the old password no longer works"));
     assert!(site.works(FILES[0]) && !site.works("first.properties") && !site.works("second.properties"));
 
     // No command takes over another user, another user's files, an edited login or a service's name.
@@ -247,4 +261,54 @@ async fn application_gets_neither_the_ca_key_nor_an_unexplained_grant_of_the_clu
     let denied = site.operator.try_run(&site.line(FILES[0], "acls add --principal User:a --operation read --topic t"));
     let advice = String::from_utf8_lossy(&denied.stderr);
     assert!(advice.contains("--operation alter --cluster") && advice.contains("set every password"), "{advice}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leaked_password_loses_its_open_connections() {
+    let site = Site::start().await;
+    site.run("users add shop");
+    std::fs::write(site.path("new.password"), "another-secret").unwrap();
+    let set = "users set shop --password-file new.password --disconnect";
+
+    let thief = site.connected(FILES[0]).await;
+    site.run(ROTATE);
+    thief.describe_cluster(false).await.unwrap();
+    assert!(site.run("users rotate shop --keep-old 0").contains("\nclosed "));
+    assert!(thief.describe_cluster(false).await.is_err() && site.works(FILES[0]));
+
+    // The leaked password would still work with the other mechanism.
+    let thief = site.connected(FILES[0]).await;
+    assert!(site.fail(&format!("{set} --mechanism SCRAM-SHA-256")).contains("another password for SCRAM-SHA-512"));
+    thief.describe_cluster(false).await.unwrap();
+    assert!(site.run(set).contains("user shop: closed "));
+    assert!(thief.describe_cluster(false).await.is_err());
+
+    // The command goes on with its own new password.
+    let thief = site.connected("admin.properties").await;
+    assert!(site.run("users rotate admin --keep-old 0 --password-file new.password").contains("\nclosed "));
+    assert!(thief.describe_cluster(false).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn generated_file_is_a_whole_profile_for_a_second_administrator() {
+    let site = Site::start().await;
+    let services = "connect.url=https://localhost:2,https://localhost:3\ntables.url=https://localhost:4\n";
+    let registry = "schema.registry.url=https://localhost:1\nbasic.auth.credentials.source=SASL_INHERIT\n";
+    std::fs::write(site.path("admin.properties"), site.read("admin.properties") + registry + services).unwrap();
+    site.run("users add bob --role operator,monitor");
+
+    let directory = site.directory.path().display();
+    let line = |arguments: &str| format!("env -C {directory} VLTAVA_CONFIG_DIR={directory}/config vltava {arguments}");
+    let as_bob = |arguments: &str| site.operator.run(&line(&format!("{arguments} --profile me")));
+    site.operator.run(&line("profile create me --command-config bob/client.properties"));
+    assert!(as_bob("users add shop").contains("shop/registry-client.properties"));
+    assert!(site.read(FILES[0]).contains(registry) && site.read(FILES[0]).ends_with(services));
+    assert!(!site.read(FILES[1]).contains(".url="));
+
+    let refused = site.operator.try_run(&line("users rotate bob --keep-old 1d --profile me"));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("authenticates as bob"), "{refused:?}");
+    std::fs::write(site.path("new.password"), "another \"secret\"").unwrap();
+    as_bob("users rotate bob --keep-old 0 --password-file new.password");
+    site.operator.run(&line("profile set me --password-file new.password"));
+    assert!(as_bob("users list").contains("shop"));
 }

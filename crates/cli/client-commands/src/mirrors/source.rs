@@ -5,6 +5,7 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use terminal::connect::settings::{is_registry_key, is_service_key};
 use terminal::exit::Failure;
 use terminal::pairs::{self, Pairs, value};
 use tls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -16,8 +17,8 @@ const KEY_PASSWORD: &str = "ssl.key.password";
 
 pub(super) fn read(file: &Path) -> Result<Pairs, Failure> {
     let mut pairs = vltava_client::config::with_java_names(pairs::resolved(pairs::properties(file)?)?);
-    // An application's file may also name a registry, which a mirror does not call.
-    pairs.retain(|(key, _)| !terminal::connect::settings::is_registry_key(key));
+    // An application's file may also name the HTTP services, which a mirror does not call.
+    pairs.retain(|(key, _)| !is_registry_key(key) && !is_service_key(key));
     if value(&pairs, "bootstrap.servers").is_none() {
         return Err(Failure::usage(format!("{} does not set the source's bootstrap.servers", file.display())));
     }

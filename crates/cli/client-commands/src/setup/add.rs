@@ -1,5 +1,6 @@
 //! `vltava setup add`: writes the directory of a new broker, from that of an existing one.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -51,8 +52,7 @@ impl Add {
         let hosts = site.hosts()?;
         let directory = site.directory.join(&self.host);
 
-        let mut report = Report::new();
-        match hosts.iter().find(|host| host.name == self.host) {
+        let done = match hosts.iter().find(|host| host.name == self.host) {
             Some(host) if !host.has(Part::Node) => {
                 return Err(Failure::new(format!(
                     "{} runs a worker apart from the nodes; choose another host",
@@ -61,16 +61,32 @@ impl Add {
             }
             Some(host) => {
                 properties::require_applied(&site, host, &settings)?;
-                report.line(format!("kept {}/, which exists already", directory.display()));
+                "kept the existing"
             }
             None => {
+                if self.deploy {
+                    let (mut all, _) = certificates::active_and_revoked(&site)?;
+                    all.push(Host { name: self.host.clone(), directory: directory.clone(), parts: BTreeMap::new() });
+                    deploy::require_possible(&site, &all)?;
+                }
                 self.write(&site, &hosts, &settings)?;
-                report.line(format!("wrote {}/", directory.display()));
+                "wrote"
             }
-        }
-        report.set("node_id", Host::read(&directory, &self.host)?.node_id()?);
+        };
+        let id = Host::read(&directory, &self.host)?.node_id()?;
+        let line = format!("{done} {}/ for node {id}", directory.display());
+
+        let mut report = Report::new();
+        report.line(&line);
+        report.set("node_id", id);
         if self.deploy {
-            deploy::run(&site, &Options::default())?.add_to(&mut report);
+            let outcome = deploy::run(&site, &Options::default());
+            // The directory stays after a failure, which prints no report.
+            let outcome = outcome.inspect_err(|_| {
+                terminal::end_progress();
+                terminal::note(&line);
+            });
+            outcome?.add_to(&mut report);
         }
         Ok(report)
     }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use conditions::table::cluster::{OFFLINE, UNDER_MIN_ISR, UNDER_REPLICATED, VOTER_BEHIND};
 use health::finding::{Finding, Severity};
+use security::{Acl, PatternType, Permission, ResourceType};
 use terminal::exit::Failure;
+use terminal::output::counted;
 use terminal::roles::Service;
 use tokio::time::Instant;
 use types::NodeId;
@@ -17,6 +19,7 @@ use crate::cluster::{STYLE, read_failure};
 
 pub(super) const ADMIN_USER: &str = "admin";
 const REQUEST_TIMEOUT_MS: &str = "15000";
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A wait that lasts is reported this often, also where there is no terminal for a progress line.
 const REPORT_INTERVAL: Duration = Duration::from_secs(20);
@@ -57,6 +60,21 @@ pub(super) fn require_no_outage(id: NodeId, warnings: &[Finding]) -> Result<(), 
         Some(outage) => Err(failure_of(outage).about(format!("node {id} was not restarted"))),
         None => Ok(()),
     }
+}
+
+/// The ACLs that a service lacks. Its access to all topics is only a default for a new service, which the
+/// administrator may have narrowed since.
+pub(super) fn missing_acls(service: Service, existing: &[Acl]) -> Vec<Acl> {
+    let principal = service.principal();
+    let is_new = !existing.iter().any(|acl| *acl.principal == *principal && acl.permission == Permission::Allow);
+    let is_default = |acl: &Acl| {
+        let is_for_all = acl.kind == ResourceType::Topic && acl.pattern == PatternType::Literal && *acl.name == *"*";
+        is_for_all && acl.permission == Permission::Allow
+    };
+
+    let mut missing = service.acls();
+    missing.retain(|acl| !existing.contains(acl) && (is_new || !is_default(acl)));
+    missing
 }
 
 pub(super) struct Cluster<'a> {
@@ -161,14 +179,34 @@ impl<'a> Cluster<'a> {
         Ok(true)
     }
 
+    /// Whether `admin.password` has the password of `admin`. `None` if the brokers cannot tell.
+    pub(super) async fn has_saved_password(&self) -> Option<bool> {
+        let password = terminal::password::in_file(&self.site.private(ADMIN_PASSWORD)).ok()?;
+        let stored = activity::passwords::compare(&self.admin.within(COMPARE_TIMEOUT), ADMIN_USER, &password).await;
+        let stored = stored.ok()?.into_iter().find(|stored| stored.mechanism == ScramMechanism::Sha512)?;
+        Some(stored.is_equal)
+    }
+
     /// Adds those of the services' ACLs that are missing.
     pub(super) async fn add_missing_acls(&self) -> Result<(), Failure> {
         let existing = self.admin.describe_acls(&AclFilter::default()).await?;
-        let missing: Vec<_> =
-            Service::ALL.into_iter().flat_map(Service::acls).filter(|acl| !existing.contains(acl)).collect();
-        if !missing.is_empty() {
+        for service in Service::ALL {
+            let missing = missing_acls(service, &existing);
+            let count = missing.len();
+            if count == 0 {
+                continue;
+            }
             for outcome in self.admin.create_acls(missing).await.into_values() {
                 outcome?;
+            }
+            if !existing.is_empty() {
+                terminal::end_progress();
+                terminal::warn(&format!(
+                    "added {} that the service {} needs and did not have; `vltava acls list --principal {}` shows all",
+                    counted(count, "ACL"),
+                    service.name(),
+                    service.principal()
+                ));
             }
         }
         Ok(())

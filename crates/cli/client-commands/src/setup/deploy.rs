@@ -216,7 +216,7 @@ pub(super) fn run(site: &Site, options: &Options) -> Result<Outcome, Failure> {
         return Ok(outcome);
     }
 
-    block_on_workers(async {
+    let is_password_current = block_on_workers(async {
         let cluster = Cluster::connect(site, &hosts)?;
         let probe = Probe::new(site)?;
         let mut rollout = Rollout { site, options, cluster, probe, processes: &processes, outcome: &mut outcome };
@@ -228,15 +228,49 @@ pub(super) fn run(site: &Site, options: &Options) -> Result<Outcome, Failure> {
         rollout.add_missing_rights().await?;
         rollout.start_workers().await?;
         rollout.check_health(&hosts, revoked.is_empty()).await;
-        Ok(())
+        Ok(rollout.cluster.has_saved_password().await)
     })?;
 
-    outcome.advice.push(profile::save(site, &hosts, &revoked)?);
+    terminal::end_progress();
+    outcome.advice.push(profile::save(site, &hosts, &revoked, is_password_current)?);
     if let Some(url) = hosts.iter().find_map(|host| host.service_url("console")) {
         let password = site.private(ADMIN_PASSWORD);
         outcome.advice.push(format!("console {url}, user {ADMIN_USER}, password in {}", password.display()));
     }
     Ok(outcome)
+}
+
+/// Fails if a deployment to these hosts would not even begin. A command with `--deploy` calls this before it writes
+/// anything, so that an older copy or a mistyped host leaves nothing behind.
+pub(super) fn require_possible(site: &Site, hosts: &[Host]) -> Result<(), Failure> {
+    let (stamps, unreachable) = ssh::read_stamps(hosts);
+    terminal::end_progress();
+    stamps.require_newest(site)?;
+    if unreachable.is_empty() {
+        return Ok(());
+    }
+    let mut problems = describe_unreachable(site, &unreachable)?;
+    problems.push("nothing was written, and no host was changed".to_owned());
+    Err(Failure::all(problems))
+}
+
+/// The failures, and how to take back a node that `setup add` may have written with a mistyped name.
+fn describe_unreachable(site: &Site, unreachable: &BTreeMap<String, Failure>) -> Result<Vec<String>, Failure> {
+    let mut problems: Vec<String> = unreachable.values().map(Failure::to_string).collect();
+    let started = site.started_hosts()?;
+    for host in site.hosts()? {
+        let is_added = host.has(Part::Node) && !host.has_role("controller") && !started.is_empty();
+        if is_added && unreachable.contains_key(&host.name) && !started.contains(&host.name) {
+            problems.push(format!(
+                "this directory has never started {name}; if that name is wrong, run `vltava certs revoke {} {name}` \
+                 and `rm -r {}`",
+                site.argument(),
+                config::shell_word(&host.directory.to_string_lossy()),
+                name = host.name,
+            ));
+        }
+    }
+    Ok(problems)
 }
 
 /// Completes the hosts' directories. Returns the hosts to deploy, and the revoked ones.
@@ -288,6 +322,7 @@ fn stamp_hosts(
     let has_changes = processes.iter().any(|process| process.state.has_changes);
     let mut problems = Vec::new();
     let Some(next) = stamps.begin_deployment(site, has_changes)? else { return Ok(problems) };
+    let mut needs_note = stamps.is_new(&next);
     for host in hosts {
         let is_checked = processes.iter().any(|process| process.host.name == host.name);
         let Some(expected) = stamps.0.get(&host.name).filter(|_| is_checked) else { continue };
@@ -299,6 +334,10 @@ fn stamp_hosts(
             if !options.revokes {
                 break;
             }
+        } else if std::mem::take(&mut needs_note) {
+            // This holds from now on, also if the deployment fails or is killed.
+            terminal::end_progress();
+            terminal::note(&format!("only this copy of {} can deploy from now on; update any others", site.argument()));
         }
     }
     Ok(problems)
@@ -324,7 +363,7 @@ fn check_hosts<'a>(
     options: &Options,
 ) -> Result<(Vec<Process<'a>>, Vec<String>), Failure> {
     let mut processes = Vec::new();
-    let mut problems: Vec<String> = unreachable.values().map(Failure::to_string).collect();
+    let mut problems = describe_unreachable(site, unreachable)?;
     // Such a host may be the only one that knows of a later deployment. Only a revocation cannot wait for it.
     if !problems.is_empty() && !options.revokes {
         return Ok((processes, problems));

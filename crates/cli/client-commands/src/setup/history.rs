@@ -14,6 +14,7 @@ use runtime::{Clock, Random};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use terminal::exit::Failure;
+use terminal::output::time::in_utc;
 
 use super::certificates::{self, Revocations};
 use super::files::{self, Readers};
@@ -35,9 +36,25 @@ pub(super) struct Stamp {
     id: String,
     /// In seconds since 1970. It is only shown.
     time: i64,
+    /// `USER@WORKSTATION`. It is only shown, and empty if an earlier version has stored the stamp.
+    author: String,
     issued: Serials,
     /// The hosts whose certificates are all revoked.
     revoked_hosts: BTreeSet<String>,
+}
+
+impl Stamp {
+    /// For example `2027-01-11 15:30 UTC by ann@laptop`.
+    fn origin(&self) -> String {
+        let time = in_utc(self.time.saturating_mul(1000)).strftime("%Y-%m-%d %H:%M UTC").to_string();
+        if self.author.is_empty() { time } else { format!("{time} by {}", terminal::visible(&self.author)) }
+    }
+}
+
+fn author() -> String {
+    let user = ["USER", "LOGNAME"].into_iter().find_map(|name| std::env::var_os(name)?.into_string().ok());
+    let parts: Vec<String> = user.into_iter().chain(runtime::host_name()).collect();
+    parts.join("@")
 }
 
 /// The request to replace a host's stamp.
@@ -103,7 +120,7 @@ impl History {
     }
 }
 
-/// What this directory would store on a host, without an id and a time.
+/// What this directory would store on a host, without an id, a time and an author.
 fn own_stamp(site: &Site) -> Result<Stamp, Failure> {
     let revocations = Revocations::read(site)?;
     let mut stamp = Stamp::default();
@@ -121,20 +138,31 @@ fn own_stamp(site: &Site) -> Result<Stamp, Failure> {
 pub(super) struct Stamps(pub(super) BTreeMap<String, Option<Stamp>>);
 
 impl Stamps {
-    /// The stamps of the deployments that this directory has missed, with their hosts.
-    fn missed(&self, site: &Site) -> Result<Vec<(&str, &Stamp)>, Failure> {
-        let history = History::read(site)?;
+    /// The stamps of this directory's cluster, with their hosts.
+    fn of_own_cluster(&self, site: &Site) -> Result<Vec<(&str, &Stamp)>, Failure> {
         let own: BTreeSet<String> = own_stamp(site)?.issued.into_values().flatten().collect();
-        let mut missed = Vec::new();
+        let mut found = Vec::new();
         for (name, stamp) in &self.0 {
             let Some(stamp) = stamp else { continue };
             // All copies have the administrator's first certificate. `install` rejects the host of another cluster.
-            let is_same_cluster = stamp.issued.values().flatten().any(|serial| own.contains(serial));
-            if is_same_cluster && !history.ids.contains(&stamp.id) {
-                missed.push((name.as_str(), stamp));
+            if stamp.issued.values().flatten().any(|serial| own.contains(serial)) {
+                found.push((name.as_str(), stamp));
             }
         }
+        Ok(found)
+    }
+
+    /// Those of the deployments that this directory has missed.
+    fn missed(&self, site: &Site) -> Result<Vec<(&str, &Stamp)>, Failure> {
+        let history = History::read(site)?;
+        let mut missed = self.of_own_cluster(site)?;
+        missed.retain(|(_, stamp)| !history.ids.contains(&stamp.id));
         Ok(missed)
+    }
+
+    /// Whether storing this stamp keeps the other copies from deploying.
+    pub(super) fn is_new(&self, next: &Stamp) -> bool {
+        !self.0.values().flatten().any(|stamp| stamp.id == next.id)
     }
 
     /// Fails if a host has a deployment that this directory has missed.
@@ -146,7 +174,7 @@ impl Stamps {
             format!(
                 "{directory} is not the newest copy: {name} has a deployment of {} from another one, so no host was \
                  changed",
-                tls::day(stamp.time)
+                stamp.origin()
             ),
             format!(
                 "repeat your change in the newest copy; if that is lost, copy the properties, the *.secret files and \
@@ -170,12 +198,12 @@ impl Stamps {
         Ok(())
     }
 
-    /// Records the certificates that the missed deployments have issued.
+    /// Records the certificates that other copies have issued.
     pub(super) fn learn_certificates(&self, site: &Site) -> Result<(), Failure> {
         let mut known: BTreeSet<String> = own_stamp(site)?.issued.into_values().flatten().collect();
         let count = known.len();
         let mut history = History::read(site)?;
-        for (name, stamp) in self.missed(site)? {
+        for (name, stamp) in self.of_own_cluster(site)? {
             for (owner, serials) in &stamp.issued {
                 let is_owner = owner == PRIVATE || host::name(owner).is_ok();
                 if !is_owner || serials.iter().any(|serial| Serial::from_hex(serial).is_none()) {
@@ -192,14 +220,17 @@ impl Stamps {
     }
 
     /// Lists a new deployment in the directory, and returns the stamp for the hosts. The missed deployments count as
-    /// overwritten from now on. `None` means that nothing changes, so that the other copies stay usable.
+    /// overwritten from now on. Without changes, the other copies stay usable: the result is `None`, or the present
+    /// deployment with further certificates.
     pub(super) fn begin_deployment(&self, site: &Site, has_changes: bool) -> Result<Option<Stamp>, Failure> {
         self.learn_certificates(site)?;
         let mut history = History::read(site)?;
         let own = own_stamp(site)?;
-        let is_current = |stamp: &Stamp| history.ids.last() == Some(&stamp.id) && stamp.issued == own.issued;
+        let is_current =
+            |stamp: &Stamp| history.ids.last() == Some(&stamp.id) && stamp.revoked_hosts == own.revoked_hosts;
         if !has_changes && self.0.values().all(|stamp| stamp.as_ref().is_some_and(is_current)) {
-            return Ok(None);
+            let incomplete = self.0.values().flatten().find(|stamp| stamp.issued != own.issued);
+            return Ok(incomplete.map(|stamp| Stamp { issued: own.issued, ..stamp.clone() }));
         }
 
         let overwritten: BTreeSet<&String> = self.missed(site)?.into_iter().map(|(_, stamp)| &stamp.id).collect();
@@ -208,6 +239,6 @@ impl Stamps {
         history.ids.push(id.clone());
         history.ids.drain(..history.ids.len().saturating_sub(MAX_IDS));
         history.save(site)?;
-        Ok(Some(Stamp { id, time: Clock::system().now_ms() / 1000, ..own }))
+        Ok(Some(Stamp { id, time: Clock::system().now_ms() / 1000, author: author(), ..own }))
     }
 }

@@ -66,8 +66,13 @@ fn set_list(settings: &mut Pairs, key: &str, entries: &[String]) {
 }
 
 /// Creates the profile. In an existing one, it only adds the addresses of new hosts, and removes those of revoked ones,
-/// which must not receive the password. Returns a line for the user.
-pub(super) fn save(site: &Site, hosts: &[Host], revoked: &[Host]) -> Result<String, Failure> {
+/// which must not receive the password. It also takes over a new password of `admin`. Returns a line for the user.
+pub(super) fn save(
+    site: &Site,
+    hosts: &[Host],
+    revoked: &[Host],
+    is_password_current: Option<bool>,
+) -> Result<String, Failure> {
     let store = Store::find()?;
     let name = &site.name;
     let trust = trust_path(site)?;
@@ -81,6 +86,9 @@ pub(super) fn save(site: &Site, hosts: &[Host], revoked: &[Host]) -> Result<Stri
         Some(settings) => settings.clone(),
         None => login(site, trust)?,
     };
+    if let Some(warning) = update_password(site, &mut settings, is_password_current)? {
+        terminal::warn(&warning);
+    }
     for ((key, wanted), (_, unwanted)) in address_lists(hosts)?.into_iter().zip(address_lists(revoked)?) {
         let mut entries: Vec<String> = host::list(&settings, key).into_iter().map(str::to_owned).collect();
         entries.retain(|entry| !unwanted.contains(entry));
@@ -105,6 +113,40 @@ pub(super) fn save(site: &Site, hosts: &[Host], revoked: &[Host]) -> Result<Stri
             Ok(format!("the current profile is {name}"))
         }
     }
+}
+
+/// Gives a profile of `admin` the password in the directory, if the cluster has confirmed it. Another administrator
+/// may have changed either. Returns a warning if the profile or the file may be out of date.
+pub(super) fn update_password(
+    site: &Site,
+    settings: &mut Pairs,
+    is_password_current: Option<bool>,
+) -> Result<Option<String>, Failure> {
+    let path = site.private(ADMIN_PASSWORD);
+    let file = config::shell_word(&path.to_string_lossy());
+    let command = format!("`vltava profile set {} --password-file {file}`", site.name);
+    if is_password_current == Some(false) {
+        return Ok(Some(format!(
+            "{file} does not have the current password of {ADMIN_USER}; write that into it, and run {command}"
+        )));
+    }
+
+    // The operator may have removed the file, or have given the profile another login or a config provider's variable.
+    let is_admin = terminal::connect::settings::user_name(settings).as_deref() == Some(ADMIN_USER);
+    let own = pairs::value(settings, "sasl.password").filter(|own| !config::has_variable(own));
+    let Some(own) = own.filter(|_| is_admin && path.exists()) else { return Ok(None) };
+    let password = terminal::password::in_file(&path)?;
+    if own == password.trim() {
+        return Ok(None);
+    }
+    if is_password_current.is_none() {
+        return Ok(Some(format!(
+            "the profile has another password than {file}; if it is the older one, run {command}"
+        )));
+    }
+    properties::set(settings, "sasl.password", &password);
+    terminal::note(&format!("the profile {} gets the new password in {file}", site.name));
+    Ok(None)
 }
 
 fn login(site: &Site, trust: String) -> Result<Pairs, Failure> {

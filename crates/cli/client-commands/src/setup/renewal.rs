@@ -84,6 +84,10 @@ impl Renew {
         let signer = Signer::open(&site)?;
         let (hosts, _) = certificates::active_and_revoked(&site)?;
 
+        if self.deploy {
+            deploy::require_possible(&site, &hosts)?;
+        }
+
         let admin = site.private(ADMIN_CERTIFICATE);
         let has_renewed_admin = signer.renew(PRIVATE, ADMIN, &admin)?;
         let mut kept = if has_renewed_admin { Vec::new() } else { vec!["admin"] };
@@ -214,11 +218,21 @@ impl Revoke {
             return Err(Failure::new(format!("{} has the last broker; to replace its keys, {remedy}", self.host)));
         }
 
-        require_enforcement(&site, &others)?;
+        if let Err(failure) = require_enforcement(&site, &others) {
+            // The cluster rejects the `admin.pem` of a copy from before `renew --revoke-old` or a new CA.
+            let outdated = stamps.require_newest(&site).err();
+            let still_valid = format!("the cluster still accepts {}", self.host);
+            return Err(outdated.map_or(failure, |outdated| Failure::all([outdated.to_string(), still_valid])));
+        }
         let count = signer.revoke(&serials)?;
         remove_from_profile(&site, &self.host, lost.as_slice());
         if had_node {
-            terminal::warn("the host also had the nodes' *.secret files, such as the store's keys; change those too");
+            // Another copy or configuration management may have installed a node that this one has not started.
+            let has_started = site.started_hosts()?.contains(&self.host);
+            let subject = if has_started { "the host" } else { "if the host was ever installed as a node, it" };
+            terminal::warn(&format!(
+                "{subject} also had the nodes' *.secret files, such as the store's keys; change those too"
+            ));
         }
 
         // This comes after the revocation, because `deploy --overwrite-newer` must then skip the lost host.

@@ -6,8 +6,10 @@ use clap::Parser;
 use runtime::Random;
 use terminal::exit::Failure;
 use terminal::pairs;
+use terminal::roles::Service;
 
 use super::certificates::{self, Signer};
+use super::cluster::missing_acls;
 use super::files::{self, Files, Readers};
 use super::history::{self, Replacement, Stamps};
 use super::host::{self, Part};
@@ -373,5 +375,64 @@ fn node_needs_an_authorizer_and_the_super_users_of_the_nodes_and_of_deploy() {
     ] {
         let message = check(&[(key, value)]).unwrap_err();
         assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[test]
+fn certificates_that_no_host_gets_keep_other_copies_usable_and_revocable() {
+    let copies = Copies::new();
+    copies.deploy(&copies.open("prod"), true, 3);
+    copies.copy("prod", "other");
+    // A renewal that was not deployed, and whose keys were then overwritten with the first copy's.
+    let other = copies.open("other");
+    Signer::open(&other).unwrap().renew_host(&other.hosts().unwrap()[0]).unwrap();
+    copies.copy("prod", "other");
+    let stamps = copies.stamps();
+    assert!(!stamps.is_new(&stamps.begin_deployment(&other, false).unwrap().unwrap()));
+    copies.deploy(&other, false, 3);
+
+    let prod = copies.open("prod");
+    let stamps = copies.stamps();
+    stamps.require_newest(&prod).unwrap();
+    assert_eq!(stamps.begin_deployment(&prod, false).unwrap(), None);
+    assert_eq!(Signer::open(&prod).unwrap().issued_to("a").unwrap().len(), 14);
+
+    assert!(stamps.is_new(&stamps.begin_deployment(&prod, true).unwrap().unwrap()));
+    copies.deploy(&prod, true, 1);
+    let message = copies.stamps().require_newest(&other).unwrap_err().to_string();
+    assert!(message.contains(" UTC by "), "{message}");
+}
+
+#[test]
+fn deployment_adds_what_a_service_needs_but_does_not_widen_its_topics() {
+    for service in Service::ALL {
+        assert_eq!(missing_acls(service, &[]), service.acls());
+        let mut existing = service.acls();
+        existing.retain(|acl| *acl.name != *"*");
+        assert!(missing_acls(service, &existing).is_empty(), "{}", service.name());
+        let removed = existing.remove(0);
+        assert_eq!(missing_acls(service, &existing), [removed]);
+    }
+}
+
+#[test]
+fn profile_of_admin_takes_only_a_password_that_the_cluster_has_confirmed() {
+    let copies = Copies::new();
+    let site = copies.open("prod");
+    files::write(&site.private("admin.password"), b"new\n", Readers::Owner).unwrap();
+
+    for (user, own, is_current, expected, has_warning) in [
+        ("admin", "old", Some(true), "new", false),
+        ("admin", "old", Some(false), "old", true),
+        ("admin", "new", Some(false), "new", true),
+        ("admin", "old", None, "old", true),
+        ("admin", "new", None, "new", false),
+        ("admin", "${env:PASSWORD}", Some(true), "${env:PASSWORD}", false),
+        ("bob", "old", Some(true), "old", false),
+    ] {
+        let mut settings = vec![("sasl.username".into(), user.into()), ("sasl.password".into(), own.into())];
+        let warning = profile::update_password(&site, &mut settings, is_current).unwrap();
+        let found = (pairs::value(&settings, "sasl.password"), warning.is_some());
+        assert_eq!(found, (Some(expected), has_warning), "{user} {own} {is_current:?}");
     }
 }

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use terminal::connect::Connect;
 use terminal::connect::settings::{Settings, URL_KEY};
 use terminal::exit::Failure;
-use terminal::http::Inherited;
+use terminal::http::{CONNECT_URL_KEY, Inherited, TABLES_URL_KEY, urls_with_login};
 use terminal::pairs::value;
 use tls::{Roots, StoreKind, store};
 use vltava_client::{Admin, AdminConfig, ScramMechanism};
@@ -38,6 +38,8 @@ pub(super) struct Connection {
     pub(super) trust: Option<String>,
     /// The URLs of a Schema Registry that takes the Kafka password.
     pub(super) registry: Option<String>,
+    /// `connect.url` and `tables.url`, with the URLs that take the Kafka password.
+    pub(super) services: Vec<(&'static str, String)>,
 }
 
 impl Connection {
@@ -65,14 +67,21 @@ impl Connection {
 
         let roots = if has_tls { roots(pairs)? } else { None };
         let servers = value(pairs, "bootstrap.servers").unwrap_or_default().to_owned();
-        Ok(Connection { servers, has_tls, mechanism, trust: roots.as_ref().map(pem), registry: registry(settings) })
+        let trust = roots.as_ref().map(pem);
+        let keys = [CONNECT_URL_KEY, TABLES_URL_KEY].into_iter();
+        let services = keys.filter_map(|key| Some((key, urls_with_login(settings, key)?))).collect();
+        Ok(Connection { servers, has_tls, mechanism, trust, registry: registry(settings), services })
     }
 }
 
 /// The user's password goes only to a registry that may get the command's own.
 fn registry(settings: &Settings) -> Option<String> {
     let urls: Vec<&str> = value(&settings.registry, URL_KEY)?.split(',').map(str::trim).collect();
-    let has_own_trust = settings.registry.iter().any(|(key, _)| key.starts_with("schema.registry.ssl."));
+    // The files of `users add` repeat the Kafka connection's trust store for the registry.
+    let has_own_trust = settings.registry.iter().any(|(key, own)| {
+        let kafka_key = key.strip_prefix("schema.registry.").filter(|key| key.starts_with("ssl."));
+        kafka_key.is_some_and(|key| value(&settings.pairs, key) != Some(own.trim()))
+    });
     // A URL with `@` has the caller's password.
     if Inherited::of(settings, URL_KEY, &urls).is_none() || has_own_trust || urls.iter().any(|url| url.contains('@')) {
         terminal::note(

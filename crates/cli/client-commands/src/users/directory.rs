@@ -323,6 +323,10 @@ impl Directory {
             text += &library.line(CREDENTIALS_SOURCE_KEY, SASL_INHERIT);
             text += &trust_lines("schema.registry.");
         }
+        // With these, the file is a whole profile. Java's clients ignore them.
+        if library == Library::Java {
+            text.extend(connection.services.iter().map(|(key, urls)| library.line(key, urls)));
+        }
         Ok(text)
     }
 

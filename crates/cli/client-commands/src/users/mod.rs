@@ -3,12 +3,14 @@
 mod add;
 mod connection;
 mod directory;
+mod disconnect;
 mod rotate;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use activity::disconnect::Disconnected;
 use activity::passwords::PasswordError;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -18,6 +20,8 @@ use terminal::output::{Report, Table, counted};
 use terminal::password::Password;
 use types::ErrorCode;
 use vltava_client::{Admin, AdminError, ScramChange, ScramMechanism};
+
+use self::disconnect::NewPassword;
 
 /// For each kind of thing that a deleted user leaves behind.
 const LEFTOVERS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,6 +77,9 @@ struct Set {
     /// SCRAM iterations, 4096 to 16384. More iterations slow down both password guessing and authentication.
     #[arg(long, value_name = "NUMBER")]
     iterations: Option<u32>,
+    /// Also close the user's connections to all brokers, which otherwise stay open. Use it after a leak.
+    #[arg(long)]
+    disconnect: bool,
 }
 
 /// Delete a user's credentials, and list what the user leaves behind.
@@ -104,13 +111,14 @@ impl Users {
         connect.is_destructive = match &verb {
             Verb::Delete(_) => true,
             Verb::Rotate(verb) => verb.ends_old_password(),
-            Verb::List(_) | Verb::Add(_) | Verb::Set(_) => false,
+            Verb::Set(verb) => verb.disconnect,
+            Verb::List(_) | Verb::Add(_) => false,
         };
         let report = block_on(async {
             match verb {
                 Verb::List(verb) => verb.run(&connect.admin()?).await,
                 Verb::Add(verb) => verb.run(&connect).await,
-                Verb::Set(verb) => verb.run(&connect.admin()?).await,
+                Verb::Set(verb) => verb.run(&connect).await,
                 Verb::Rotate(verb) => verb.run(&connect).await,
                 Verb::Delete(verb) => verb.run(&connect.admin()?).await,
             }
@@ -200,15 +208,30 @@ impl List {
 }
 
 impl Set {
-    async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        let password = self.password.read()?;
+    async fn run(self, connect: &Connect) -> Result<Report, Failure> {
+        let (admin, settings) = if self.disconnect {
+            connection::open(connect).map(|(admin, settings)| (admin, Some(settings)))?
+        } else {
+            (connect.admin()?, None)
+        };
+        let password = self.password.read_text()?;
         let changes = self.mechanism.iter().map(|&mechanism| {
-            let change = ScramChange::Set { mechanism, password: password.clone(), iterations: self.iterations };
+            let change =
+                ScramChange::Set { mechanism, password: password.as_str().into(), iterations: self.iterations };
             (self.user.clone(), change)
         });
-        let report = alter(admin, changes.collect(), "credentials set").await?;
-        if !report.has_failures() {
-            crate::ownership::warn_of_password(admin, &self.user).await;
+        let mut report = alter(&admin, changes.collect(), "credentials set").await?;
+        if report.has_failures() {
+            return Ok(report);
+        }
+
+        crate::ownership::warn_of_password(&admin, &self.user).await;
+        if let Some(settings) = settings {
+            let new = NewPassword { user: &self.user, password: &password, mechanisms: &self.mechanism };
+            match new.close_connections(&admin, &settings).await {
+                Ok(result) => report_closed(&mut report, &self.user, &result),
+                Err(failure) => report.refuse("connections of", &self.user, failure),
+            }
         }
         Ok(report)
     }
@@ -282,9 +305,7 @@ impl Delete {
     async fn close_connections(&self, admin: &Admin, report: &mut Report) -> u64 {
         match activity::disconnect::user(admin, &self.user).await {
             Ok(result) => {
-                report.line(format!("user {}: closed {}", self.user, counted(result.closed, "connection")));
-                report.set("closed_connections", result.closed);
-                result.remaining.iter().for_each(|reason| report.refuse("connections of", &self.user, reason));
+                report_closed(report, &self.user, &result);
                 result.closed
             }
             Err(error) => {
@@ -293,6 +314,12 @@ impl Delete {
             }
         }
     }
+}
+
+fn report_closed(report: &mut Report, user: &str, result: &Disconnected) {
+    report.line(format!("user {user}: closed {}", counted(result.closed, "connection")));
+    report.set("closed_connections", result.closed);
+    result.remaining.iter().for_each(|reason| report.refuse("connections of", user, reason));
 }
 
 async fn alter(admin: &Admin, changes: Vec<(String, ScramChange)>, said: &str) -> Result<Report, Failure> {

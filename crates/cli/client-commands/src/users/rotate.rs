@@ -9,13 +9,15 @@ use activity::passwords::{self, PasswordError, Stored};
 use clap::Args;
 use serde_json::json;
 use terminal::connect::Connect;
+use terminal::connect::settings::{Settings, user_name};
 use terminal::exit::Failure;
-use terminal::output::{Report, time};
+use terminal::output::{Report, counted, time};
 use types::TimestampMs;
 use vltava_client::{Admin, ScramMechanism};
 
 use super::connection::{self, Connection};
 use super::directory::{Directory, generate_password};
+use super::disconnect::NewPassword;
 use super::{credentials_of, failure, keep_old, login_name, minute, set_password};
 
 /// An end within this time is printed with its time of day.
@@ -30,7 +32,7 @@ Repeat the command to finish an interrupted run.
 
 Examples:
   vltava users rotate shop --keep-old 7d
-  vltava users rotate shop --keep-old 0                    after a leak: ends all earlier passwords
+  vltava users rotate shop --keep-old 0                    after a leak: ends the earlier passwords and connections
   vltava users rotate alice --keep-old 1d --password-file alice.password")]
 pub(super) struct Rotate {
     /// The user.
@@ -65,7 +67,7 @@ impl Rotate {
         reject_owned_user(&admin, user, &credentials).await?;
 
         // The command's own profile does not get the new password, and would stop working days later.
-        let is_own_login = terminal::pairs::value(&settings.pairs, "sasl.username") == Some(user);
+        let is_own_login = user_name(&settings.pairs).as_deref() == Some(user);
         if is_own_login && self.password_file.is_none() {
             return Err(Failure::new(terminal::visible(&format!(
                 "this command authenticates as {user}; write a new password to a file, pass it as --password-file, and \
@@ -73,6 +75,7 @@ impl Rotate {
             ))));
         }
 
+        let mechanisms: Vec<ScramMechanism> = credentials.keys().copied().collect();
         if let Some(file) = &self.password_file {
             let password = terminal::password::in_file(file)?;
             let stored = self.check(&admin, &password).await?;
@@ -80,11 +83,13 @@ impl Rotate {
             if is_own_login {
                 terminal::warn(&format!("this command has authenticated with the old password; {UPDATE_PROFILE}"));
             }
-            return Ok(report(user, &format!("user {user}: password changed"), Vec::new(), end_ms));
+            let mut report = report(user, &format!("user {user}: password changed"), Vec::new(), end_ms);
+            let new = NewPassword { user, password: &password, mechanisms: &mechanisms };
+            self.close_connections(&admin, &settings, &new, &mut report).await;
+            return Ok(report);
         }
 
         let directory = Directory::open(self.dir.clone(), user, &admin.describe_cluster(false).await?.cluster_id)?;
-        let mechanisms: Vec<ScramMechanism> = credentials.keys().copied().collect();
         let connection = directory.lacks_properties().then(|| Connection::of(&settings, &mechanisms)).transpose()?;
         let password = self.choose_password(&admin, &directory).await?;
         let stored = self.check(&admin, &password).await?;
@@ -96,7 +101,31 @@ impl Rotate {
             directory.publish(&password, connection.as_ref()).map_err(|failure| directory.unfinished(failure))?;
 
         let verb = if directory.password().is_some() { "rewrote" } else { "wrote" };
-        Ok(report(user, &format!("{verb} {}", directory.name()), written, end_ms))
+        let mut report = report(user, &format!("{verb} {}", directory.name()), written, end_ms);
+        let new = NewPassword { user, password: &password, mechanisms: &mechanisms };
+        self.close_connections(&admin, &settings, &new, &mut report).await;
+        Ok(report)
+    }
+
+    /// With `--keep-old 0`, closes the connections of the earlier passwords. The rotation itself has succeeded, also in
+    /// a cluster that cannot do that, so those that remain are only a warning.
+    async fn close_connections(&self, admin: &Admin, settings: &Settings, new: &NewPassword<'_>, report: &mut Report) {
+        if !self.ends_old_password() {
+            return;
+        }
+        let remaining = match Box::pin(new.close_connections(admin, settings)).await {
+            Ok(result) => {
+                if result.closed > 0 {
+                    report.line(format!("closed {} of the user", counted(result.closed, "connection")));
+                }
+                report.set("closed_connections", result.closed);
+                result.remaining
+            }
+            Err(failure) => vec![failure.to_string()],
+        };
+        for reason in remaining {
+            terminal::warn(&terminal::visible(&format!("connections with the old password may stay open: {reason}")));
+        }
     }
 
     /// The password of an interrupted run, or else a new one.

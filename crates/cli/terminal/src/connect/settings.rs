@@ -6,9 +6,10 @@
 //!
 //! The current profile applies only if nothing else names a cluster, so its credentials never go to another one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use security::jaas::LoginModule;
 use vltava_client::KeyWarning;
 use vltava_client::config::{is_known_key, known_keys, with_java_names};
 
@@ -98,9 +99,27 @@ pub fn is_registry_key(key: &str) -> bool {
     ["schema.registry.", "basic.auth.", "bearer.auth."].iter().any(|prefix| key.starts_with(prefix))
 }
 
+/// The user who authenticates with a password, in Java's syntax or in librdkafka's.
+pub fn user_name(pairs: &Pairs) -> Option<String> {
+    let Some(text) = value(pairs, "sasl.jaas.config") else { return value(pairs, "sasl.username").map(str::to_owned) };
+    // The client reports a malformed value itself.
+    let modules = LoginModule::parse(text).ok()?;
+    let mut options: BTreeMap<String, String> = modules.into_iter().flat_map(|module| module.options).collect();
+    let is_token = options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    options.remove("username").filter(|_| !is_token)
+}
+
 /// Applies a further source. It also replaces the keys of earlier sources that exclude its own.
 pub fn overlay(pairs: &mut Pairs, source: Pairs) {
     let source = with_java_names(source);
+    // A password alone is for the same user, whose name would go away with `sasl.jaas.config`.
+    if value(&source, "sasl.password").is_some()
+        && value(pairs, "sasl.jaas.config").is_some()
+        && let Some(user) = user_name(pairs)
+    {
+        set(pairs, "sasl.username", &user);
+    }
+
     let alternatives = [
         (SERVERS, CONTROLLERS),
         (CONTROLLERS, SERVERS),

@@ -69,6 +69,14 @@ pub fn url_in_settings(settings: &Settings, key: &str) -> Result<Option<String>,
     Ok(reachable.or(urls.first()).map(|url| url.as_str().trim_end_matches('/').to_owned()))
 }
 
+/// The URLs under `key` that get the Kafka login, separated by commas.
+pub fn urls_with_login(settings: &Settings, key: &str) -> Option<String> {
+    let listed = split(pairs::value(&settings.services, key)?);
+    // A URL with `@` has a password of its own.
+    let urls: Vec<&str> = listed.filter(|url| !url.contains('@') && settings.origins.allow(key, &[*url])).collect();
+    (!urls.is_empty()).then(|| urls.join(","))
+}
+
 fn accepts_connections(url: &Url) -> bool {
     let addresses = url.socket_addrs(|| None).unwrap_or_default();
     addresses.iter().any(|address| TcpStream::connect_timeout(address, PROBE_TIMEOUT).is_ok())

@@ -23,6 +23,7 @@ pub(super) use self::disk::DiskState;
 use self::disk::LogDirectories;
 use self::record::Installation;
 pub(super) use self::requirements::require_authorization;
+use self::system::Warnings;
 pub(super) use self::system::warnings_in;
 use super::files::{self, Files};
 use super::history;
@@ -120,6 +121,9 @@ impl Install {
         let mut report = Report::new();
         let mut states = BTreeMap::new();
         for target in &mut targets {
+            if self.check {
+                target.check_properties()?;
+            }
             let mut steps = if self.check { Vec::new() } else { self.apply(target)? };
             let state = target.state()?;
             if state.has_changes {
@@ -244,13 +248,22 @@ impl Target {
         })
     }
 
+    /// Finds a typo before `deploy` has recorded its deployment, or has changed any host.
+    fn check_properties(&self) -> Result<(), Failure> {
+        if system::main_pid(self.part)?.is_none() {
+            return Ok(());
+        }
+        let check = |staged: &Path| system::check_properties(self.part, staged, Warnings::Omit);
+        self.installation.check_in_advance(self.group, &self.properties_path(), &check)
+    }
+
     fn write_files(&mut self) -> Result<(), Failure> {
         let part = self.part;
         let properties = self.properties_path();
         system::restrict_directory(Path::new(part.installed_directory()), self.group)?;
         // A running process would stop at its next restart, perhaps a reboot at night, with properties that are wrong.
         let check = |staged: &Path| match system::main_pid(part)? {
-            Some(_) => system::check_properties(part, staged),
+            Some(_) => system::check_properties(part, staged, Warnings::Print),
             None => Ok(()),
         };
         self.installation.apply(self.group, &properties, &check, &|| system::main_pid(part))

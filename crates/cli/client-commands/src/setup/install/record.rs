@@ -148,6 +148,22 @@ impl Installation {
         })
     }
 
+    /// Runs `check` on the next version of the file `properties`, and changes nothing. If other files change too, it
+    /// may refer to them, so that only [`Installation::apply`] can check it.
+    pub(super) fn check_in_advance(
+        &self,
+        group: u32,
+        properties: &Path,
+        check: &dyn Fn(&Path) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let is_only_change = self.changes.keys().map(PathBuf::as_path).eq([properties]);
+        let Some(content) = self.wanted.get(properties).filter(|_| is_only_change) else { return Ok(()) };
+        let staged = files::stage(properties, content, Readers::Group(group))?;
+        let checked = check(&staged);
+        files::remove(&staged)?;
+        checked
+    }
+
     /// Makes the changes. The file `properties` comes last, and only if `check` accepts its next version, which may
     /// refer to the other files. `running_pid` returns the id of the process that uses the files.
     pub(super) fn apply(
@@ -340,6 +356,28 @@ mod tests {
         let expected = expected.map(|name| (name.to_owned(), b"first".to_vec()));
         assert_eq!(files::read_all(&previous).unwrap(), BTreeMap::from(expected));
         assert_eq!(previous.metadata().unwrap().mode() & 0o077, 0);
+    }
+
+    #[test]
+    fn properties_are_checked_in_advance_unless_they_may_need_other_new_files() {
+        let temporary = tempfile::tempdir().unwrap();
+        let directory = temporary.path();
+        let group = directory.metadata().unwrap().gid();
+        let properties = directory.join(NAMES[0]);
+        let examine = |own: &[u8], secret: &[u8]| {
+            let wanted = [(properties.clone(), own.to_vec()), (directory.join("proxy.secret"), secret.to_vec())];
+            Installation::examine(directory, wanted.into(), &[]).unwrap()
+        };
+        let check = |staged: &Path| match files::read(staged)?.as_slice() {
+            b"typo" => Err(Failure::new("rejected")),
+            _ => Ok(()),
+        };
+        examine(b"first", b"first").apply(group, &properties, &check, &|| Ok(None)).unwrap();
+
+        assert!(examine(b"typo", b"first").check_in_advance(group, &properties, &check).is_err());
+        examine(b"second", b"first").check_in_advance(group, &properties, &check).unwrap();
+        examine(b"typo", b"second").check_in_advance(group, &properties, &check).unwrap();
+        assert!(!examine(b"first", b"first").has_changes() && !directory.join(".server.properties.new").exists());
     }
 
     /// Installations that succeed or are interrupted, edits on the host, and restarts, in any order.

@@ -97,12 +97,19 @@ pub(in crate::setup) fn warnings_in(printed: &str) -> impl Iterator<Item = &str>
     printed.lines().filter_map(|line| line.strip_prefix("warning: "))
 }
 
-/// Runs a `--check` of a file, and prints its warnings. Returns all its output if it has failed.
-fn run_check(part: Part, command: &[&str], file: &Path) -> Result<Option<String>, Failure> {
+/// What happens to the warnings of a check. A file that is checked twice gets them once.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Warnings {
+    Print,
+    Omit,
+}
+
+/// Runs a `--check` of a file. Returns all its output if it has failed.
+fn run_check(part: Part, command: &[&str], file: &Path, warnings: Warnings) -> Result<Option<String>, Failure> {
     let arguments: Vec<&OsStr> = command.iter().map(OsStr::new).chain([file.as_os_str()]).collect();
     let output = execute(&mut command_as(part, &arguments)?)?;
     let complaints = String::from_utf8_lossy(&output.stderr);
-    for warning in warnings_in(&complaints) {
+    for warning in warnings_in(&complaints).filter(|_| warnings == Warnings::Print) {
         terminal::warn(&format!("{}: {warning}", part.noun()));
     }
     let printed = format!("{complaints}{}", String::from_utf8_lossy(&output.stdout));
@@ -112,16 +119,16 @@ fn run_check(part: Part, command: &[&str], file: &Path) -> Result<Option<String>
 /// Prints the warnings about a stopped node's file. An error is left to its start, which reports it.
 pub(super) fn print_node_warnings(file: &Path) -> Result<(), Failure> {
     // The other nodes may not run yet.
-    run_check(Part::Node, &["serve", "--check", "--offline"], file).map(drop)
+    run_check(Part::Node, &["serve", "--check", "--offline"], file, Warnings::Print).map(drop)
 }
 
-/// Fails unless a part that runs now would start again with this file. It prints the warnings about the file.
-pub(super) fn check_properties(part: Part, file: &Path) -> Result<(), Failure> {
+/// Fails unless a part that runs now would start again with this file.
+pub(super) fn check_properties(part: Part, file: &Path, warnings: Warnings) -> Result<(), Failure> {
     let command: &[&str] = match part {
         Part::Node => &["serve", "--check"],
         Part::Connect => &["connect", "serve", "--check"],
     };
-    let Some(printed) = run_check(part, command, file)? else { return Ok(()) };
+    let Some(printed) = run_check(part, command, file, warnings)? else { return Ok(()) };
     if printed.contains(ONLY_IN_USE) {
         return Ok(());
     }

@@ -1,4 +1,6 @@
-//! Closes the connections of a principal that has no SCRAM credentials, for `vltava users delete --disconnect`.
+//! Closes the connections of a principal whose SCRAM credentials are deleted or replaced, for `vltava users`.
+//!
+//! After a replacement, the request also has a password query with the new credentials. The user must have no others.
 //!
 //! The caller's own connection stays, and so do those of other nodes, whose number is the response's `ClientCount`.
 //!
@@ -13,17 +15,21 @@ use metadata::image::ScramKey;
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::ErrorCode;
-use wire::DescribeActivityResponse;
+use wire::{DescribeActivityRequest, DescribeActivityResponse, PasswordQuery};
 
-/// How long this broker may take to learn that the credentials are deleted.
+/// How long this broker may take to learn that the credentials are deleted or replaced.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// An authentication that has read the credentials before their deletion completes within this time.
+/// An authentication that has read the credentials before their change completes within this time.
 const AUTHENTICATION_TIME: Duration = Duration::from_millis(250);
 /// Kafka's numbers of SCRAM-SHA-256 and SCRAM-SHA-512.
 const MECHANISMS: [i8; 2] = [1, 2];
 
-pub(super) async fn handle(context: &Context, principal: &str) -> DescribeActivityResponse {
+pub(super) async fn handle(
+    context: &Context,
+    principal: &str,
+    request: &DescribeActivityRequest,
+) -> DescribeActivityResponse {
     let user = principal.strip_prefix("User:");
     let mut change = Change::new("disconnect", kind::USER, shortened(principal));
     let history = context.begin_changes();
@@ -32,9 +38,14 @@ pub(super) async fn handle(context: &Context, principal: &str) -> DescribeActivi
         history.iter().for_each(|history| history.record(change.clone(), code.code()));
         return rejected(code, "Closing a user's connections needs Alter on the cluster.");
     }
+    let replacements =
+        if request.has_password_query() { request.password_query() } else { Ok(PasswordQuery::default()) };
+    let Ok(replacements) = replacements else {
+        return rejected(ErrorCode::InvalidRequest, "The password query is malformed.");
+    };
     // Otherwise the client would authenticate again at once.
     if let Some(user) = user
-        && !until_deleted(&context.node, user).await
+        && !until_only(&context.node, user, &replacements).await
     {
         return rejected(ErrorCode::RequestTimedOut, "This broker still has SCRAM credentials of the user.");
     }
@@ -57,11 +68,19 @@ pub(super) async fn handle(context: &Context, principal: &str) -> DescribeActivi
     response
 }
 
-/// Returns false if the user still has credentials after the timeout.
-async fn until_deleted(node: &Node, user: &str) -> bool {
+/// Returns false if the user still has other credentials than these after the timeout.
+async fn until_only(node: &Node, user: &str, replacements: &PasswordQuery) -> bool {
+    let has_other = |key: &ScramKey| {
+        let image = node.cluster.image();
+        let Some(stored) = image.scram_credentials().get(key) else { return false };
+        let mut offered = replacements.credentials.iter().filter(|offered| offered.mechanism == key.mechanism);
+        let is_replaced = offered.any(|offered| stored.current().has_check_value(&offered.check_value));
+        !is_replaced || stored.valid_old(node.clock.now_ms()).is_some()
+    };
+
     let keys = MECHANISMS.map(|mechanism| ScramKey { user: user.into(), mechanism });
     let deadline = node.clock.monotonic() + METADATA_TIMEOUT;
-    while keys.iter().any(|key| node.cluster.image().scram_credentials().get(key).is_some()) {
+    while keys.iter().any(&has_other) {
         if node.clock.monotonic() >= deadline {
             return false;
         }

@@ -58,11 +58,11 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
     if request.has_mirror_request() || request.has_mirror_task() {
         return Box::pin(mirrors::handle(&context, &request)).await;
     }
+    if let Some(principal) = request.disconnect() {
+        return Box::pin(disconnect::handle(&context, principal, &request)).await;
+    }
     if request.has_password_query() {
         return user_passwords::handle(&context, &request);
-    }
-    if let Some(principal) = request.disconnect() {
-        return Box::pin(disconnect::handle(&context, principal)).await;
     }
     if request.has_copy_request() {
         return Box::pin(copies::handle(&context, &request)).await;
