@@ -269,3 +269,7 @@ def test_two_nodes_with_a_public_certificate(machines, checks):
             machines.run(f"openssl s_client -connect node-1.example:{port} -CAfile certs/ca.pem -verify_return_error "
                          ">/dev/null 2>&1")
         machines.run("vltava consume orders && vltava connect list && vltava schemas list", "hello")
+    with checks.step("another host's certificate is not installed"):
+        machines.run("cp certs/server.pem prod/node-2.example/node/public.pem")
+        machines.fail("vltava setup deploy prod", "error: node-2.example: node/public.pem was not installed: …")
+        machines.fail("ssh root@node-2.example test -e /etc/vltava/public.pem", "")

@@ -312,3 +312,19 @@ async fn generated_file_is_a_whole_profile_for_a_second_administrator() {
     site.operator.run(&line("profile set me --password-file new.password"));
     assert!(as_bob("users list").contains("shop"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn outdated_trust_file_is_reported_with_the_command_that_replaces_it() {
+    let site = Site::start().await;
+    let is_reported = |arguments: &str| {
+        let output = site.operator.try_run(&site.line("admin.properties", arguments));
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).contains("delete it, and run `vltava users add shop --dir shop`")
+    };
+    assert!(!is_reported(ADD) && !is_reported(ADD));
+
+    std::fs::write(site.path("shop/trust.pem"), Authority::default().certificate()).unwrap();
+    assert!(is_reported(ROTATE) && is_reported(ADD));
+    std::fs::remove_file(site.path("shop/trust.pem")).unwrap();
+    assert!(!is_reported("users add shop --dir shop") && site.works(FILES[0]));
+}

@@ -13,10 +13,8 @@ use super::deploy::{self, Options};
 use super::host::{self, Host, Part};
 use super::init::write_host;
 use super::properties::{self, CONSOLE_CONNECT_URL};
-use super::site::Site;
+use super::site::{PUBLIC, Site};
 
-/// The server certificate from a company's CA. It names one host.
-const PUBLIC: &str = "public.pem";
 const RACK: &str = "broker.rack";
 
 /// Add a broker, with the settings of the first one.

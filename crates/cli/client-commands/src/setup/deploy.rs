@@ -25,7 +25,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long `--restart-now` lets a node catch up before it restarts the next one.
 const UNCHECKED_RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 /// A process reloads its certificates and its revocation list within this time.
-pub(super) const RELOAD_TIME: Duration = Duration::from_secs(10);
+const RELOAD_TIME: Duration = Duration::from_secs(10);
 
 /// Install the files on the hosts through ssh, and start or restart what needs it.
 #[derive(Debug, Args)]
@@ -180,6 +180,11 @@ impl Process<'_> {
     fn install(&self, activity: &str, flags: &[&'static str]) -> Result<(), Failure> {
         terminal::progress(&format!("{activity} the {} on {}", self.part.noun(), self.host.name));
         ssh::install(self.host, &[self.part], flags).map(drop)
+    }
+
+    /// Whether it gets new files, and reads them without a restart.
+    fn reloads(&self) -> bool {
+        self.state.has_changes && self.state.is_running && !self.state.needs_restart
     }
 
     fn name(&self) -> (String, Part) {
@@ -673,6 +678,9 @@ impl<'a> Rollout<'a> {
         // The list closes the connections that were opened with a revoked certificate, so replicas must catch up.
         if self.options.revokes {
             terminal::progress("waiting until the revocation list is in force");
+            tokio::time::sleep(RELOAD_TIME).await;
+        } else if self.processes.iter().any(Process::reloads) {
+            terminal::progress("waiting until the new certificates are loaded");
             tokio::time::sleep(RELOAD_TIME).await;
         }
 

@@ -10,7 +10,7 @@ use terminal::output::{Report, counted};
 
 use super::certificates::{self, ADMIN, Signer};
 use super::cluster::{Cluster, wait_for};
-use super::deploy::{self, Options, RELOAD_TIME};
+use super::deploy::{self, Options};
 use super::history::History;
 use super::host::{self, Host, Part, SERVICES};
 use super::listeners::{self, Probe};
@@ -164,7 +164,8 @@ fn require_known_certificates(site: &Site, signer: &Signer<'_>, hosts: &[Host]) 
     Ok(())
 }
 
-/// Waits until every listener responds with a certificate that is not among `old`.
+/// Waits until every listener responds with a certificate that is not among `old`. No probe can see those with which a
+/// process connects to others, but the deployment has waited for their reload.
 fn wait_until_replaced(site: &Site, hosts: &[Host], old: &[Serial]) -> Result<(), Failure> {
     let probe = Probe::new(site)?;
     let mut addresses = Vec::new();
@@ -176,8 +177,6 @@ fn wait_until_replaced(site: &Site, hosts: &[Host], old: &[Serial]) -> Result<()
 
     block_on_workers(async {
         terminal::progress("waiting for the new certificates");
-        // No probe can see the certificates with which a process connects to others.
-        tokio::time::sleep(RELOAD_TIME).await;
         wait_for("the new certificates", Options::default().wait(), async || {
             for address in &addresses {
                 if old.contains(&probe.certificate(address).map_err(Failure::new)?) {

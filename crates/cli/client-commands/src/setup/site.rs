@@ -23,6 +23,8 @@ pub(super) const PRIVATE: &str = "private";
 pub(super) const CA_KEY: &str = "ca.key";
 pub(super) const CA: &str = "ca.pem";
 pub(super) const TRUST: &str = "trust.pem";
+/// A server certificate from a company's CA, in a host's directory. It names that host.
+pub(super) const PUBLIC: &str = "public.pem";
 pub(super) const CRL: &str = "crl.pem";
 pub(super) const CLUSTER_ID: &str = "cluster-id";
 pub(super) const ADMIN_CERTIFICATE: &str = "admin.pem";

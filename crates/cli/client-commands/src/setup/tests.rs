@@ -13,7 +13,7 @@ use super::cluster::missing_acls;
 use super::files::{self, Files, Readers};
 use super::history::{self, Replacement, Stamps};
 use super::host::{self, Part};
-use super::install::require_authorization;
+use super::install::{require_authorization, require_usable_keys};
 use super::renewal::Renew;
 use super::site::{CRL, Site};
 use super::{Setup, Verb, init, profile};
@@ -434,5 +434,46 @@ fn profile_of_admin_takes_only_a_password_that_the_cluster_has_confirmed() {
         let warning = profile::update_password(&site, &mut settings, is_current).unwrap();
         let found = (pairs::value(&settings, "sasl.password"), warning.is_some());
         assert_eq!(found, (Some(expected), has_warning), "{user} {own} {is_current:?}");
+    }
+}
+
+#[test]
+fn changed_certificate_needs_its_key_its_name_and_a_trusted_root() {
+    let copies = Copies::new();
+    run(&copies.path("company"), "init a b").unwrap();
+    let company = |host: &str, file: &str| String::from_utf8(node_files(&copies.path("company"), host)[file].clone());
+    let own = company("a", "node.pem").unwrap();
+    let other = company("b", "node.pem").unwrap();
+    let split = |pem: &str| pem.find("-----BEGIN CERTIFICATE-----").unwrap();
+    let host = copies.open("prod").hosts().unwrap().remove(0);
+
+    for (part, generated) in host.bundle(&Part::ALL).unwrap() {
+        let check = |files: &Files, changed: &[&str]| {
+            let is_changed = |name: &str| changed.is_empty() || changed.contains(&name);
+            require_usable_keys(part, &host.parts[&part], files, &is_changed).map_err(|failure| failure.to_string())
+        };
+        check(&generated, &[]).unwrap();
+
+        let mut files = generated.clone();
+        files.insert("public.pem".to_owned(), own.clone().into_bytes());
+        for changed in ["public.pem", "trust.pem"] {
+            assert!(check(&files, &[changed]).unwrap_err().contains("UnknownIssuer"));
+        }
+        files.get_mut("trust.pem").unwrap().extend(company("a", "ca.pem").unwrap().bytes());
+        check(&files, &[]).unwrap();
+
+        for (wrong, expected) in [
+            (own[split(&own)..].to_owned(), "no private key"),
+            (format!("{}{}", &other[..split(&other)], &own[split(&own)..]), "public.pem was not installed"),
+            (other.clone(), "clients would reject it"),
+        ] {
+            files.insert("public.pem".to_owned(), wrong.into_bytes());
+            let message = check(&files, &["public.pem"]).unwrap_err();
+            assert!(message.contains(expected), "{message}");
+            // A file that is installed already must not hold up a revocation.
+            check(&files, &[CRL]).unwrap();
+        }
+        files.insert("trust.pem".to_owned(), Vec::new());
+        assert!(check(&files, &["trust.pem"]).unwrap_err().contains("trust.pem was not installed"));
     }
 }

@@ -71,6 +71,7 @@ impl Add {
         let connection =
             Connection::of(&settings, if existing.is_empty() { &ScramMechanism::ALL[..] } else { &existing[..] })?;
         let directory = Directory::open(dir, &user, &admin.describe_cluster(false).await?.cluster_id)?;
+        directory.warn_of_missing_cas(connection::trusted(&settings)?)?;
         let password = if existing.is_empty() {
             directory.unpublished().map_or_else(generate_password, str::to_owned)
         } else {

@@ -65,9 +65,8 @@ impl Connection {
             ));
         }
 
-        let roots = if has_tls { roots(pairs)? } else { None };
         let servers = value(pairs, "bootstrap.servers").unwrap_or_default().to_owned();
-        let trust = roots.as_ref().map(pem);
+        let trust = trusted(settings)?.as_ref().map(pem);
         let keys = [CONNECT_URL_KEY, TABLES_URL_KEY].into_iter();
         let services = keys.filter_map(|key| Some((key, urls_with_login(settings, key)?))).collect();
         Ok(Connection { servers, has_tls, mechanism, trust, registry: registry(settings), services })
@@ -93,8 +92,13 @@ fn registry(settings: &Settings) -> Option<String> {
     Some(urls.join(","))
 }
 
-/// Only the certificates are taken, because the same file can have the caller's private key.
-fn roots(pairs: &[(String, String)]) -> Result<Option<Roots>, Failure> {
+/// The CAs of a SASL_SSL connection, unless they are the system's. Only the certificates are taken, because the same
+/// file can have the caller's private key.
+pub(super) fn trusted(settings: &Settings) -> Result<Option<Roots>, Failure> {
+    let pairs = &settings.pairs;
+    if !value(pairs, "security.protocol").is_some_and(|protocol| protocol.eq_ignore_ascii_case("SASL_SSL")) {
+        return Ok(None);
+    }
     if let Some(text) = value(pairs, "ssl.truststore.certificates") {
         return Ok(Some(store::roots_of_pem(text.as_bytes())?));
     }

@@ -27,6 +27,7 @@ use security::jaas::SCRAM_LOGIN_MODULE;
 use terminal::connect::settings::URL_KEY;
 use terminal::exit::Failure;
 use terminal::http::{CREDENTIALS_SOURCE_KEY, SASL_INHERIT};
+use tls::{Roots, store};
 
 use super::connection::Connection;
 
@@ -273,6 +274,24 @@ impl Directory {
             _ => {}
         }
         Ok(written.into_iter().map(|name| self.path.join(name).display().to_string()).collect())
+    }
+
+    /// Warns if an existing `trust.pem` lacks one of the command's own CAs. It is not replaced, because it may have the
+    /// application's other CAs.
+    pub(super) fn warn_of_missing_cas(&self, trusted: Option<Roots>) -> Result<(), Failure> {
+        let path = self.path.join(TRUST);
+        let Some(trusted) = trusted.filter(|_| Disk::os().exists(&path)) else { return Ok(()) };
+        let present = store::roots_of_pem(&terminal::input::bytes(&path, store::MAX_STORE_BYTES)?);
+        if !present.is_ok_and(|present| trusted.iter().all(|ca| present.contains(ca))) {
+            terminal::warn(&format!(
+                "{} lacks a CA that this command trusts, so the user's clients may reject the servers; to get a new \
+                 file, delete it, and run `vltava users add {} --dir {}`",
+                path.display(),
+                config::shell_word(&self.user),
+                config::shell_word(&self.path.to_string_lossy())
+            ));
+        }
+        Ok(())
     }
 
     /// `shop/`.

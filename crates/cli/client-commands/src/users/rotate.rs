@@ -90,6 +90,7 @@ impl Rotate {
         }
 
         let directory = Directory::open(self.dir.clone(), user, &admin.describe_cluster(false).await?.cluster_id)?;
+        directory.warn_of_missing_cas(connection::trusted(&settings)?)?;
         let connection = directory.lacks_properties().then(|| Connection::of(&settings, &mechanisms)).transpose()?;
         let password = self.choose_password(&admin, &directory).await?;
         let stored = self.check(&admin, &password).await?;

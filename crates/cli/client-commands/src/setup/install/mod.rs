@@ -1,9 +1,11 @@
 //! `vltava setup install`: runs on a host as root, installs its files, and formats and starts what it is told to.
 //!
 //! `record.rs` knows which files were edited on the host, `disk.rs` examines and formats the log directories, and
-//! `system.rs` calls systemd and changes the user. `requirements.rs` rejects properties that are unsafe.
+//! `system.rs` calls systemd and changes the user. `requirements.rs` rejects properties that are unsafe, and
+//! `keys.rs` certificates that are unusable.
 
 mod disk;
+mod keys;
 mod record;
 mod requirements;
 mod system;
@@ -21,6 +23,7 @@ use terminal::output::Report;
 
 pub(super) use self::disk::DiskState;
 use self::disk::LogDirectories;
+pub(super) use self::keys::require_usable_keys;
 use self::record::Installation;
 pub(super) use self::requirements::require_authorization;
 use self::system::Warnings;
@@ -200,7 +203,7 @@ struct Target {
 }
 
 impl Target {
-    /// Fails if a file was edited on this host.
+    /// Fails if a file was edited on this host, or if a wanted one is unusable.
     fn examine(part: Part, wanted: Files) -> Result<Target, Failure> {
         let group = system::group_of(part)?;
         let file =
@@ -218,7 +221,7 @@ impl Target {
 
         let directory = Path::new(part.installed_directory());
         let mut by_path: BTreeMap<PathBuf, Vec<u8>> =
-            wanted.into_iter().map(|(name, content)| (directory.join(name), content)).collect();
+            wanted.iter().map(|(name, content)| (directory.join(name), content.clone())).collect();
         if let Some(disks) = &disks {
             by_path.extend(system::writable_paths_drop_in(&disks.written_paths()));
         }
@@ -227,6 +230,7 @@ impl Target {
             samples.extend(files::read_if_present(Path::new(sample))?);
         }
         let installation = Installation::examine(directory, by_path, &samples)?;
+        require_usable_keys(part, &properties, &wanted, &|name| installation.changes(&directory.join(name)))?;
         Ok(Target { part, group, installation, disks })
     }
 

@@ -106,6 +106,11 @@ impl Installation {
         !self.changes.is_empty()
     }
 
+    /// Whether this file is among the changes.
+    pub(super) fn changes(&self, path: &Path) -> bool {
+        self.changes.contains_key(path)
+    }
+
     /// Whether a node may have stored data on this host.
     pub(super) fn has_run(&self, disk: &DiskState, has_meta_properties: bool) -> bool {
         match self.record.stage {
@@ -139,13 +144,15 @@ impl Installation {
         self.record.stale_pid == Some(pid) || self.changes_need_restart()
     }
 
-    /// A process reloads its PEM files, but looks only at its start which of them exist.
     fn changes_need_restart(&self) -> bool {
-        self.changes.keys().any(|path| {
-            let is_kept = self.wanted.contains_key(path) && self.record.files.contains_key(path);
-            let is_reloaded = is_kept && path.extension().is_some_and(|extension| extension == "pem");
-            !is_reloaded && !path.ends_with(CLUSTER_ID)
-        })
+        self.changes.keys().any(|path| self.is_read_at_start(path))
+    }
+
+    /// A process reloads its PEM files, but looks only at its start which of them exist.
+    fn is_read_at_start(&self, path: &Path) -> bool {
+        let is_kept = self.wanted.contains_key(path) && self.record.files.contains_key(path);
+        let is_reloaded = is_kept && path.extension().is_some_and(|extension| extension == "pem");
+        !is_reloaded && !path.ends_with(CLUSTER_ID)
     }
 
     /// Runs `check` on the next version of the file `properties`, and changes nothing. If other files change too, it
@@ -165,7 +172,8 @@ impl Installation {
     }
 
     /// Makes the changes. The file `properties` comes last, and only if `check` accepts its next version, which may
-    /// refer to the other files. `running_pid` returns the id of the process that uses the files.
+    /// refer to the other files. Otherwise those that the process reads at its start are put back. `running_pid`
+    /// returns the id of the process that uses the files.
     pub(super) fn apply(
         &mut self,
         group: u32,
@@ -175,6 +183,11 @@ impl Installation {
     ) -> Result<(), Failure> {
         let needs_restart = self.changes_need_restart();
         let earlier = self.record.clone();
+        let mut undo = BTreeMap::new();
+        // No revocation is ever taken back.
+        for path in self.changes.keys().filter(|path| self.is_read_at_start(path) && !path.ends_with(CRL)) {
+            undo.insert(path.clone(), files::read_if_present(path)?);
+        }
         for (path, present) in &self.changes {
             let versions = self.record.files.entry(path.clone()).or_default();
             versions.extend(present.clone());
@@ -187,29 +200,15 @@ impl Installation {
         self.keep_previous_versions()?;
 
         for path in self.changes.keys().filter(|path| *path != properties) {
-            match self.wanted.get(path) {
-                Some(content) if path.starts_with(&self.directory) => {
-                    files::write(path, content, Readers::Group(group))?
-                }
-                // This is systemd's drop-in, which has no secret.
-                Some(content) => {
-                    let parent = path.parent().unwrap_or(path);
-                    runtime::Disk::os()
-                        .create_dir_all(parent)
-                        .map_err(|error| files::cannot("create", parent, &error))?;
-                    files::write(path, content, Readers::All)?;
-                }
-                None => {}
+            if let Some(content) = self.wanted.get(path) {
+                self.write(path, content, group)?;
             }
         }
         if let Some(content) = self.wanted.get(properties).filter(|_| needs_restart) {
             let staged = files::stage(properties, content, Readers::Group(group))?;
             if let Err(rejection) = check(&staged) {
-                // Nothing has changed, so taking back a typo must not cost a restart.
-                if self.changes.keys().all(|path| path == properties) {
-                    self.record = earlier;
-                    self.save()?;
-                }
+                files::remove(&staged)?;
+                self.put_back(&undo, &earlier, group, running_pid)?;
                 return Err(rejection);
             }
             files::rename(&staged, properties)?;
@@ -225,6 +224,43 @@ impl Installation {
         }
         self.record.files = self.wanted.iter().map(|(path, content)| (path.clone(), [hash(content)].into())).collect();
         self.changes.clear();
+        self.save()
+    }
+
+    fn write(&self, path: &Path, content: &[u8], group: u32) -> Result<(), Failure> {
+        if path.starts_with(&self.directory) {
+            return files::write(path, content, Readers::Group(group));
+        }
+        // This is systemd's drop-in, which has no secret.
+        let parent = path.parent().unwrap_or(path);
+        runtime::Disk::os().create_dir_all(parent).map_err(|error| files::cannot("create", parent, &error))?;
+        files::write(path, content, Readers::All)
+    }
+
+    /// Restores these files and their record, so that the process can start again, and taking back a typo costs no
+    /// restart.
+    fn put_back(
+        &mut self,
+        contents: &BTreeMap<PathBuf, Option<Vec<u8>>>,
+        earlier: &Record,
+        group: u32,
+        running_pid: &dyn Fn() -> Result<Option<u32>, Failure>,
+    ) -> Result<(), Failure> {
+        for (path, content) in contents {
+            match content {
+                Some(content) if files::read_if_present(path)?.as_ref() == Some(content) => {}
+                Some(content) => self.write(path, content, group)?,
+                None => files::remove(path)?,
+            }
+            match earlier.files.get(path) {
+                Some(versions) => self.record.files.insert(path.clone(), versions.clone()),
+                None => self.record.files.remove(path),
+            };
+        }
+
+        // A process that has started meanwhile may have read the rejected files.
+        let pid = running_pid()?;
+        self.record.stale_pid = if pid == self.record.stale_pid { earlier.stale_pid } else { pid };
         self.save()
     }
 
@@ -378,6 +414,29 @@ mod tests {
         examine(b"second", b"first").check_in_advance(group, &properties, &check).unwrap();
         examine(b"typo", b"second").check_in_advance(group, &properties, &check).unwrap();
         assert!(!examine(b"first", b"first").has_changes() && !directory.join(".server.properties.new").exists());
+    }
+
+    #[test]
+    fn rejected_secret_is_put_back_and_costs_no_restart_while_a_new_key_stays() {
+        let temporary = tempfile::tempdir().unwrap();
+        let directory = temporary.path();
+        let group = directory.metadata().unwrap().gid();
+        let properties = directory.join(NAMES[0]);
+        let named = |files: &[(&str, &str)]| -> files::Files {
+            files.iter().map(|(name, content)| ((*name).to_owned(), content.as_bytes().to_vec())).collect()
+        };
+        let examine = |files: &[(&str, &str)]| {
+            let wanted = named(files).into_iter().map(|(name, content)| (directory.join(name), content));
+            Installation::examine(directory, wanted.collect(), &[]).unwrap()
+        };
+        let first = [(NAMES[0], "1"), ("node.pem", "1"), ("proxy.secret", "1")];
+        examine(&first).apply(group, &properties, &|_| Ok(()), &|| Ok(None)).unwrap();
+
+        let wrong = [(NAMES[0], "1"), ("node.pem", "2"), ("proxy.secret", "2"), ("public.pem", "2")];
+        examine(&wrong).apply(group, &properties, &|_| Err(Failure::new("rejected")), &|| Ok(Some(7))).unwrap_err();
+        let kept = [(NAMES[0], "1"), ("node.pem", "2"), ("proxy.secret", "1")];
+        assert_eq!(files::read_all(directory).unwrap(), named(&kept));
+        assert!(!examine(&kept).needs_restart(7) && examine(&wrong).needs_restart(7));
     }
 
     /// Installations that succeed or are interrupted, edits on the host, and restarts, in any order.

@@ -137,7 +137,7 @@ pub(super) fn check_properties(part: Part, file: &Path, warnings: Warnings) -> R
     let errors: Vec<&str> =
         printed.lines().filter(|line| line.starts_with("error:") && !line.contains(" in use")).collect();
     Err(Failure::new(format!(
-        "the {} would not start with the new {}, so it keeps the old one:\n{}",
+        "the {} would not start with the new {} and the files that it names, so it keeps the old ones:\n{}",
         part.noun(),
         part.properties_file(),
         if errors.is_empty() { printed.clone() } else { errors.join("\n") }
