@@ -7,7 +7,8 @@
 mod flags;
 mod inherited;
 
-use std::net::TcpStream;
+use std::io::{ErrorKind, Read};
+use std::net::{Shutdown, TcpStream};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -56,7 +57,7 @@ pub fn url_in_variable(key: &str) -> Option<String> {
     std::env::var_os(variable_name(key))?.into_string().ok().filter(|url| !url.is_empty())
 }
 
-/// The URL that the settings have under `key`. Of several, it is the first that accepts a connection, or else the first.
+/// The URL that the settings have under `key`. Of several, it is the first whose process responds, or else the first.
 pub fn url_in_settings(settings: &Settings, key: &str) -> Result<Option<String>, Failure> {
     let mut urls = Vec::new();
     for text in split(pairs::value(&settings.services, key).unwrap_or_default()) {
@@ -65,8 +66,7 @@ pub fn url_in_settings(settings: &Settings, key: &str) -> Result<Option<String>,
         urls.push(Url::parse(text).ok().filter(is_plain).ok_or_else(wrong)?);
     }
 
-    let reachable = urls.iter().find(|url| urls.len() == 1 || accepts_connections(url));
-    Ok(reachable.or(urls.first()).map(|url| url.as_str().trim_end_matches('/').to_owned()))
+    Ok(choose(&urls).map(|url| url.as_str().trim_end_matches('/').to_owned()))
 }
 
 /// The URLs under `key` that get the Kafka login, separated by commas.
@@ -77,9 +77,31 @@ pub fn urls_with_login(settings: &Settings, key: &str) -> Option<String> {
     (!urls.is_empty()).then(|| urls.join(","))
 }
 
-fn accepts_connections(url: &Url) -> bool {
+fn choose(urls: &[Url]) -> Option<&Url> {
+    if let [only] = urls {
+        return Some(only);
+    }
+    let mut slow = None;
+    for url in urls {
+        match connect(url).map(responds) {
+            Some(true) => return Some(url),
+            Some(false) => slow = slow.or(Some(url)),
+            None => {}
+        }
+    }
+    slow.or(urls.first())
+}
+
+fn connect(url: &Url) -> Option<TcpStream> {
     let addresses = url.socket_addrs(|| None).unwrap_or_default();
-    addresses.iter().any(|address| TcpStream::connect_timeout(address, PROBE_TIMEOUT).is_ok())
+    addresses.iter().find_map(|address| TcpStream::connect_timeout(address, PROBE_TIMEOUT).ok())
+}
+
+/// The kernel accepts connections for a frozen process too. Only one that runs closes its side after the client has.
+fn responds(mut socket: TcpStream) -> bool {
+    let closed = socket.set_read_timeout(Some(PROBE_TIMEOUT)).and_then(|()| socket.shutdown(Shutdown::Write));
+    let outcome = closed.and_then(|()| socket.read(&mut [0]));
+    !outcome.is_err_and(|error| matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut))
 }
 
 /// Adds the `Authorization` header to a request.
@@ -97,4 +119,24 @@ pub fn login_remedy(key: &str) -> String {
         "a profile's login goes only to the https URLs in its `{key}`, so list the URL there, or use --http-user with \
          --http-password-file or --http-password-env"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn frozen_instance_is_passed_over() {
+        let [frozen, running] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let urls = [&frozen, &running].map(|it| Url::parse(&format!("http://{}", it.local_addr().unwrap())).unwrap());
+        std::thread::scope(|scope| {
+            scope.spawn(|| running.accept().unwrap().0.read_to_end(&mut Vec::new()).unwrap());
+            let chosen = choose(&urls);
+            // This ends the thread if the choice has not connected to it.
+            drop(connect(&urls[1]));
+            assert_eq!(chosen, Some(&urls[1]));
+        });
+    }
 }
