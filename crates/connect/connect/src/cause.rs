@@ -37,6 +37,8 @@ const REASONS: &[(&str, &str)] = &[
     ("are not a binary", "the data has the wrong size for the converter"),
     ("not known to have the same records", "the target has other records at these offsets, as after a restore"),
     ("was invalidated", "the database has removed changes that the task still needs"),
+    ("uses the replication slot", "another process uses the slot"),
+    ("ahead of the stored offset", "the slot is ahead of the stored offset"),
     ("no response within", "the other system does not respond"),
     ("cannot write to the dead letter queue", "the dead letter queue cannot be written"),
 ];

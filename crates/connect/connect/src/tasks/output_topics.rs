@@ -24,7 +24,7 @@ use crate::offsets::topic_ids::{MAX_TOPICS, TopicId, TopicIds};
 
 /// The time between two comparisons of the topics' ids.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// A topic is checked this long after its first record, which may have to create it.
+/// A topic is checked this long after its first record, which may have to create it, and this often while it is missing.
 const NEW_TOPIC_DELAY: Duration = Duration::from_secs(2);
 /// A deleted topic that has had no record for this long, such as a dropped table's, explains no later stall.
 const UNUSED_AFTER: Duration = Duration::from_secs(60);
@@ -47,15 +47,15 @@ pub(super) struct OutputTopics {
     stall_timeout: Duration,
     /// When this run last had a record for each topic.
     used: Mutex<BTreeMap<String, Instant>>,
-    added: Notify,
+    needs_check: Notify,
     /// The recreated topics that the plug-in has not asked for yet.
     recreated: Mutex<BTreeSet<String>>,
 }
 
 impl OutputTopics {
     pub fn new(admin: Admin, control: Arc<Control>, stall_timeout: Duration) -> OutputTopics {
-        let added = Notify::new();
-        OutputTopics { admin, control, stall_timeout, used: Mutex::default(), added, recreated: Mutex::default() }
+        let needs_check = Notify::new();
+        OutputTopics { admin, control, stall_timeout, used: Mutex::default(), needs_check, recreated: Mutex::default() }
     }
 
     /// Notes the topic of a record that is about to be sent.
@@ -65,7 +65,7 @@ impl OutputTopics {
             *used_at = Instant::now();
         } else if used.len() < MAX_TOPICS {
             used.insert(topic.to_owned(), Instant::now());
-            self.added.notify_one();
+            self.needs_check.notify_one();
         }
     }
 
@@ -122,7 +122,7 @@ impl OutputTopics {
     pub async fn keep_comparing_ids(self: Arc<Self>, ids: TopicIds) {
         let mut denied = BTreeSet::new();
         loop {
-            if timeout(CHECK_INTERVAL, self.added.notified()).await.is_ok() {
+            if timeout(CHECK_INTERVAL, self.needs_check.notified()).await.is_ok() {
                 sleep(NEW_TOPIC_DELAY).await;
             }
             let mut names = BTreeSet::from_iter(self.used.lock().keys().cloned());
@@ -151,8 +151,12 @@ impl OutputTopics {
     fn note_missing(&self, topic: &str) {
         let is_stalled = self.control.monitor.is_stalled();
         let mut used = self.used.lock();
-        if !is_stalled && used.get(topic).is_some_and(|used_at| used_at.elapsed() >= UNUSED_AFTER) {
+        let Some(used_at) = used.get(topic) else { return };
+        if !is_stalled && used_at.elapsed() >= UNUSED_AFTER {
             used.remove(topic);
+        } else {
+            // Records follow as soon as the topic exists, and only its id can show later that they were lost.
+            self.needs_check.notify_one();
         }
     }
 

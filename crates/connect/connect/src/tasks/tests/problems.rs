@@ -101,9 +101,16 @@ async fn stalled_source_names_its_missing_topic() {
             create_lines(&rig).await;
             eventually_eq("the task continues", async || rig.world.stored.load(Ordering::SeqCst), position).await;
             assert!(!has_condition(&rig, "task-stalled"));
+            sleep(Duration::from_secs(3)).await;
             delete_lines(&rig).await;
             sleep(Duration::from_secs(1)).await;
         }
+
+        // The topic has never lasted until a regular check, and its recreation is noticed all the same.
+        create_lines(&rig).await;
+        sleep(MINUTE).await;
+        let differences = Differences::of(&rig.environment.offsets, "c");
+        assert_eq!(differences.dismiss(None).await.unwrap(), ["lines (recreated)"]);
     }
 }
 
