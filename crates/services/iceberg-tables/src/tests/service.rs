@@ -430,6 +430,7 @@ async fn location_that_overlaps_the_backup_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[expect(clippy::disallowed_methods, reason = "the test breaks the store from outside")]
 async fn table_whose_store_fails_has_no_figures_and_waits_for_the_store() {
     let (broker, directory) = (TestBroker::in_memory_with(&QUICK_GROUPS).await, tempfile::tempdir().unwrap());
     let servers = broker.address().to_string();
