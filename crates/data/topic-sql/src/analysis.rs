@@ -74,6 +74,8 @@ pub(crate) struct Walk<'a> {
     pub(crate) quoted_names: BTreeMap<String, &'a str>,
     /// How many queries enclose the current expression.
     pub(crate) depth: usize,
+    /// The size of the columns of all queries so far.
+    pub(crate) column_bytes: usize,
 }
 
 impl Analysis {
@@ -81,7 +83,9 @@ impl Analysis {
     pub(crate) fn of(text: &str, topics: &[(&str, &[Column])]) -> Analysis {
         let arena = Bump::new();
         let Some(select) = tree::parse(&arena, text) else {
-            return Analysis { is_incomplete: true, ..Analysis::default() };
+            // EXPLAIN reads no values.
+            let is_incomplete = !tokens::of(text).first().is_some_and(|first| first.is("EXPLAIN"));
+            return Analysis { is_incomplete, ..Analysis::default() };
         };
         let quoted = tokens::of(text).into_iter().filter(|token| token.text.starts_with(['"', '`', '[']));
         let canonical = |name: &str| tree::canonical(tokens::of(&tokens::unquoted(name)).iter().map(|word| word.text));
@@ -93,6 +97,7 @@ impl Analysis {
             common_tables: Vec::new(),
             quoted_names: quoted.map(|token| (canonical(token.text), token.text)).collect(),
             depth: 0,
+            column_bytes: 0,
         };
         let columns = walk.select(select, None);
 

@@ -2,10 +2,8 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use crate::declared::Declared;
-pub(crate) use crate::declared::Meaning;
 use crate::fields::Layer;
 use crate::functions::TIME_COLLATION;
 use crate::operand::Sort;
@@ -123,7 +121,7 @@ pub struct Column {
     pub(crate) texts: Option<Sort>,
     pub(crate) layer: Layer,
     /// What the newest schema with its field says.
-    pub(crate) declared: Option<Arc<Declared>>,
+    pub(crate) declared: Option<Declared>,
 }
 
 impl Column {
@@ -141,19 +139,9 @@ impl Column {
         }
     }
 
-    pub(crate) fn meaning(&self) -> Option<Meaning> {
-        self.declared_at(&[]).filter(|(kind, _)| *kind == self.kind)?.1
-    }
-
-    /// What the schema says about the values at a path. Any name stands for an index or for the key of a map.
-    pub(crate) fn declared_at(&self, members: &[&str]) -> Option<(Type, Option<Meaning>)> {
-        let declared = members.iter().try_fold(self.declared.as_deref()?, |declared, name| declared.part(name))?;
-        (declared.kind != Type::Unknown).then_some((declared.kind, declared.meaning))
-    }
-
     /// Whether its texts are compared by the times or the durations that they stand for.
     pub(crate) fn is_ordered_by_time(&self) -> bool {
-        self.kind == Type::Text && (self.meaning().is_some() || matches!(self.texts, Some(Sort::Time(_))))
+        self.kind == Type::Text && self.texts.as_ref().is_some_and(Sort::is_ordered_by_time)
     }
 
     /// How a standing query stores the column's field.

@@ -114,6 +114,13 @@ impl Conversion {
         })
     }
 
+    /// Keeps only the defaults and the new names of the top-level fields.
+    pub(crate) fn without_changed_values(self) -> Conversion {
+        let Conversion::Struct(mut members) = self else { return Conversion::Unchanged };
+        members.changed.values_mut().for_each(|member| member.conversion = Conversion::Unchanged);
+        Conversion::Struct(members)
+    }
+
     pub(crate) fn members(&self) -> Option<&Members> {
         if let Conversion::Struct(members) = self { Some(members) } else { None }
     }

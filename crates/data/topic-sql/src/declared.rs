@@ -1,67 +1,37 @@
-//! What a schema says about a field and its parts, in the types of SQL.
+//! What a schema says about a field, in the types of SQL.
 
 use record_types::{Detail, Encoding, Kind, Shape};
 
 use crate::Type;
-use crate::conversion;
-
-/// What the numbers or the texts of a field stand for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Meaning {
-    Decimal,
-    Date,
-    Timestamp,
-    TimeOfDay,
-    Duration,
-}
+use crate::operand::Sort;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Declared {
-    /// It is unknown where the schema allows several types.
     pub(crate) kind: Type,
-    pub(crate) meaning: Option<Meaning>,
-    members: Vec<(String, Declared)>,
-    /// The elements of a list, or the values of a map.
-    items: Option<Box<Declared>>,
+    /// What its texts stand for, if they are times or durations.
+    pub(crate) texts: Option<Sort>,
 }
 
 impl Declared {
-    pub(crate) fn of(shape: &Shape) -> Declared {
-        let (kind, meaning) = type_of(shape);
-        let has_items = matches!(shape.kind, Some(Kind::List | Kind::Map));
-        Declared {
-            kind,
-            meaning,
-            members: conversion::fields(shape).map(|field| (field.name.clone(), Declared::of(field))).collect(),
-            items: shape.children.last().filter(|_| has_items).map(|items| Box::new(Declared::of(items))),
-        }
-    }
-
-    /// Any name stands for an index or for the key of a map.
-    pub(crate) fn part(&self, name: &str) -> Option<&Declared> {
-        let member = self.members.iter().find(|(member, _)| member == name);
-        member.map(|(_, declared)| declared).or(self.items.as_deref())
-    }
-}
-
-fn type_of(shape: &Shape) -> (Type, Option<Meaning>) {
-    let kind = match (shape.detail, shape.kind) {
-        (Some(Detail::Substitute), _) | (None, None) => return (Type::Unknown, None),
-        (Some(Detail::Duration), _) => return (Type::Text, Some(Meaning::Duration)),
-        (Some(Detail::Nanos(kind) | Detail::Iso(kind)), _) | (None, Some(kind)) => kind,
-    };
-    match (kind, shape.encoding) {
-        (Kind::Decimal { scale: 0, .. }, _) | (_, Encoding::Unscaled(..=0)) => (Type::Integer, Some(Meaning::Decimal)),
-        (Kind::Decimal { .. }, _) | (_, Encoding::Unscaled(_) | Encoding::VariableScale) => {
-            (Type::Real, Some(Meaning::Decimal))
-        }
-        (Kind::Boolean, _) => (Type::Boolean, None),
-        (Kind::Int | Kind::Long, _) => (Type::Integer, None),
-        (Kind::Float | Kind::Double, _) => (Type::Real, None),
-        (Kind::Date, _) => (Type::Text, Some(Meaning::Date)),
-        (Kind::Time, _) => (Type::Text, Some(Meaning::TimeOfDay)),
-        (Kind::Timestamp | Kind::TimestampTz, _) => (Type::Text, Some(Meaning::Timestamp)),
-        (Kind::String | Kind::Uuid | Kind::Fixed(_) | Kind::Binary, _) => (Type::Text, None),
-        (Kind::Struct | Kind::List | Kind::Map, _) => (Type::Json, None),
+    /// `None` where the schema allows several types.
+    pub(crate) fn of(shape: &Shape) -> Option<Declared> {
+        let plain = |kind| Declared { kind, texts: None };
+        let text = |sort| Declared { kind: Type::Text, texts: Some(sort) };
+        let kind = match (shape.detail, shape.kind) {
+            (Some(Detail::Substitute), _) | (None, None) => return None,
+            (Some(Detail::Duration), _) => return Some(text(Sort::Duration)),
+            (Some(Detail::Nanos(kind) | Detail::Iso(kind)), _) | (None, Some(kind)) => kind,
+        };
+        Some(match (kind, shape.encoding) {
+            (Kind::Decimal { scale: 0, .. }, _) | (_, Encoding::Unscaled(..=0)) => plain(Type::Integer),
+            (Kind::Decimal { .. }, _) | (_, Encoding::Unscaled(_) | Encoding::VariableScale) => plain(Type::Real),
+            (Kind::Boolean, _) => plain(Type::Boolean),
+            (Kind::Int | Kind::Long, _) => plain(Type::Integer),
+            (Kind::Float | Kind::Double, _) => plain(Type::Real),
+            (Kind::Date | Kind::Timestamp | Kind::TimestampTz, _) => text(Sort::Time(None)),
+            (Kind::Time, _) => text(Sort::TimeOfDay),
+            (Kind::String | Kind::Uuid | Kind::Fixed(_) | Kind::Binary, _) => plain(Type::Text),
+            (Kind::Struct | Kind::List | Kind::Map, _) => plain(Type::Json),
+        })
     }
 }

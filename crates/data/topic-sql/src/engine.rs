@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::guards::{Guards, Place, Report};
 use crate::paths::Paths;
 use crate::session::Session;
-use crate::table::{LATEST_SUFFIX, Table};
+use crate::table::{CLOSED_ENVELOPES, LATEST_SUFFIX, Table};
 use crate::topic::Topic;
 use crate::{Error, Event, Limits, Position, Type, Value, advice, dialect, functions, sandbox, virtual_table};
 
@@ -91,7 +91,11 @@ impl Engine {
             };
             let Some(name) = advice::missing_table(&error) else {
                 let is_any_empty = self.tables.iter().any(|table| !table.has_values);
-                self.lacks_records = is_any_empty && advice::missing_column(&error).is_some();
+                let lacks_column = advice::missing_column(&error).is_some();
+                self.lacks_records = is_any_empty && lacks_column;
+                if lacks_column && self.tables.iter().any(|table| table.has_closed_envelopes) {
+                    return Err(Error::invalid(format!("{}; {CLOSED_ENVELOPES}", self.explain(&error))));
+                }
                 return Err(self.explain(&error));
             };
             // SQLite has read `shop.orders` as the table `orders` of a database `shop`, or `a.*` has no table `a`.
@@ -142,9 +146,9 @@ impl Engine {
         *session.paths.lock() = Paths::new(analysis.paths, analysis.late_checks);
         self.shapes = analysis.shapes;
 
+        let is_tolerant = options.is_tolerant();
         let mut is_incomplete = analysis.is_incomplete;
         if let Some(text) = analysis.text {
-            let is_tolerant = options.tolerates_invalid_values || options.skips_errors;
             let guards = Guards::register(&self.connection, analysis.guards, is_tolerant);
             let guards = guards.map_err(|error| self.explain(&error))?;
             // The calls can take a statement beyond SQLite's limits.
@@ -155,7 +159,11 @@ impl Engine {
                 is_incomplete = true;
             }
         }
-        if is_incomplete { session.warn(UNCHECKED.to_owned()) } else { Ok(()) }
+        match (is_incomplete, is_tolerant) {
+            (false, _) => Ok(()),
+            (true, true) => session.warn(UNCHECKED.to_owned()),
+            (true, false) => Err(Error::invalid(format!("{UNCHECKED}, or skip errors to run it without the checks"))),
+        }
     }
 
     /// An option without effect would be a silent mistake.

@@ -1,7 +1,8 @@
 //! Finds what is known of each expression, and passes each use of an operand to `usages.rs`.
 
 use sqlite3_parser::ast::{
-    Expr, FunctionCallOrder, FunctionTail, Literal, Operator, Over, SortedColumn, UnaryOperator, Window,
+    Expr, FrameBound, FrameMode, FunctionCallOrder, FunctionTail, Literal, Operator, Over, SortedColumn, UnaryOperator,
+    Window,
 };
 
 use crate::analysis::Walk;
@@ -69,6 +70,15 @@ fn of_arithmetic(left: &Term, operator: Operator, right: &Term) -> Term {
     }
 }
 
+/// The distance in a frame such as `RANGE 1000 PRECEDING`.
+fn range_distance<'a>(window: &'a Window<'a>) -> Option<&'a Expr<'a>> {
+    let frame = window.frame_clause.as_ref().filter(|frame| frame.mode == FrameMode::Range)?;
+    [&frame.start].into_iter().chain(&frame.end).find_map(|bound| match bound {
+        FrameBound::Preceding(distance) | FrameBound::Following(distance) => Some(distance),
+        _ => None,
+    })
+}
+
 impl Walk<'_> {
     pub(crate) fn term(&mut self, expression: &Expr<'_>, scope: &Scope<'_>) -> Term {
         match expression {
@@ -95,9 +105,9 @@ impl Walk<'_> {
                 truth()
             }
             Expr::InSelect { lhs, rhs, .. } => {
-                let value = self.term(lhs, scope);
+                let value = self.visit(lhs, scope);
                 if let Some([column]) = self.select(rhs, Some(scope)).as_deref() {
-                    self.check_join_later([(&value, tree::written(lhs)), (&column.term, column.written.clone())]);
+                    self.use_in_query(&value, rhs, column);
                 }
                 truth()
             }
@@ -164,8 +174,14 @@ impl Walk<'_> {
         for partition in window.partition_by.unwrap_or_default() {
             self.term(partition, scope);
         }
-        for sorted in window.order_by.unwrap_or_default() {
-            self.sorted(sorted, scope);
+        match (window.order_by.unwrap_or_default(), range_distance(window)) {
+            // SQLite would give each text a frame of its own.
+            ([sorted], Some(distance)) => {
+                let value = self.visit(&sorted.expr, scope);
+                let distance = Visited { expression: distance, term: Term::of_class(Class::Number) };
+                self.use_beside_number(&value, &distance, scope);
+            }
+            (order, _) => order.iter().for_each(|sorted| self.sorted(sorted, scope)),
         }
     }
 
@@ -211,6 +227,18 @@ impl Walk<'_> {
         right: &Expr<'_>,
         scope: &Scope<'_>,
     ) -> Term {
+        if let (Expr::Parenthesized(left), Expr::Parenthesized(right)) = (left, right)
+            && left.len() > 1
+            && left.len() == right.len()
+            && matches!(operator, Operator::Less | Operator::LessEquals | Operator::Greater | Operator::GreaterEquals)
+        {
+            for (left, right) in left.iter().zip(right.iter()) {
+                let pair = [self.visit(left, scope), self.visit(right, scope)];
+                self.use_in_ranking(&pair, scope);
+            }
+            return truth();
+        }
+
         let left = self.visit(left, scope);
         let right = self.visit(right, scope);
         let comparison = match operator {
@@ -246,7 +274,7 @@ impl Walk<'_> {
         let written_path = tree::written(path);
         let inner =
             |place: Place| Place { expression: format!("({}) {operator} {written_path}", place.expression), ..place };
-        let places = json.places.into_iter().map(inner).collect();
+        let places = json.places.into_iter().map(inner).filter(Place::is_short).collect();
 
         let path = tree::string(path);
         self.found.paths.extend(path.clone());
@@ -290,13 +318,16 @@ impl Walk<'_> {
 
     fn call(&mut self, name: &str, arguments: &[Expr<'_>], scope: &Scope<'_>) -> Term {
         let warnings_before = self.found.warnings.len();
+        let format = arguments.first().filter(|_| is_among(name, "printf format")).and_then(tree::string);
+        let formatted_numbers = format.as_deref().map(signatures::numbers_in_format).unwrap_or_default();
         let mut visited = Vec::new();
         for (position, argument) in arguments.iter().enumerate() {
             let argument = self.visit(argument, scope);
             if is_among(name, "floor trunc") {
                 self.accept_truncation(argument.expression, warnings_before);
             }
-            if signatures::takes_number(name, position) {
+            let is_formatted_number = position.checked_sub(1).and_then(|at| formatted_numbers.get(at)) == Some(&true);
+            if signatures::takes_number(name, position) || is_formatted_number {
                 self.use_as_number(&argument, Need::Argument(name.to_owned()), scope);
             } else if signatures::takes_condition(name, position, arguments.len()) {
                 self.use_as_number(&argument, Need::Condition, scope);
@@ -304,6 +335,9 @@ impl Walk<'_> {
                 self.use_for_order(argument.expression, &argument.term, tree::written(argument.expression));
             }
             visited.push(argument);
+        }
+        if is_among(name, "min max") {
+            self.use_in_ranking(&visited, scope);
         }
 
         let is_constant = !signatures::is_aggregate(name) && visited.iter().all(|argument| argument.term.is_constant);

@@ -20,7 +20,7 @@ use crate::functions::nanos_of;
 use crate::operand::{Operand, Origin, Scale, Sort, Unit, Usage, mirrored};
 use crate::plan::Bounds;
 use crate::signatures::class_of_type;
-use crate::term::Class;
+use crate::term::{Class, MAX_TEXT_BYTES};
 
 /// Its first argument is the number of a guard.
 pub(crate) const FUNCTION: &str = "_guard";
@@ -41,6 +41,9 @@ pub(crate) enum Guard {
     Bound(Side, &'static str, Side),
     /// Divides as SQLite does, and warns if that drops a fraction. It has the expression's text.
     Division(String),
+    /// Passes on a value of the left (0) or the right (1) side of `IN`, and warns if one side has numbers and the other
+    /// has numbers as text. It has the texts of the sides.
+    Membership([String; 2]),
 }
 
 /// What a number is needed for.
@@ -78,6 +81,14 @@ pub(crate) struct Place {
 }
 
 impl Place {
+    pub(crate) fn bytes(&self) -> usize {
+        self.table.len() + self.alias.len() + self.from.len() + self.expression.len()
+    }
+
+    pub(crate) fn is_short(&self) -> bool {
+        self.bytes() <= MAX_TEXT_BYTES
+    }
+
     /// The statement that finds the partition and the offset of a record with `:value` here. A guard cannot know its
     /// record, because SQLite may have sorted or joined the rows since it has read them.
     ///
@@ -122,6 +133,8 @@ struct State {
     warnings: Vec<Report>,
     /// A guard reports once that it has rejected a value, and once that it doubts one.
     reported: BTreeSet<(usize, bool)>,
+    /// For [`Guard::Membership`]: the guard, whether the side is the right one, and whether the number was text.
+    members: BTreeSet<(usize, bool, bool)>,
 }
 
 /// A guard has failed the query.
@@ -192,6 +205,10 @@ impl Guards {
             }
             Guard::Bound(column, operator, side) => check.bound(column, operator, side, value)?,
             Guard::Division(written) => Some(check.divide(written, value, argument(2)?)),
+            Guard::Membership(sides) => {
+                check.note_member(sides, argument(2)? == ValueRef::Integer(1), value);
+                None
+            }
         };
         Ok(changed.map_or_else(|| Output::Unchanged(context.get_arg(1)), Output::Changed))
     }
@@ -315,6 +332,20 @@ impl Check<'_> {
         Ok(None)
     }
 
+    fn note_member(&self, [left, right]: &[String; 2], is_right: bool, value: ValueRef<'_>) {
+        if number_of(value).is_none() {
+            return;
+        }
+        let is_text = matches!(value, ValueRef::Text(_));
+        let is_mixed = {
+            let members = &mut self.guards.state.lock().members;
+            members.insert((self.number, is_right, is_text)) && members.contains(&(self.number, !is_right, !is_text))
+        };
+        if is_mixed {
+            self.warn(|| never_equal(left, right));
+        }
+    }
+
     /// `None` is null.
     fn order(
         &self,
@@ -349,6 +380,15 @@ impl Check<'_> {
         if !is_ordered(operator) {
             return Ok(Some(order));
         }
+        for ((side, value), (other, literal)) in [(left, right), (right, left)] {
+            if side.origin == Origin::Column
+                && other.origin == Origin::Literal
+                && let Some(message) = Sort::of_text(text_of(value)).misfit(&side.written, text_of(literal))
+            {
+                self.reject(side, value, "compares their characters", || message)?;
+            }
+        }
+
         // A hexadecimal id can look like a number with an exponent.
         let digits = |value: ValueRef<'_>| number_of(value).filter(|_| !text_of(value).contains(['e', 'E']));
         let as_numbers = digits(left.1).zip(digits(right.1)).map(|(first, second)| order_of_numbers(&first, &second));
@@ -486,6 +526,13 @@ pub(crate) fn try_cast(value: &Value, type_name: &Value) -> Result<Value, String
 
 pub(crate) fn integer_division(written: &str) -> String {
     format!("{written} divides integers, and drops the fraction; write 1.0 * x / y to keep it, or trunc(1.0 * x / y)")
+}
+
+pub(crate) fn never_equal(left: &str, right: &str) -> String {
+    format!(
+        "{left} and {right} have numbers and numbers as text, which are never equal here; CAST both to TEXT, or both \
+         to INTEGER"
+    )
 }
 
 fn is_ordered(operator: &str) -> bool {

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
+use crate::collation::Measure;
 use crate::{Column, Type, Value};
 
 /// The length of `2026-01-31`.
@@ -32,6 +33,10 @@ pub(crate) enum Sort {
     Digits(Option<String>),
     /// Times as text, with their form.
     Time(Option<String>),
+    /// Text such as `12:00:00`.
+    TimeOfDay,
+    /// Text such as `9.500s`.
+    Duration,
     /// What `->>` finds at this path. It shows only when the query runs.
     Nested(String),
 }
@@ -134,7 +139,6 @@ impl Sort {
     }
 
     pub(crate) fn of_text(text: &str) -> Sort {
-        let zeroed = |text: &str| text.replace(|it: char| it.is_ascii_digit(), "0");
         if TIME.as_ref().is_some_and(|pattern| pattern.is_match(text)) {
             // Times with different offsets do not sort by their text.
             let offset = text.rfind(['+', '-']).filter(|at| *at > DATE_BYTES).unwrap_or(text.len());
@@ -142,8 +146,35 @@ impl Sort {
         } else if text.trim().parse::<f64>().is_ok_and(f64::is_finite) {
             Sort::Digits(Some(zeroed(text)).filter(|form| !form.contains(['-', 'e', 'E'])))
         } else {
-            Sort::Text
+            // Only the forms of schemas count, because `12d` may be an id, and `1:0` a score.
+            match Measure::of(text) {
+                Some(Measure::TimeOfDay(_)) if zeroed(text).contains("00:00:00") => Sort::TimeOfDay,
+                Some(Measure::Duration(_)) if text.ends_with('s') && !text.contains(['d', 'h', 'm']) => Sort::Duration,
+                _ => Sort::Text,
+            }
         }
+    }
+
+    /// Whether such texts are compared by the times or the lengths that they stand for.
+    pub(crate) fn is_ordered_by_time(&self) -> bool {
+        matches!(self, Sort::Time(_) | Sort::TimeOfDay | Sort::Duration)
+    }
+
+    /// The objection to comparing `name`, of this sort, with a string that stands for no such value. The two would be
+    /// compared by their bytes.
+    pub(crate) fn misfit(&self, name: &str, literal: &str) -> Option<String> {
+        // A month or an hour sorts just before its first moment.
+        let starts = |form: &str| form.starts_with(&zeroed(literal));
+        let (noun, example) = match (self, Measure::of(literal)) {
+            (Sort::Time(_), Some(Measure::Instant(_)))
+            | (Sort::TimeOfDay, Some(Measure::TimeOfDay(_)))
+            | (Sort::Duration, Some(Measure::Duration(_))) => return None,
+            (Sort::Time(_), _) if !starts("0000-00-00T00:00:00") => ("time", "'2026-01-31 12:00'"),
+            (Sort::TimeOfDay, _) if !starts("00:00:00") => ("time of day", "'13:00'"),
+            (Sort::Duration, _) if !literal.is_empty() => ("duration", "'500ms' or '1m'"),
+            _ => return None,
+        };
+        Some(format!("{name} is a {noun}, and is compared with text that is none; write a {noun} such as {example}"))
     }
 
     /// Adds a value to what is known of a column's texts.
@@ -160,6 +191,11 @@ impl Sort {
             _ => Sort::Text,
         });
     }
+}
+
+/// The form of a text.
+fn zeroed(text: &str) -> String {
+    text.replace(|character: char| character.is_ascii_digit(), "0")
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -205,9 +241,6 @@ impl Operand {
             (Usage::Truncated, Sort::Number(Scale::Fractions)) => {
                 Some(format!("the fraction of {name} is cut off, also that of 1998.9999…; round or trunc it first"))
             }
-            (Usage::Ordered, Sort::Time(None)) if self.origin != Origin::Column => {
-                Some(format!("{name} has times in several forms, and sorts as text; epoch_ms({name}) sorts by time"))
-            }
             (Usage::Arithmetic, Sort::Time(_)) => {
                 Some(format!("{name} is a time as text; compute with epoch_ms({name}) and duration('1h')"))
             }
@@ -218,7 +251,9 @@ impl Operand {
     fn against(&self, operator: &str, other: &Operand) -> Option<String> {
         let (name, other_name) = (&self.written, &other.written);
         let is_ordered = operator != "=";
-        let is_text = |operand: &Operand| matches!(operand.sort, Sort::Text | Sort::Digits(_) | Sort::Time(_));
+        let is_text = |operand: &Operand| {
+            matches!(operand.sort, Sort::Text | Sort::Digits(_)) || operand.sort.is_ordered_by_time()
+        };
 
         Some(match (&self.sort, &other.sort) {
             (Sort::Number(Scale::Seconds), Sort::Number(Scale::Milliseconds)) if is_ordered => {
@@ -239,6 +274,13 @@ impl Operand {
             },
             (Sort::Time(_), Sort::Number(_)) if self.origin != Origin::Literal => {
                 format!("{name} is a time as text, and is compared with a number; write epoch_ms({name}) or ago('15m')")
+            }
+            (Sort::Duration, Sort::Number(_)) if self.origin != Origin::Literal => format!(
+                "{name} is a duration, and is compared with a number; compare it with '10s', or write duration({name}) \
+                 for its milliseconds"
+            ),
+            (Sort::TimeOfDay, Sort::Number(_)) if self.origin != Origin::Literal => {
+                format!("{name} is a time of day, and is compared with a number; compare it with '13:00'")
             }
             (Sort::Text | Sort::Digits(_), Sort::Number(_)) if self.origin != Origin::Literal => {
                 let is_converted = other.origin == Origin::Column || (self.origin == Origin::Column && !is_ordered);

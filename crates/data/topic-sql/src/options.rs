@@ -68,8 +68,9 @@ pub struct Options {
     pub from: Option<Point>,
     /// The first record that is left out.
     pub to: Option<Point>,
-    /// Whether a nested boolean is reported as 1 or 0, and the result of a JSON function as text. A connector that has
-    /// always written them so must not change the types in its topic.
+    /// Whether values are read as `_value` has them, in their envelopes and without conversion to their schemas' types.
+    /// A nested boolean is then reported as 1 or 0, and the result of a JSON function as text. A connector that has
+    /// always worked so must not change the columns and the types in its topic.
     pub has_untyped_json: bool,
     /// The partitions, or none for all.
     pub partitions: Vec<i32>,
@@ -92,6 +93,11 @@ pub struct Options {
 }
 
 impl Options {
+    /// Whether a value that does not fit its use counts as null, instead of failing the query.
+    pub(crate) fn is_tolerant(&self) -> bool {
+        self.tolerates_invalid_values || self.skips_errors
+    }
+
     pub(crate) fn offsets(&self) -> Range<i64> {
         self.bounds(|point| if let Point::Offset(offset) = point { Some(offset) } else { None })
     }

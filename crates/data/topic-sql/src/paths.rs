@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::Value;
 use crate::operand::{Operand, Scale, Sort, Usage};
+use crate::{Value, guards};
 
 /// As many as a column's sample has.
 const SAMPLED_TEXTS: u32 = 1_000;
@@ -91,13 +91,7 @@ impl Paths {
                 let has_numbers = |side| self.sorts(side).iter().any(|sort| matches!(sort, Sort::Number(_)));
                 let has_digits = |side| self.sorts(side).iter().any(|sort| matches!(sort, Sort::Digits(_)));
                 let is_mixed = (has_numbers(left) && has_digits(right)) || (has_digits(left) && has_numbers(right));
-                let (left, right) = (&left.written, &right.written);
-                is_mixed.then(|| {
-                    format!(
-                        "{left} and {right} have numbers and numbers as text, which are never equal here; CAST both \
-                         to TEXT, or both to INTEGER"
-                    )
-                })
+                is_mixed.then(|| guards::never_equal(&left.written, &right.written))
             }
         }
     }

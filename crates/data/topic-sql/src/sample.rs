@@ -7,10 +7,10 @@ use formats::schema::Schema as Registered;
 use formats::wire::SchemaId;
 use formats::{Codec, Decoder};
 use parking_lot::Mutex;
-use record_types::Shape;
+use record_types::{Shape, may_be_envelope};
 use vltava_client::ConsumerRecord;
 
-use crate::columns::{self, KEY, Meaning, VALUE};
+use crate::columns::{self, KEY, VALUE};
 use crate::declared::Declared;
 use crate::decode::{Decoding, Part};
 use crate::error::Result;
@@ -43,6 +43,10 @@ pub(crate) struct Sample {
     pub(crate) schemas: Mutex<Schemas>,
     /// Whether the topic has Debezium's change events.
     pub(crate) is_captured: bool,
+    /// See [`crate::Options::has_untyped_json`].
+    is_untyped: bool,
+    /// Whether that leaves change events or Connect's envelopes unopened.
+    pub(crate) has_closed_envelopes: bool,
     /// Why a value could not be decoded.
     pub(crate) failure: Option<String>,
 }
@@ -77,7 +81,8 @@ impl Sample {
         decoding.mask(session, &mut records)?;
 
         // The fields of a record depend on the newest schema of its type, so those come first.
-        let mut sample = Sample::default();
+        let is_untyped = session.options.has_untyped_json;
+        let mut sample = Sample { is_untyped, schemas: Mutex::new(Schemas::new(is_untyped)), ..Sample::default() };
         for record in &records {
             let value = decoding.decode(session, record, 1)?;
             sample.note_schema(record, &value, decoding.schema_of(record, &value));
@@ -104,10 +109,16 @@ impl Sample {
     fn note_schema(&mut self, record: &ConsumerRecord, value: &Part, written: Option<&Written>) {
         let Ok(Some(text)) = row::object_text(value, record.value.as_deref()) else { return };
         let opened = Opened::new(text, written, &self.schemas, true);
-        self.is_captured |= opened.is_of_captured_table();
+        self.note_captured(opened.is_of_captured_table());
+        self.has_closed_envelopes |= self.is_untyped && written.is_none() && may_be_envelope(text);
         if let Some(schema) = &opened.schema {
             self.schemas.lock().note(schema, written.map(|written| written.id), record);
         }
+    }
+
+    fn note_captured(&mut self, is_captured: bool) {
+        self.is_captured |= is_captured && !self.is_untyped;
+        self.has_closed_envelopes |= is_captured && self.is_untyped;
     }
 
     fn add_parts(&mut self, record: &ConsumerRecord, parts: &[Part; 2]) {
@@ -172,11 +183,12 @@ impl Sample {
                 self.field(Place { layer: Layer::Outer, name, is_shown });
             }
         }
+        let is_typed = !self.is_untyped;
         fields::for_each_declared(schema, |place: Place<'_>, shape: &Shape| {
             // The newest schemas have not been resolved, so they do not know which of their names are former ones.
             let Some(field) = self.field(Place { is_shown: place.is_shown && !is_newest, ..place }) else { return };
-            if is_newest || field.column.declared.is_none() {
-                field.column.declared = Some(Arc::new(Declared::of(shape)));
+            if is_typed && (is_newest || field.column.declared.is_none()) {
+                field.column.declared = Declared::of(shape);
             }
         });
     }
@@ -185,19 +197,22 @@ impl Sample {
     /// double, or `/` would truncate after a restart.
     pub(crate) fn add_known(&mut self, stored: &str, kind: Type) {
         let (layer, name) = columns::parse_stored_field(stored);
-        self.is_captured |= layer == Layer::Inner && self.values == 0;
+        self.note_captured(layer == Layer::Inner && self.values == 0);
 
         let is_shown = !self.positions.contains_key(&(layer, name.to_owned()));
         let Some(field) = self.field(Place { layer, name, is_shown }) else { return };
         // The schema overrules what an earlier run has guessed.
-        let is_guessed = field.counts.is_empty() && field.column.declared_at(&[]).is_none();
+        let is_guessed = field.counts.is_empty() && field.column.declared.is_none();
         if (is_guessed && kind != Type::Unknown) || kind == Type::Real {
             *field.counts.entry(kind).or_default() += 1;
         }
     }
 
-    /// Adds the field if it is new. `None` if there are too many.
+    /// Adds the field if it is new. `None` if there are too many, or if it is in an envelope that stays closed.
     fn field(&mut self, place: Place<'_>) -> Option<&mut SampledField> {
+        if self.is_untyped && place.layer == Layer::Inner {
+            return None;
+        }
         let key = (place.layer, place.name.to_owned());
         let position = match self.positions.get(&key) {
             Some(position) => *position,
@@ -210,7 +225,7 @@ impl Sample {
             }
         };
         let field = &mut self.fields[position];
-        field.column.is_hidden &= !place.is_shown;
+        field.column.is_hidden &= !(place.is_shown || self.is_untyped);
         Some(field)
     }
 
@@ -223,7 +238,7 @@ impl Sample {
         };
         if let Some(written) = session.wait(async { Ok(latest.await) })? {
             let schema = self.schemas.lock().of_registered(&written);
-            self.is_captured = fields::row_shape(&schema.shape).is_some();
+            self.note_captured(fields::row_shape(&schema.shape).is_some());
             self.add_declared(&schema, Some(&written), false);
         }
         Ok(())
@@ -259,7 +274,7 @@ impl SampledField {
 
     fn to_column(&self) -> Column {
         let mut column = self.column.clone();
-        let declared = column.declared_at(&[]).map_or(Type::Unknown, |(kind, _)| kind);
+        let declared = column.declared.as_ref().map_or(Type::Unknown, |declared| declared.kind);
         // The values differ from their schema if they are masked, or if nothing has checked them against a JSON Schema.
         column.kind = match (usual_type(&self.counts), declared) {
             (Type::Unknown, declared) => declared,
@@ -269,9 +284,9 @@ impl SampledField {
         };
 
         // The sample may have no time, or `infinity`.
-        let is_time = matches!(column.meaning(), Some(Meaning::Date | Meaning::Timestamp));
-        if is_time && !matches!(column.texts, Some(Sort::Time(_))) {
-            column.texts = Some(Sort::Time(None));
+        let declared_texts = column.declared.as_ref().and_then(|declared| declared.texts.clone());
+        if declared_texts.is_some() && column.kind == Type::Text && !matches!(column.texts, Some(Sort::Time(_))) {
+            column.texts = declared_texts;
         }
         column
     }

@@ -55,9 +55,15 @@ pub(crate) struct Schemas {
     newest: Vec<(Age, Arc<Schema>)>,
     /// The last added is first. `None` stands for JSON that only looks like an envelope.
     cache: VecDeque<(Key, Option<Arc<Schema>>)>,
+    /// See [`crate::Options::has_untyped_json`].
+    is_untyped: bool,
 }
 
 impl Schemas {
+    pub(crate) fn new(is_untyped: bool) -> Schemas {
+        Schemas { is_untyped, ..Schemas::default() }
+    }
+
     pub(crate) fn of_registered(&mut self, written: &Written) -> Arc<Schema> {
         let codec = &written.codec;
         let message = codec.message().map_or("", |message| message.full_name());
@@ -86,6 +92,10 @@ impl Schemas {
 
     /// The schema in one of Connect's envelopes, and all text from the payload on. `None` for other JSON.
     pub(crate) fn of_envelope<'a>(&mut self, text: &'a str) -> Option<(Arc<Schema>, &'a str)> {
+        if self.is_untyped {
+            return None;
+        }
+
         // The schema is most of the text and rarely changes, so it is compared instead of scanned.
         let known = self.cache.iter().find_map(|(key, schema)| match key {
             Key::Envelope(start) => Some((schema, text.strip_prefix(start.as_str())?)),
@@ -124,6 +134,7 @@ impl Schemas {
         let of_type = self.newest.iter().filter(|(_, other)| type_name.as_ref().is_some_and(|it| other.reads(it)));
         let newest = of_type.max_by_key(|(age, _)| *age).map_or(&shape, |(_, newest)| &newest.shape);
         let conversion = Conversion::between(&shape, newest, bytes);
+        let conversion = if self.is_untyped { conversion.without_changed_values() } else { conversion };
         Arc::new(Schema { shape, has_envelope: format.is_none(), conversion, type_name, aliases })
     }
 

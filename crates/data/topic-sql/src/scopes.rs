@@ -9,9 +9,13 @@ use sqlite3_parser::ast::{
 
 use crate::analysis::Walk;
 use crate::guards::Place;
-use crate::term::{Access, Class, MAX_PLACES, Term};
+use crate::term::{Access, Class, MAX_PLACES, MAX_TEXT_BYTES, Term};
 use crate::tokens::{self, is_among};
 use crate::{Column, grouping, tree};
+
+/// Beyond this size of all queries' columns, nothing is known of further ones, so their values get every guard. SQLite
+/// does not limit the columns of a WITH table that is never used, and `SELECT *, *` doubles them in each.
+const MAX_COLUMN_BYTES: usize = 32 << 20;
 
 /// A column of a table or of a query.
 #[derive(Clone)]
@@ -27,6 +31,11 @@ pub(crate) struct Named {
 impl Named {
     fn new(name: &str, term: Term) -> Named {
         Named { name: name.to_ascii_lowercase(), written: name.to_owned(), term, is_hidden: false }
+    }
+
+    fn bytes(&self) -> usize {
+        let places: usize = self.term.places.iter().map(Place::bytes).sum();
+        size_of::<Named>() + self.name.len() + self.written.len() + places + MAX_TEXT_BYTES
     }
 }
 
@@ -138,12 +147,13 @@ impl<'a> Scope<'a> {
                 places.push(Place { from: format!("{from}{functions}"), ..place });
             }
         }
+        places.retain(Place::is_short);
         places.truncate(MAX_PLACES);
         places
     }
 
-    /// The columns of `*` or `TABLE.*`.
-    fn star(&self, qualifier: Option<&str>) -> Option<Vec<Named>> {
+    /// The columns of `*` or `TABLE.*`. It adds their size to `bytes`.
+    fn star(&self, qualifier: Option<&str>, bytes: &mut usize) -> Option<Vec<Named>> {
         let mut columns = Vec::new();
         for source in self.qualified(qualifier) {
             for column in source.columns.as_deref()?.iter().filter(|column| !column.is_hidden) {
@@ -161,6 +171,11 @@ impl<'a> Scope<'a> {
                         from: from.clone(),
                         expression,
                     }];
+                    column.term.places.retain(Place::is_short);
+                }
+                *bytes += column.bytes();
+                if *bytes > MAX_COLUMN_BYTES {
+                    return None;
                 }
                 columns.push(column);
             }
@@ -306,8 +321,8 @@ impl Walk<'_> {
         let mut aliases = Vec::new();
         for result in results {
             let added = match result {
-                ResultColumn::Star => scope.star(None),
-                ResultColumn::TableStar(table) => scope.star(Some(&tokens::name(table.0))),
+                ResultColumn::Star => scope.star(None, &mut self.column_bytes),
+                ResultColumn::TableStar(table) => scope.star(Some(&tokens::name(table.0)), &mut self.column_bytes),
                 ResultColumn::Expr(expression, alias) => {
                     let mut term = self.term(expression, scope);
                     term.places = scope.places(expression, &term);
@@ -315,7 +330,11 @@ impl Walk<'_> {
                         Some(alias) => alias_name(alias),
                         None => tree::column_name(expression).unwrap_or_else(|| self.keep_name(expression)),
                     };
-                    let column = Named { name, written: tree::written(expression), term, is_hidden: false };
+                    let mut column = Named { name, written: tree::written(expression), term, is_hidden: false };
+                    self.column_bytes += column.bytes();
+                    if self.column_bytes > MAX_COLUMN_BYTES {
+                        column.term = Term::default();
+                    }
                     if alias.is_some() {
                         aliases.push(column.clone());
                     }

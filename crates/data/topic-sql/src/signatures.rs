@@ -33,6 +33,28 @@ pub(crate) fn takes_number(name: &str, position: usize) -> bool {
         || (is_among(name, "substr substring") && position > 0)
 }
 
+/// For each argument that follows a format of `printf`, whether it is formatted as a number.
+pub(crate) fn numbers_in_format(format: &str) -> Vec<bool> {
+    let mut numbers = Vec::new();
+    let mut characters = format.chars();
+    while characters.any(|character| character == '%') {
+        for character in characters.by_ref() {
+            match character {
+                '%' => break,
+                // A width or a precision.
+                '*' => numbers.push(true),
+                'l' => {}
+                _ if character.is_ascii_alphabetic() => {
+                    numbers.push("diuxXofeEgG".contains(character));
+                    break;
+                }
+                _ => {}
+            }
+        }
+    }
+    numbers
+}
+
 pub(crate) fn takes_condition(name: &str, position: usize, count: usize) -> bool {
     is_among(name, "iif if") && position.is_multiple_of(2) && position + 1 < count
 }

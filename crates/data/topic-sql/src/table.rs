@@ -24,6 +24,8 @@ use crate::topic::{Ranges, Topic};
 use crate::{Column, Error, Event, Type, Value, advice};
 
 pub(crate) const LATEST_SUFFIX: &str = "@latest";
+pub(crate) const CLOSED_ENVELOPES: &str = "without `typed.json=true`, the connector does not open change events or \
+    Connect's envelope, so it lacks their columns, and reads their decimals and times as they are encoded";
 
 pub(crate) struct Table {
     pub(crate) session: Arc<Session>,
@@ -40,6 +42,8 @@ pub(crate) struct Table {
     pub(crate) schemas: Mutex<Schemas>,
     /// Whether the topic has Debezium's change events.
     pub(crate) is_captured: bool,
+    /// Whether [`CLOSED_ENVELOPES`] applies.
+    pub(crate) has_closed_envelopes: bool,
     pub(crate) decoder: Option<Decoder>,
     /// `None` unless it is an `@latest` table.
     pub(crate) latest: Option<Mutex<Latest>>,
@@ -103,6 +107,9 @@ impl Table {
         if let Some(reason) = sample.failure.as_ref().filter(|_| columns.len() == FIRST_FIELD) {
             session.warn(format!("{name} has no fields, because its values cannot be decoded: {reason}"))?;
         }
+        if sample.has_closed_envelopes {
+            session.warn(format!("{name}: {CLOSED_ENVELOPES}"))?;
+        }
         session.send(Ok(Event::Table { topic: topic_name.to_owned(), columns: columns.clone() }))?;
 
         let mut positions = <[BTreeMap<String, usize>; 2]>::default();
@@ -120,6 +127,7 @@ impl Table {
             has_values: sample.values > 0,
             schemas: sample.schemas,
             is_captured: sample.is_captured,
+            has_closed_envelopes: sample.has_closed_envelopes,
             decoding_failure: sample.failure,
             positions,
             columns,

@@ -7,6 +7,8 @@ use crate::{Column, Type, Value};
 
 /// The places that are searched for the record with a rejected value.
 pub(crate) const MAX_PLACES: usize = 8;
+/// Each use of a name copies its term. So a term keeps no longer string, path or place.
+pub(crate) const MAX_TEXT_BYTES: usize = 1 << 10;
 
 #[derive(Clone, Default)]
 pub(crate) struct Term {
@@ -30,6 +32,8 @@ pub(crate) struct Term {
     pub(crate) is_json: bool,
     /// Whether it is a value from inside of a field.
     pub(crate) is_nested: bool,
+    /// Whether it comes from a column of times or durations. A function's result has lost that column's collation.
+    pub(crate) is_ordered_by_time: bool,
     /// Whether it is a time that the statement has converted to a number on purpose, with `epoch_ms`.
     pub(crate) is_asked_as_number: bool,
     /// Whether arithmetic with doubles has made it.
@@ -87,6 +91,9 @@ impl Term {
                 (Some(Sort::Number(Scale::of_digits(&integer.unsigned_abs().to_string()))), Class::Integer)
             }
             Value::Real(_) => (Some(Sort::Number(Scale::Fractions)), Class::Real),
+            Value::Text(text) if text.len() > MAX_TEXT_BYTES => {
+                return Term { is_constant: true, ..Term::of_class(Class::Text) };
+            }
             Value::Text(text) => (Some(Sort::of_text(text)), Class::Text),
             _ => (None, Class::Any),
         };
@@ -115,13 +122,25 @@ impl Term {
             origin: Origin::Column,
             unit: (position == TIMESTAMP).then_some(Unit::Milliseconds),
             column: Some(access),
+            is_ordered_by_time: column.is_ordered_by_time(),
             ..Term::default()
         }
     }
 
     /// A nested value follows the rules of a column.
     pub(crate) fn nested(path: Option<String>) -> Term {
+        let path = path.filter(|path| path.len() <= MAX_TEXT_BYTES);
         Term { sort: path.map(Sort::Nested), origin: Origin::Column, is_nested: true, ..Term::default() }
+    }
+
+    /// Whether SQLite by itself compares and sorts it by time.
+    pub(crate) fn has_time_collation(&self) -> bool {
+        self.is_ordered_by_time && self.column == Some(Access::Typed)
+    }
+
+    /// Whether it is a nested value of which no path tells what it has been, as that of `json_each`.
+    pub(crate) fn lacks_path(&self) -> bool {
+        self.is_nested && self.sort.is_none() && !self.is_json
     }
 
     pub(crate) fn is_null(&self) -> bool {
@@ -177,6 +196,7 @@ impl Term {
             lacks_zone: main.lacks_zone || other.lacks_zone,
             is_json: main.is_json && other.is_json,
             is_nested: main.is_nested || other.is_nested,
+            is_ordered_by_time: main.is_ordered_by_time || other.is_ordered_by_time,
             is_asked_as_number: main.is_asked_as_number || other.is_asked_as_number,
             is_computed: main.is_computed && (other.is_computed || is_default),
             places: main.places.into_iter().chain(other.places).take(MAX_PLACES).collect(),

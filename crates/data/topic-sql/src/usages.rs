@@ -3,7 +3,7 @@
 //! Only what is known to be harmless goes without a guard. But a guard hides a column from SQLite's planner, so it is
 //! never put around one that limits a scan or that a join looks up.
 
-use sqlite3_parser::ast::{Expr, Operator};
+use sqlite3_parser::ast::{Expr, OneSelect, Operator, ResultColumn, Select};
 
 use crate::analysis::{MAX_GUARDS, Walk};
 use crate::collation::Measure;
@@ -11,7 +11,7 @@ use crate::functions::TIME_COLLATION;
 use crate::guards::{self, Guard, Need, Place, Side};
 use crate::operand::{Origin, Sort, Usage, mirrored};
 use crate::paths::LateCheck;
-use crate::scopes::Scope;
+use crate::scopes::{Named, Scope};
 use crate::term::{Access, Class, Term};
 use crate::tokens::is_among;
 use crate::{Value, tree};
@@ -33,6 +33,15 @@ impl Visited<'_> {
     fn objection(&self, usage: &Usage) -> Option<String> {
         self.term.operand(tree::written(self.expression))?.objection(usage)
     }
+
+    /// The objection to comparing a time or a duration with a string that is none.
+    fn misfit(&self, operator: &str, other: &Visited<'_>) -> Option<String> {
+        let Some(Value::Text(literal)) = &other.term.literal else { return None };
+        // A word such as `NA` can stand for a missing value.
+        let is_placeholder = operator == "=" && !literal.contains(|character: char| character.is_ascii_digit());
+        let sort = self.term.sort.as_ref().filter(|_| self.term.literal.is_none() && !is_placeholder)?;
+        sort.misfit(&tree::written(self.expression), literal)
+    }
 }
 
 /// Whether a guard converts this time as text, to compare it with the other term.
@@ -46,7 +55,9 @@ fn is_converted_time(text: &Term, other: &Term) -> bool {
 /// Whether SQLite's own comparison of the two is right for all their values.
 fn is_comparable(left: &Term, right: &Term) -> bool {
     if left.class == Class::Text && right.class == Class::Text {
-        return true;
+        // The collation of the left column counts, or else that of the right one.
+        let is_collated = left.has_time_collation() || (left.column.is_none() && right.has_time_collation());
+        return is_collated || !(left.is_ordered_by_time || right.is_ordered_by_time);
     }
     let may_differ_in_unit = match (left.unit, right.unit) {
         (Some(first), Some(second)) => first != second,
@@ -163,7 +174,7 @@ impl Walk<'_> {
         if term.is_opaque {
             return;
         }
-        if term.is_nested && !term.is_json {
+        if (term.is_nested && !term.is_json) || (term.is_ordered_by_time && !term.has_time_collation()) {
             // As a column of times has.
             self.rewriter.wrap(expression, "(", &format!(") COLLATE {TIME_COLLATION}"));
             self.needs_rewriting = true;
@@ -178,6 +189,21 @@ impl Walk<'_> {
             }
             Some(operand) => self.found.warnings.extend(operand.objection(&Usage::Ordered)),
             None => {}
+        }
+    }
+
+    /// For values that are ordered among themselves, as by `max(a, b)` or in a comparison of rows.
+    pub(crate) fn use_in_ranking(&mut self, values: &[Visited<'_>], scope: &Scope<'_>) {
+        let Some(number) = values.iter().find(|value| value.term.class.is_number()) else { return };
+        for value in values {
+            self.use_beside_number(value, number, scope);
+        }
+    }
+
+    /// For a value that SQLite orders against a number where no guard can take the place of an operator.
+    pub(crate) fn use_beside_number(&mut self, value: &Visited<'_>, number: &Visited<'_>, scope: &Scope<'_>) {
+        if !value.term.class.is_number() && !value.term.is_null() {
+            self.guard_operand(value, Guard::Bound(number.side(scope), "<", value.side(scope)));
         }
     }
 
@@ -202,7 +228,10 @@ impl Walk<'_> {
             return false;
         }
         let other = right.term.operand(tree::written(right.expression));
-        let objection = other.and_then(|other| left.objection(&Usage::Compared(operator, other)));
+        let objection = other
+            .and_then(|other| left.objection(&Usage::Compared(operator, other)))
+            .or_else(|| left.misfit(operator, right))
+            .or_else(|| right.misfit(operator, left));
         let has_objection = objection.is_some();
         self.found.errors.extend(objection);
         has_objection
@@ -249,21 +278,82 @@ impl Walk<'_> {
 
         let plain_operator = if is_ordered { operator } else { "=" };
         let has_objection = self.object(&left, plain_operator, &right);
-        if left.term.is_opaque || right.term.is_opaque || (!has_objection && is_comparable(&left.term, &right.term)) {
+        // A collation does not matter beside a number.
+        let has_number = left.term.class.is_number() || right.term.class.is_number();
+        let is_opaque = (left.term.is_opaque || right.term.is_opaque) && !has_number;
+        if is_opaque || (!has_objection && is_comparable(&left.term, &right.term)) {
             return;
         }
 
         let is_time = is_converted_time(&left.term, &right.term) || is_converted_time(&right.term, &left.term);
+        let is_join = !is_ordered && !is_time && (left.term.column.is_some() || right.term.column.is_some());
         if left.term.column == Some(Access::Bounded) && (is_ordered || is_time) {
             self.guard_operand(&right, Guard::Bound(left.side(scope), plain_operator, right.side(scope)));
         } else if right.term.column == Some(Access::Bounded) && (is_ordered || is_time) {
             self.guard_operand(&left, Guard::Bound(right.side(scope), mirrored(operator), left.side(scope)));
-        } else if !is_ordered && !is_time && (left.term.column.is_some() || right.term.column.is_some()) {
+        } else if is_join && (left.term.lacks_path() || right.term.lacks_path()) {
+            self.use_in_join_without_path(whole, &left, operator, &right, scope);
+        } else if is_join {
             let written = |operand: &Visited<'_>| tree::written(operand.expression);
             self.check_join_later([(&left.term, written(&left)), (&right.term, written(&right))]);
         } else {
-            let guard = Guard::Comparison(left.side(scope), operator, right.side(scope));
-            self.guard_operator(whole, guard, &format!("{operator} 0"));
+            self.guard_comparison(whole, &left, operator, &right, scope);
+        }
+    }
+
+    fn guard_comparison(
+        &mut self,
+        whole: &Expr<'_>,
+        left: &Visited<'_>,
+        operator: &'static str,
+        right: &Visited<'_>,
+        scope: &Scope<'_>,
+    ) {
+        let guard = Guard::Comparison(left.side(scope), operator, right.side(scope));
+        self.guard_operator(whole, guard, &format!("{operator} 0"));
+    }
+
+    /// Nothing can tell later what `json_each` has given, so the equality itself must convert.
+    fn use_in_join_without_path(
+        &mut self,
+        whole: &Expr<'_>,
+        left: &Visited<'_>,
+        operator: &'static str,
+        right: &Visited<'_>,
+        scope: &Scope<'_>,
+    ) {
+        let (value, other) = if left.term.lacks_path() { (left, right) } else { (right, left) };
+        if !matches!(other.term.column, Some(Access::Typed | Access::Bounded)) {
+            self.guard_comparison(whole, left, operator, right, scope);
+        } else if other.term.class == Class::Text || other.term.class == Class::Any {
+            // SQLite converts an expression to the type of a text column, but not another column.
+            self.rewriter.wrap(value.expression, "(+(", "))");
+            self.needs_rewriting = true;
+        }
+    }
+
+    /// For `IN` with a query, whose only column is `column`.
+    pub(crate) fn use_in_query(&mut self, value: &Visited<'_>, query: &Select<'_>, column: &Named) {
+        let written = [tree::written(value.expression), column.written.clone()];
+        let member = match &query.body.select {
+            OneSelect::Select { columns: [ResultColumn::Expr(member, _)], .. } if query.body.compounds.is_none() => {
+                Some(member)
+            }
+            _ => None,
+        };
+        let is_unknown = value.term.lacks_path() || column.term.lacks_path();
+        let is_converted = matches!(column.term.column, Some(Access::Typed | Access::Bounded));
+        let Some(member) = member.filter(|_| is_unknown && !is_converted) else {
+            let [left, right] = written;
+            return self.check_join_later([(&value.term, left), (&column.term, right)]);
+        };
+
+        // The call also makes SQLite convert the members to the type of a column on the left.
+        let Some(call) = self.add_guard(Guard::Membership(written)) else { return };
+        self.rewriter.wrap(member, &call, ", 1)");
+        let is_converting = value.term.class.is_number() && value.term.origin == Origin::Column;
+        if !is_converting && value.term.column != Some(Access::Typed) {
+            self.rewriter.wrap(value.expression, &call, ", 0)");
         }
     }
 
@@ -284,7 +374,8 @@ impl Walk<'_> {
                 doubtful.push((operator, bound));
             }
         }
-        if doubtful.is_empty() || operands.iter().any(|operand| operand.term.is_opaque) {
+        let has_numbers = low.term.class.is_number() && high.term.class.is_number();
+        if doubtful.is_empty() || (!has_numbers && operands.iter().any(|operand| operand.term.is_opaque)) {
             return;
         }
 
@@ -313,7 +404,7 @@ impl Walk<'_> {
         for item in items {
             let has_objection = self.object(&value, "=", item);
             let has_same_class = (value.term.class.is_number() && item.term.class.is_number())
-                || (value.term.class == Class::Text && item.term.class == Class::Text);
+                || (item.term.class == Class::Text && is_comparable(&value.term, &item.term));
             match &item.term.literal {
                 Some(literal) if has_twins(&item.term) && (has_objection || !has_same_class) => {
                     literals.push(literal.clone());

@@ -88,6 +88,12 @@ impl Sql {
                 return Err(Failure::new(format!("the connector {name} exists; --replace replaces its query")));
             }
             config = replace_query(existing, config);
+            if config.get("typed.json").is_none_or(|value| !value.eq_ignore_ascii_case("true")) {
+                terminal::warn(
+                    "the connector lacks `typed.json=true`, so it reads and writes values without the types that \
+                     `vltava sql` gives them; setting that key can change the columns and the types of its rows",
+                );
+            }
             for (key, flag) in [
                 ("delay.ms", "--delay"),
                 ("alert", "--alert"),

@@ -39,8 +39,8 @@ impl Connector for SqlQuery {
             Key::new(
                 "typed.json",
                 KeyType::Boolean,
-                "Whether nested booleans and the results of JSON functions keep their types. Otherwise they become \
-                 numbers and text.",
+                "Whether the query has the types of schemas and the columns of captured tables, and whether nested \
+                 booleans and the results of JSON functions keep their types. Set it for a new connector.",
             )
             .default("false"),
             Key::new(

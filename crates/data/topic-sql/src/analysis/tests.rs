@@ -28,6 +28,7 @@ impl Database {
             ("at", Type::Text, &["2026-01-31T12:00:00Z"]),
             ("maybe", Type::Unknown, &[]),
             ("data", Type::Json, &[]),
+            ("wait", Type::Text, &["9.500s", "120s"]),
         ];
         let column = |(name, kind, texts): (&str, Type, &[&str])| {
             let mut column = Column { kind, is_hidden: false, ..Column::of_field(Layer::Outer, name) };
@@ -60,6 +61,14 @@ impl Database {
     fn of_values(values: &[&str]) -> Database {
         let row = |json: &&str| format!("1, 1.0, 'a', '1', NULL, '{json}' ->> '$', '{{\"v\":{json}}}'");
         Database::new(&values.iter().map(row).collect::<Vec<_>>())
+    }
+
+    fn of_waits(waits: &[&str]) -> Database {
+        let database = Database::new(&[]);
+        for wait in waits {
+            database.connection.execute("INSERT INTO t(name, wait) VALUES (?1, ?1)", [wait]).unwrap();
+        }
+        database
     }
 
     fn analyze(&self, text: &str) -> Analysis {
@@ -131,6 +140,10 @@ fn misleading_usages_are_found_in_every_clause() {
         // The name has another meaning in each scope.
         ("SELECT 1 FROM (SELECT name AS n FROM t WHERE n > 5) WHERE n > 5", "CAST(n AS REAL)"),
         ("SELECT 1 FROM (SELECT * FROM t) u WHERE EXISTS (SELECT 1 WHERE u.price > 5)", "CAST(u.price AS REAL)"),
+        ("SELECT 1 FROM t WHERE at > '01/02/2027'", "write a time such as"),
+        ("SELECT 1 FROM t WHERE '2026-1-5' = at", "write a time such as"),
+        ("SELECT 1 FROM t WHERE wait BETWEEN '10' AND '1m'", "write a duration such as"),
+        ("SELECT 1 FROM t WHERE wait = 120", "duration(wait)"),
         ("SELECT sum(n > 5) / count(*) FROM t", "divides integers"),
         ("SELECT name, x, count(*) FROM t GROUP BY name", "x is neither grouped nor aggregated"),
         ("SELECT upper(t.name), sum(n) FROM t", "t.name is neither"),
@@ -155,6 +168,7 @@ fn sound_statements_get_no_objection() {
         "SELECT 1 FROM t a JOIN t b ON a.at < b.at WHERE epoch_ms(b.at) - epoch_ms(a.at) < duration('5s')",
         "SELECT CAST(round(n * 0.5) AS INT) % 2 FROM t WHERE _timestamp > 1000 * (unixepoch() - 60)",
         "SELECT a AS b, b AS a, max(at) AS at FROM t WHERE a > b",
+        "SELECT 1 FROM t WHERE at NOT IN ('', 'NA') AND at > '2026' AND at < 'infinity' AND wait > '1h30m'",
         "SELECT n / 2.0, x / n, CAST(n / 2 AS INTEGER), floor(n / 2) FROM t",
         "SELECT T.name, n % 3 + 1 AS r, upper(name), sum(x) AS s FROM t GROUP BY \"name\", n%3 HAVING s > 1",
         "SELECT name, n + 1 AS m, count(*) FROM t GROUP BY 1, m",
@@ -211,6 +225,7 @@ fn text_that_is_no_number_fails_with_its_record_or_is_null() {
         ("SELECT total($) FROM t GROUP BY $ IS NULL", "12.0 0.0"),
         ("SELECT avg(coalesce($, 0)) FROM t", "4.0"),
         ("SELECT max(abs($)) FROM t", "8.0"),
+        ("SELECT printf('%s%%%*lld', 'a', 1, $) FROM t", "a%4 a%8 a%0 a%0"),
     ] {
         for text in at_each_level(text) {
             let (message, offset) = database.run(&text, false).unwrap_err();
@@ -229,7 +244,7 @@ fn comparisons_are_right_or_fail_at_every_level() {
     let seconds = (NOW_MS / 1_000).to_string();
     let [fraction, micros, nanos] = [".25", "000000", "000000000"].map(|digits| format!("{seconds}{digits}"));
     let times = [r#""2026-01-31T12:30:00+02:00""#, r#""2026-01-31T11:30:00Z""#];
-    let cases: [(&[&str], &str, Result<&str, &str>); 19] = [
+    let cases: [(&[&str], &str, Result<&str, &str>); 26] = [
         (&[r#""7.00""#], "$ > 1000", Err("AS REAL)")),
         (&[r#""7.00""#], "$ NOT BETWEEN 1 AND 5", Err("AS REAL)")),
         (&[r#""9""#], "$ < '10'", Err("9 is more than 10")),
@@ -248,6 +263,13 @@ fn comparisons_are_right_or_fail_at_every_level() {
         (&[&seconds, "9223372036854775807"], "$ > 1000000000000", Ok("0 1")),
         (&times, "$ > ago('1h')", Ok("0 1")),
         (&times, "$ < '2026-01-31 11:00'", Ok("1 0")),
+        (&times, "$ > 'yesterday'", Err("write a time such as")),
+        (&[r#""12:00:00""#], "$ < '1 pm'", Err("write a time of day such as")),
+        (&[r#""7.00""#], "max($, 100)", Err("AS REAL)")),
+        (&["7", "700"], "min(100, $)", Ok("7 100")),
+        (&[r#""7.00""#], "(1, $) > (1, 1000)", Err("AS REAL)")),
+        (&[r#""7.00""#], "$ COLLATE NOCASE > 1000", Err("AS REAL)")),
+        (&times, "count(*) OVER (ORDER BY $ RANGE 1000 PRECEDING)", Err("epoch_ms(")),
         (&["1e30"], "CAST($ AS INTEGER)", Err("beyond the integers")),
     ];
     for (values, expression, expected) in cases {
@@ -282,6 +304,46 @@ fn nested_values_join_sort_and_divide_as_columns_do() {
 
     let warnings = |divisor| ids.run(&format!("SELECT data ->> 'v' / {divisor} FROM t LIMIT 2"), false).unwrap().1;
     assert!(warnings(2).is_empty() && warnings(5)[0].contains("divides integers"));
+}
+
+#[test]
+fn durations_keep_their_order_after_a_function() {
+    let database = Database::of_waits(&["120s", "9.500s"]);
+    for (text, expected) in [
+        ("SELECT max(wait) FROM t GROUP BY name ORDER BY 1", "9.500s 120s"),
+        ("SELECT name FROM t ORDER BY coalesce(wait, '1m')", "9.500s 120s"),
+        ("SELECT name FROM t GROUP BY 1 HAVING max(wait) > '1m'", "120s"),
+        ("SELECT name FROM t GROUP BY 1 HAVING max(wait) = '2m'", "120s"),
+        ("SELECT name FROM t WHERE coalesce(wait, '0s') BETWEEN '10s' AND '1h'", "120s"),
+        ("SELECT max(longest) FROM (SELECT max(wait) AS longest FROM t GROUP BY name)", "120s"),
+    ] {
+        assert_eq!(database.answer(text, false), expected, "{text}");
+    }
+}
+
+#[test]
+fn items_of_an_array_match_numbers_as_text_or_warn() {
+    let database = Database::of_values(&[r#""1""#]);
+    for text in [
+        "SELECT count(*) FROM t, json_each('[1]') WHERE price = value",
+        "SELECT count(*) FROM t WHERE price IN (SELECT value FROM json_each('[1]'))",
+        "SELECT count(*) FROM (SELECT value FROM json_each('[1]') LIMIT 9), (SELECT data ->> 'v' AS v FROM t) WHERE v = value",
+    ] {
+        assert_eq!(database.run(text, false), Ok((vec![vec![Value::Integer(1)]], Vec::new())), "{text}");
+    }
+
+    let warnings = |items: &str| {
+        let text = format!("SELECT 1 FROM t WHERE data ->> 'v' IN (SELECT value FROM json_each('{items}'))");
+        database.run(&text, false).unwrap().1
+    };
+    assert!(warnings("[1]")[0].contains("CAST both") && warnings(r#"["1"]"#).is_empty());
+}
+
+#[test]
+fn tables_that_double_their_columns_take_limited_memory() {
+    let tables: String = (1..=60).map(|number| format!(", c{number} AS (SELECT *, * FROM c{})", number - 1)).collect();
+    let text = format!("WITH c0 AS (SELECT 1){tables} SELECT maybe + 1 FROM t");
+    assert_eq!(Database::of_values(&["1"]).answer(&text, false), "2");
 }
 
 #[test]

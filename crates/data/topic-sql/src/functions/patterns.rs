@@ -238,3 +238,17 @@ fn replacement_parts(mut replacement: &str, groups: usize) -> Result<Vec<Part<'_
     parts.push(Part::Literal(replacement));
     Ok(parts)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_is_charged_by_its_size_and_limited() {
+        let size_limit = |pattern: &str| compile(pattern, Flags::default()).map(|compiled| compiled.size_limit);
+        assert_eq!(size_limit("a+"), Ok(SIZE_LIMITS[0]));
+        assert!(size_limit(r"\w{10}").unwrap() > SIZE_LIMITS[1]);
+        assert!(size_limit("(a{1000}){1000}").unwrap_err().contains("too large"));
+        assert!(size_limit(&"a".repeat(MAX_PATTERN_BYTES + 1)).unwrap_err().contains("longer than 16 KiB"));
+    }
+}

@@ -21,6 +21,10 @@ const FIRST_MONDAY_MS: i64 = 4 * DAY_MS;
 const FIRST_MILLISECONDS: i64 = 100_000_000_000;
 /// As seconds, these are the years 2001 to 2286.
 const LIKELY_SECONDS: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
+/// The Julian day on which the year 1 starts.
+const FIRST_JULIAN_DAY: i64 = 1_721_426;
+const SMALL_NUMBER: &str = "an integer is too small for a time in milliseconds; for days since 1970, multiply it by \
+    86400000, and for a time before 1974, write iso_time(TIME)";
 /// A column of times has it.
 pub(crate) const TIME_COLLATION: &str = "by_time";
 const NOT_A_TIME: &str =
@@ -80,6 +84,13 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
         let session = session.clone();
         super::add(connection, name, counts, move |arguments| {
             let arguments = in_zone(&session, name, position, arguments)?;
+            if is_before_calendar(&arguments[position..]) {
+                if !session.options.is_tolerant() {
+                    return Err(SMALL_NUMBER.to_owned());
+                }
+                let warning = format!("{name}: {SMALL_NUMBER}. The query takes null for such values");
+                return session.warn(warning).map(|()| Value::Null).map_err(|error| error.to_string());
+            }
             built_in(&plain.lock(), name, position, arguments)
         })?;
     }
@@ -150,6 +161,13 @@ fn in_zone(session: &Session, name: &str, position: usize, arguments: &[Value]) 
         _ => {}
     }
     Ok(arguments)
+}
+
+/// Whether SQLite would take a time as a Julian day before the year 1. Such an integer rather counts days since 1970.
+fn is_before_calendar(time_and_modifiers: &[Value]) -> bool {
+    let is_small = matches!(time_and_modifiers[0], Value::Integer(number) if number < FIRST_JULIAN_DAY);
+    let is_unit = |text: &str| ["unixepoch", "auto", "julianday"].contains(&text);
+    is_small && !matches!(time_and_modifiers.get(1), Some(Value::Text(text)) if is_unit(text))
 }
 
 /// Whether a text ends in an offset other than that of UTC.

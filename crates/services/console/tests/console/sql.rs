@@ -333,3 +333,63 @@ async fn only_a_new_connector_writes_typed_json() {
         eventually_eq(topic, values, json!([[expected]])).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stored_connector_keeps_the_columns_and_types_of_change_events() {
+    let directory = tempfile::tempdir().unwrap();
+    let (_broker, worker, browser) = crate::connect::start(directory.path()).await;
+    let row =
+        r#"{"field":"after","type":"struct","fields":[{"field":"due","type":"int32","name":"io.debezium.time.Date"}]}"#;
+    let source = r#"{"field":"source","type":"struct","fields":[]}"#;
+    let schema = format!(r#"{{"type":"struct","fields":[{row},{source},{{"field":"op","type":"string"}}]}}"#);
+    let payload = r#"{"after":{"due":20484},"source":{},"op":"c"}"#;
+    fill(&browser, "bills", &[&format!(r#"{{"schema":{schema},"payload":{payload}}}"#)]).await;
+
+    let http = http_client::Builder::new(None).build().unwrap();
+    let create = async |name: &str, query: &str| {
+        fill(&browser, name, &[]).await;
+        let stored = json!({
+            "connector.class": "sql-query", "query": query, "topic": name, "every.ms": "200", "from": "earliest",
+            "value.converter": "org.apache.kafka.connect.json.JsonConverter", "value.converter.schemas.enable": "false",
+        });
+        let request = http.put(format!("{}/connectors/{name}/config", worker.url())).body(stored.to_string());
+        assert_eq!(request.header("content-type", "application/json").send().await.unwrap().status(), 201);
+    };
+    let has_remedy = async |name: &str| {
+        let response = http.get(format!("{}/connectors/{name}/status", worker.url())).send().await.unwrap();
+        response.text().await.unwrap().contains("typed.json=true")
+    };
+
+    // With the table's columns, `due` would be ambiguous.
+    create("old", "SELECT payload ->> 'after.due' + 1 AS day, due, bills.* FROM bills, (SELECT 7 AS due)").await;
+    let written = async || {
+        let query = "SELECT _value ->> 'day', _value ->> 'due', _value -> 'payload.after' FROM old";
+        let page = browser.get(&url("/sql", query, "&as=json")).await;
+        serde_json::from_str::<Value>(&page.text).unwrap()["result"]["rows"].take()
+    };
+    eventually_eq("the row", written, json!([["20485", "7", r#"{"due":20484}"#]])).await;
+    eventually_eq("the warning", async || has_remedy("old").await, true).await;
+
+    create("new", "SELECT due FROM bills").await;
+    eventually_eq("the error", async || has_remedy("new").await, true).await;
+    let typed = browser.json(&url("/sql", "SELECT due FROM bills", "")).await;
+    assert_eq!(typed["result"]["rows"], json!([["2026-01-31"]]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_that_would_be_wrong_or_too_costly_fails_with_the_way_on() {
+    let (_broker, browser) = support::open().await;
+    let items: Vec<_> = (0..2_001).map(|number| format!("'{number}'+1")).collect();
+    let unchecked = format!("SELECT 1 IN ({})", items.join(","));
+    for (query, remedy) in [
+        ("SELECT date(20484)", "multiply it by 86400000"),
+        (&unchecked, "skip errors to run it without the checks"),
+        (r"SELECT regexp_like(printf('%.*c', 4000000, 'a'), '\w{10}')", "shorten it with substr"),
+        ("SELECT regexp_replace(printf('%.*c', 1000, 'a'), 'a', printf('%.*c', 10000, 'b'), 'g')", "is longer than"),
+    ] {
+        let page = browser.get(&url("/sql", query, "")).await;
+        assert!(page.status == 422 && page.text.contains(remedy), "{remedy}: {}", page.status);
+    }
+    let sound = browser.json(&url("/sql", "SELECT date(20484 * 86400000), date(0, 'unixepoch')", "")).await;
+    assert_eq!(sound["result"]["rows"], json!([["2026-01-31", "1970-01-01"]]));
+}
