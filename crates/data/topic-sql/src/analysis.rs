@@ -74,6 +74,9 @@ pub(crate) struct Walk<'a> {
     pub(crate) quoted_names: BTreeMap<String, &'a str>,
     /// How many queries enclose the current expression.
     pub(crate) depth: usize,
+    /// Whether the statement's functions may give one time in several forms, such as a day from `date` and from
+    /// `date_trunc`. Their results then get a collation, which would only slow down other statements.
+    pub(crate) mixes_time_forms: bool,
     /// The size of the columns of all queries so far.
     pub(crate) column_bytes: usize,
 }
@@ -87,7 +90,9 @@ impl Analysis {
             let is_incomplete = !tokens::of(text).first().is_some_and(|first| first.is("EXPLAIN"));
             return Analysis { is_incomplete, ..Analysis::default() };
         };
-        let quoted = tokens::of(text).into_iter().filter(|token| token.text.starts_with(['"', '`', '[']));
+        let tokens = tokens::of(text);
+        let calls = |names: &str| tokens.windows(2).any(|pair| pair[0].is(names) && pair[1].is("("));
+        let quoted = tokens.iter().filter(|token| token.text.starts_with(['"', '`', '[']));
         let canonical = |name: &str| tree::canonical(tokens::of(&tokens::unquoted(name)).iter().map(|word| word.text));
         let mut walk = Walk {
             found: Analysis::default(),
@@ -97,6 +102,7 @@ impl Analysis {
             common_tables: Vec::new(),
             quoted_names: quoted.map(|token| (canonical(token.text), token.text)).collect(),
             depth: 0,
+            mixes_time_forms: calls("date_trunc") || (calls("time_bucket") && calls("date datetime")),
             column_bytes: 0,
         };
         let columns = walk.select(select, None);

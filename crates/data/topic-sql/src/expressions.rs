@@ -127,7 +127,13 @@ impl Walk<'_> {
                 self.cast(expr, signatures::class_of_type(type_name.as_ref().map_or("", |kind| kind.name)), scope)
             }
             Expr::FunctionCall { name, args, order_by, filter_over, .. } => {
-                let result = self.call(&tokens::name(name.0), args.unwrap_or_default(), scope);
+                let name = tokens::name(name.0);
+                let arguments = args.unwrap_or_default();
+                let mut result = self.call(&name, arguments, scope);
+                if self.mixes_time_forms && signatures::gives_time_without_offset(&name, arguments.len()) {
+                    self.collate_by_time(expression);
+                    result = Term { is_ordered_by_time: true, has_time_collation: true, ..result };
+                }
                 if let Some(FunctionCallOrder::SortList(order)) = order_by {
                     order.iter().for_each(|sorted| self.sorted(sorted, scope));
                 }
@@ -256,6 +262,8 @@ impl Walk<'_> {
                 return truth();
             }
             Operator::Concat => {
+                self.use_as_text(&left);
+                self.use_as_text(&right);
                 let is_constant = left.term.is_constant && right.term.is_constant;
                 return Term { is_constant, lacks_zone: true, ..Term::of_class(Class::Text) };
             }
@@ -309,6 +317,7 @@ impl Walk<'_> {
                 self.use_as_number(&operand, Need::Integer, scope);
             }
             Class::Real => self.use_as_number(&operand, Need::Number, scope),
+            Class::Text => self.use_as_text(&operand),
             _ => {}
         }
         let Term { unit, is_constant, is_computed, .. } = operand.term;

@@ -381,7 +381,7 @@ impl Check<'_> {
             return Ok(Some(order));
         }
         for ((side, value), (other, literal)) in [(left, right), (right, left)] {
-            if side.origin == Origin::Column
+            if side.origin != Origin::Literal
                 && other.origin == Origin::Literal
                 && let Some(message) = Sort::of_text(text_of(value)).misfit(&side.written, text_of(literal))
             {

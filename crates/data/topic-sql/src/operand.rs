@@ -164,13 +164,13 @@ impl Sort {
     /// compared by their bytes.
     pub(crate) fn misfit(&self, name: &str, literal: &str) -> Option<String> {
         // A month or an hour sorts just before its first moment.
-        let starts = |form: &str| form.starts_with(&zeroed(literal));
+        let is_one_of = |forms: &[&str]| literal.is_empty() || forms.contains(&zeroed(literal).as_str());
         let (noun, example) = match (self, Measure::of(literal)) {
             (Sort::Time(_), Some(Measure::Instant(_)))
             | (Sort::TimeOfDay, Some(Measure::TimeOfDay(_)))
             | (Sort::Duration, Some(Measure::Duration(_))) => return None,
-            (Sort::Time(_), _) if !starts("0000-00-00T00:00:00") => ("time", "'2026-01-31 12:00'"),
-            (Sort::TimeOfDay, _) if !starts("00:00:00") => ("time of day", "'13:00'"),
+            (Sort::Time(_), _) if !is_one_of(&["0000", "0000-00", "0000-00-00T00"]) => ("time", "'2026-01-31 12:00'"),
+            (Sort::TimeOfDay, _) if !is_one_of(&["00"]) => ("time of day", "'13:00'"),
             (Sort::Duration, _) if !literal.is_empty() => ("duration", "'500ms' or '1m'"),
             _ => return None,
         };
@@ -224,6 +224,8 @@ pub(crate) enum Usage {
     Arithmetic,
     /// `%` or a cast to an integer drops its fraction.
     Truncated,
+    /// `||` or a cast makes text of it.
+    AsText,
 }
 
 impl Operand {
@@ -240,6 +242,9 @@ impl Operand {
             }
             (Usage::Truncated, Sort::Number(Scale::Fractions)) => {
                 Some(format!("the fraction of {name} is cut off, also that of 1998.9999…; round or trunc it first"))
+            }
+            (Usage::AsText, Sort::Boolean) if self.origin != Origin::Literal => {
+                Some(format!("{name} is a boolean, which is '1' or '0' as text; write iif({name}, 'true', 'false')"))
             }
             (Usage::Arithmetic, Sort::Time(_)) => {
                 Some(format!("{name} is a time as text; compute with epoch_ms({name}) and duration('1h')"))
@@ -296,10 +301,14 @@ impl Operand {
             {
                 format!("{name} is text, so 9 is more than 10; compare CAST({name} AS REAL) with a number")
             }
-            (Sort::Time(_), Sort::Time(_)) if !self.is_comparable_time(operator, other) => format!(
-                "{name} and {other_name} are times in different forms, and would be compared as text; \
-                 compare epoch_ms({name}) with epoch_ms({other_name})"
-            ),
+            (Sort::Time(form), Sort::Time(other_form)) if !self.is_comparable_time(operator, other) => {
+                let is_zoned = [form, other_form].into_iter().flatten().any(|form| form.contains('±'));
+                let zone = if is_zoned { ", ZONE" } else { "" };
+                format!(
+                    "{name} and {other_name} are times in different forms, and would be compared as text; \
+                     compare epoch_ms({name}{zone}) with epoch_ms({other_name}{zone})"
+                )
+            }
             _ => return None,
         })
     }

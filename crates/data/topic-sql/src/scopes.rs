@@ -381,7 +381,7 @@ impl Walk<'_> {
                 for name in names {
                     let left = earlier.iter().find_map(|source| source.column(&name));
                     if let Some((left, right)) = left.zip(source.column(&name)) {
-                        self.check_join_later([(&left.term, name.clone()), (&right.term, name.clone())]);
+                        self.use_as_shared(&name, &left.term, &right.term);
                         source.shared.push(name);
                     }
                 }

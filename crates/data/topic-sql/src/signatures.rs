@@ -55,6 +55,11 @@ pub(crate) fn numbers_in_format(format: &str) -> Vec<bool> {
     numbers
 }
 
+/// With a zone, the start of a day is another instant than that day's date.
+pub(crate) fn gives_time_without_offset(name: &str, count: usize) -> bool {
+    is_among(name, "date datetime") || (is_among(name, "date_trunc time_bucket") && count == 2)
+}
+
 pub(crate) fn takes_condition(name: &str, position: usize, count: usize) -> bool {
     is_among(name, "iif if") && position.is_multiple_of(2) && position + 1 < count
 }
@@ -92,7 +97,7 @@ pub(crate) fn result(name: &str, arguments: &[Term]) -> Term {
         ("iso_time", 1) => time("0000-00-00T00:00:00.000Z"),
         ("time_bucket", 2) => time("0000-00-00T00:00:00Z"),
         // No literal has this form, because the offset changes with the season.
-        ("iso_time" | "time_bucket", _) => time("0000-00-00T00:00:00±00:00"),
+        ("iso_time" | "time_bucket", _) | ("date_trunc", 3) => time("0000-00-00T00:00:00±00:00"),
         ("duration", _) => Term::of_class(Class::Number),
         ("abs" | "mod", _) => Term {
             is_computed: name == "mod" || arguments.iter().any(|argument| argument.is_computed),

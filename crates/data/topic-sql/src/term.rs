@@ -32,8 +32,10 @@ pub(crate) struct Term {
     pub(crate) is_json: bool,
     /// Whether it is a value from inside of a field.
     pub(crate) is_nested: bool,
-    /// Whether it comes from a column of times or durations. A function's result has lost that column's collation.
+    /// Whether its texts must be compared by the times or the durations that they stand for.
     pub(crate) is_ordered_by_time: bool,
+    /// Whether SQLite does that by itself. The result of `max` or `coalesce` has lost its column's collation.
+    pub(crate) has_time_collation: bool,
     /// Whether it is a time that the statement has converted to a number on purpose, with `epoch_ms`.
     pub(crate) is_asked_as_number: bool,
     /// Whether arithmetic with doubles has made it.
@@ -123,6 +125,7 @@ impl Term {
             unit: (position == TIMESTAMP).then_some(Unit::Milliseconds),
             column: Some(access),
             is_ordered_by_time: column.is_ordered_by_time(),
+            has_time_collation: column.is_ordered_by_time(),
             ..Term::default()
         }
     }
@@ -131,11 +134,6 @@ impl Term {
     pub(crate) fn nested(path: Option<String>) -> Term {
         let path = path.filter(|path| path.len() <= MAX_TEXT_BYTES);
         Term { sort: path.map(Sort::Nested), origin: Origin::Column, is_nested: true, ..Term::default() }
-    }
-
-    /// Whether SQLite by itself compares and sorts it by time.
-    pub(crate) fn has_time_collation(&self) -> bool {
-        self.is_ordered_by_time && self.column == Some(Access::Typed)
     }
 
     /// Whether it is a nested value of which no path tells what it has been, as that of `json_each`.
@@ -155,7 +153,7 @@ impl Term {
     pub(crate) fn passed_on(self) -> Term {
         let origin = if self.class == Class::Any { self.origin } else { Origin::Computed };
         let origin = if origin == Origin::Literal { Origin::Computed } else { origin };
-        Term { origin, literal: None, column: None, ..self }
+        Term { origin, literal: None, column: None, has_time_collation: false, ..self }
     }
 
     /// What holds for the values of all these terms, such as the branches of a CASE.
@@ -197,6 +195,7 @@ impl Term {
             is_json: main.is_json && other.is_json,
             is_nested: main.is_nested || other.is_nested,
             is_ordered_by_time: main.is_ordered_by_time || other.is_ordered_by_time,
+            has_time_collation: main.has_time_collation && other.has_time_collation,
             is_asked_as_number: main.is_asked_as_number || other.is_asked_as_number,
             is_computed: main.is_computed && (other.is_computed || is_default),
             places: main.places.into_iter().chain(other.places).take(MAX_PLACES).collect(),

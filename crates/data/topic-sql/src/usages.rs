@@ -56,7 +56,7 @@ fn is_converted_time(text: &Term, other: &Term) -> bool {
 fn is_comparable(left: &Term, right: &Term) -> bool {
     if left.class == Class::Text && right.class == Class::Text {
         // The collation of the left column counts, or else that of the right one.
-        let is_collated = left.has_time_collation() || (left.column.is_none() && right.has_time_collation());
+        let is_collated = left.has_time_collation || (left.column.is_none() && right.has_time_collation);
         return is_collated || !(left.is_ordered_by_time || right.is_ordered_by_time);
     }
     let may_differ_in_unit = match (left.unit, right.unit) {
@@ -170,14 +170,22 @@ impl Walk<'_> {
         }
     }
 
+    /// Gives an expression the collation that a column of times has.
+    pub(crate) fn collate_by_time(&mut self, expression: &Expr<'_>) {
+        self.rewriter.wrap(expression, "(", &format!(") COLLATE {TIME_COLLATION}"));
+        self.needs_rewriting = true;
+    }
+
+    pub(crate) fn use_as_text(&mut self, operand: &Visited<'_>) {
+        self.found.warnings.extend(operand.objection(&Usage::AsText));
+    }
+
     pub(crate) fn use_for_order(&mut self, expression: &Expr<'_>, term: &Term, written: String) {
         if term.is_opaque {
             return;
         }
-        if (term.is_nested && !term.is_json) || (term.is_ordered_by_time && !term.has_time_collation()) {
-            // As a column of times has.
-            self.rewriter.wrap(expression, "(", &format!(") COLLATE {TIME_COLLATION}"));
-            self.needs_rewriting = true;
+        if (term.is_nested && !term.is_json) || (term.is_ordered_by_time && !term.has_time_collation) {
+            self.collate_by_time(expression);
         }
         match term.operand(written) {
             Some(operand) if term.is_json && term.is_nested => {
@@ -294,6 +302,9 @@ impl Walk<'_> {
         } else if is_join && (left.term.lacks_path() || right.term.lacks_path()) {
             self.use_in_join_without_path(whole, &left, operator, &right, scope);
         } else if is_join {
+            if !left.term.has_time_collation && (left.term.is_ordered_by_time || right.term.is_ordered_by_time) {
+                self.collate_by_time(left.expression);
+            }
             let written = |operand: &Visited<'_>| tree::written(operand.expression);
             self.check_join_later([(&left.term, written(&left)), (&right.term, written(&right))]);
         } else {
@@ -419,6 +430,18 @@ impl Walk<'_> {
         if !literals.is_empty() && !value.term.is_opaque && value.term.column != Some(Access::Bounded) {
             self.guard_operand(&value, Guard::Among(value.side(scope), literals));
         }
+    }
+
+    /// For a column of USING, which SQLite compares with the collation of its left side.
+    pub(crate) fn use_as_shared(&mut self, name: &str, left: &Term, right: &Term) {
+        let has_other_form = matches!(left.sort, Some(Sort::Time(_))) && left.sort != right.sort;
+        if has_other_form && right.is_ordered_by_time && !left.has_time_collation {
+            self.found.errors.push(format!(
+                "{name} has times in different forms on the two sides of the join, which USING would compare as text; \
+                 join with ON"
+            ));
+        }
+        self.check_join_later([(left, name.to_owned()), (right, name.to_owned())]);
     }
 
     /// For an equality that gets no guard, because SQLite may look it up in an index. Each term has its text.

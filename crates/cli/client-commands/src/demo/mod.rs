@@ -201,7 +201,7 @@ async fn run_queries(
 }
 
 #[cfg(not(feature = "sql"))]
-async fn run_queries(_: &Target, _: &[&Topic], _: bool, stopped: oneshot::Receiver<()>) -> Result<(), Failure> {
+async fn run_queries(_: &Target, _: &[&Topic], _: Option<i64>, stopped: oneshot::Receiver<()>) -> Result<(), Failure> {
     // The sender is dropped to stop them.
     let _ = stopped.await;
     Ok(())

@@ -74,6 +74,7 @@ const READING: &str = r#"{"type": "record", "name": "Reading", "namespace": "dem
   {"name": "celsius", "type": "double"}, {"name": "battery_percent", "type": "int"}]}"#;
 
 /// The demo's own node runs the query for this topic as a connector.
+#[cfg(feature = "sql")]
 pub(super) const CONNECTOR_TOPIC: &str = "analytics-revenue";
 
 pub(super) static USES: [Use; 6] = [

@@ -48,6 +48,10 @@ impl Database {
                 Ok(guards::try_cast(&Value::of_sql(context.get_raw(0)), &Value::of_sql(context.get_raw(1))).unwrap())
             })
             .unwrap();
+        let start_of_day = |context: &mut rusqlite::functions::Context<'_>| {
+            Ok(format!("{}T00:00:00Z", &context.get::<String>(1)?[..10]))
+        };
+        connection.create_scalar_function("date_trunc", 2, flags, start_of_day).unwrap();
         // An ordinary table has no hidden columns, so a statement with `*` must use a subquery.
         connection.execute_batch(&columns::declaration(&columns).replace("TABLE x", "TABLE t")).unwrap();
         for (offset, row) in rows.iter().enumerate() {
@@ -143,6 +147,12 @@ fn misleading_usages_are_found_in_every_clause() {
         ("SELECT 1 FROM t WHERE at > '01/02/2027'", "write a time such as"),
         ("SELECT 1 FROM t WHERE '2026-1-5' = at", "write a time such as"),
         ("SELECT 1 FROM t WHERE wait BETWEEN '10' AND '1m'", "write a duration such as"),
+        ("SELECT 1 FROM t WHERE at > '2026-11-31'", "write a time such as"),
+        ("SELECT 1 FROM t WHERE at > '2026-10-05 12:00 Europe/Prague'", "write a time such as"),
+        ("SELECT 1 FROM t WHERE date_trunc('day', at, 'Europe/Prague') = '2026-10-05'", "epoch_ms('2026-10-05', ZONE)"),
+        ("SELECT 1 FROM (SELECT '2026-01-31' AS at) JOIN t USING (at)", "join with ON"),
+        ("SELECT 1 FROM t WHERE CAST(_new AS TEXT) = 'true'", "iif(_new, 'true', 'false')"),
+        ("SELECT name || _new FROM t", "iif(_new, 'true', 'false')"),
         ("SELECT 1 FROM t WHERE wait = 120", "duration(wait)"),
         ("SELECT sum(n > 5) / count(*) FROM t", "divides integers"),
         ("SELECT name, x, count(*) FROM t GROUP BY name", "x is neither grouped nor aggregated"),
@@ -318,6 +328,24 @@ fn durations_keep_their_order_after_a_function() {
         ("SELECT max(longest) FROM (SELECT max(wait) AS longest FROM t GROUP BY name)", "120s"),
     ] {
         assert_eq!(database.answer(text, false), expected, "{text}");
+    }
+}
+
+#[test]
+fn a_day_matches_in_each_of_its_forms() {
+    let database = Database::new(&["1, 1.0, 'a', '1', '2026-01-31T12:00:00Z', NULL, '{}'".to_owned()]);
+    let tables = "WITH RECURSIVE days AS (SELECT date(at) AS day FROM t GROUP BY 1), \
+        starts AS (SELECT date_trunc('day', at) AS day FROM t GROUP BY 1), \
+        calendar(day) AS (SELECT '2026-01-30' UNION ALL SELECT date(day, '+1 day') FROM calendar LIMIT 3)";
+    for rows in [
+        "days JOIN starts ON days.day = starts.day",
+        "days JOIN starts USING (day)",
+        "starts JOIN days USING (day)",
+        "calendar JOIN starts ON calendar.day = starts.day",
+        "days WHERE day IN (SELECT day FROM starts)",
+        "(SELECT day FROM days UNION SELECT day FROM starts)",
+    ] {
+        assert_eq!(database.answer(&format!("{tables} SELECT count(*) FROM {rows}"), false), "1", "{rows}");
     }
 }
 
