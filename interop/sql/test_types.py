@@ -165,3 +165,18 @@ def test_a_standing_query_joins_a_captured_table_as_it_was(sql):
     text = 'SELECT title FROM views LEFT JOIN "posts@latest" ON id = post'
     rows = sql.rows(text, "--every", "1s", "--from", str(START_MS), "--count", "3")
     assert [it[-1] for it in rows] == ["first", "second", None]
+
+
+def payment(field):
+    return json.dumps({"type": "record", "name": "Payment", "fields": [{"type": "long", **field}]})
+
+
+def test_the_latest_version_renames_a_field_whatever_its_id_is(sql, folder):
+    renamed = payment({"name": "amount", "aliases": ["amt"]})
+    produce(sql, folder / "first.avsc", "registers-first", renamed, [{"amount": 0}])
+    produce(sql, folder / "old.avsc", "renamed", payment({"name": "amt"}), [{"amt": 1}])
+    produce(sql, folder / "new.avsc", "renamed", renamed, [{"amount": 2}])
+
+    assert sql.rows("SELECT sum(amount) FROM renamed") == [(3,)]
+    assert sql.run("SELECT sum(amount) FROM renamed").stderr == ""
+    assert "has renamed amt, so it is null in newer records; amount has" in sql.run("SELECT amt FROM renamed").stderr

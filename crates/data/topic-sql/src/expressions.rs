@@ -101,6 +101,9 @@ impl Walk<'_> {
             Expr::InList { lhs, rhs, .. } => {
                 let value = self.visit(lhs, scope);
                 let items: Vec<_> = rhs.unwrap_or_default().iter().map(|item| self.visit(item, scope)).collect();
+                if let [item] = &items[..] {
+                    self.use_as_one_text(item, "write IN (SELECT value FROM json_each(…))");
+                }
                 self.use_in_list(value, &items, scope);
                 truth()
             }
@@ -130,6 +133,9 @@ impl Walk<'_> {
                 let name = tokens::name(name.0);
                 let arguments = args.unwrap_or_default();
                 let mut result = self.call(&name, arguments, scope);
+                if is_among(&name, "regexp_extract regexp_substr regexp_replace split_part") {
+                    result.sampling_guard = self.sample(expression);
+                }
                 if self.mixes_time_forms && signatures::gives_time_without_offset(&name, arguments.len()) {
                     self.collate_by_time(expression);
                     result = Term { is_ordered_by_time: true, has_time_collation: true, ..result };
@@ -340,6 +346,8 @@ impl Walk<'_> {
                 self.use_as_number(&argument, Need::Argument(name.to_owned()), scope);
             } else if signatures::takes_condition(name, position, arguments.len()) {
                 self.use_as_number(&argument, Need::Condition, scope);
+            } else if name == "length" {
+                self.use_as_one_text(&argument, "write json_array_length; octet_length gives the size of the text");
             } else if is_among(name, "min max") {
                 self.use_for_order(argument.expression, &argument.term, tree::written(argument.expression));
             }

@@ -157,13 +157,15 @@ impl<'a> Opened<'a> {
     }
 }
 
-/// Passes each field that a schema declares to `take`. Those are the fields of its values.
-pub(crate) fn for_each_declared(schema: &Schema, mut take: impl FnMut(Place<'_>, &Shape)) {
+/// Passes each field that a schema declares to `take`. Those are the fields of its values. The last argument is the field's
+/// name in the newest schema, if that differs.
+pub(crate) fn for_each_declared(schema: &Schema, mut take: impl FnMut(Place<'_>, &Shape, Option<&str>)) {
     let mut take_all = |shape: &Shape, conversion: &Conversion, layer: fn(&str) -> Layer, is_shown: bool| {
         for field in conversion::fields(shape) {
             let member = conversion.members().and_then(|members| members.get(&field.name));
-            let is_renamed = member.is_some_and(|member| member.new_name.is_some());
-            take(Place { layer: layer(&field.name), name: &field.name, is_shown: is_shown && !is_renamed }, field);
+            let new_name = member.and_then(|member| member.new_name.as_deref());
+            let is_shown = is_shown && new_name.is_none();
+            take(Place { layer: layer(&field.name), name: &field.name, is_shown }, field, new_name);
         }
     };
     let row = row_shape(&schema.shape);
@@ -174,7 +176,7 @@ pub(crate) fn for_each_declared(schema: &Schema, mut take: impl FnMut(Place<'_>,
     take_all(&schema.shape, &schema.conversion, layer, row.is_none());
 
     if schema.has_envelope {
-        take(Place { layer: Layer::Outer, name: PAYLOAD, is_shown: false }, &schema.shape);
+        take(Place { layer: Layer::Outer, name: PAYLOAD, is_shown: false }, &schema.shape, None);
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) fn objection(
     }
     let has_star = selected.len() < results.len();
 
-    let mut search = Search { scope, groups: BTreeSet::new(), aggregates: 0, extremes: BTreeSet::new(), column: None };
+    let mut search = Search::new(scope);
     for group in group_by.unwrap_or_default() {
         let name = tree::column_name(group);
         let by_alias = selected.iter().find(|(_, alias)| alias.is_some() && *alias == name);
@@ -53,6 +53,43 @@ pub(crate) fn objection(
     ))
 }
 
+/// The error for an aggregate's alias that is also the name of a column. In HAVING and within the expressions of
+/// ORDER BY, SQLite takes that name as the column, whose value comes from any row of the group.
+pub(crate) fn hidden_alias<'a>(
+    results: &[ResultColumn<'_>],
+    group_by: Option<&[Expr<'_>]>,
+    uses: impl Iterator<Item = &'a Expr<'a>>,
+    scope: &Scope<'_>,
+) -> Option<String> {
+    let mut search = Search::new(scope);
+    let mut aliases = Vec::new();
+    for result in results {
+        let ResultColumn::Expr(expression, alias) = result else { continue };
+        let aggregates_before = search.aggregates;
+        search.visit(expression);
+        if let Some(alias) = alias.as_ref().filter(|_| search.aggregates > aggregates_before) {
+            aliases.push((alias_name(alias), tree::canonical_of(expression)));
+        }
+    }
+
+    search.unqualified.clear();
+    group_by.unwrap_or_default().iter().for_each(|group| search.add_group(group));
+    uses.for_each(|expression| search.visit(expression));
+
+    // With only `max(x) AS x`, the column comes from the row that has that value.
+    let is_column_itself = |name: &str, aggregate: &str| {
+        search.extremes.len() == 1
+            && [format!("min ( {name} )"), format!("max ( {name} )")].iter().any(|own| own == aggregate)
+    };
+    let (name, _) = aliases
+        .iter()
+        .find(|(name, aggregate)| search.unqualified.contains(name) && !is_column_itself(name, aggregate))?;
+    Some(format!(
+        "{name} is both a column and the alias of an aggregate, and here it would be the column of any row of the \
+         group; give the aggregate another alias"
+    ))
+}
+
 struct Search<'a> {
     scope: &'a Scope<'a>,
     /// The canonical texts of the grouped expressions.
@@ -62,9 +99,22 @@ struct Search<'a> {
     extremes: BTreeSet<String>,
     /// The first column that is outside of both groups and aggregates.
     column: Option<String>,
+    /// All such columns that have no qualifier.
+    unqualified: BTreeSet<String>,
 }
 
-impl Search<'_> {
+impl<'a> Search<'a> {
+    fn new(scope: &'a Scope<'a>) -> Search<'a> {
+        Search {
+            scope,
+            groups: BTreeSet::new(),
+            aggregates: 0,
+            extremes: BTreeSet::new(),
+            column: None,
+            unqualified: BTreeSet::new(),
+        }
+    }
+
     fn add_group(&mut self, group: &Expr<'_>) {
         self.groups.insert(tree::canonical_of(group));
         match group {
@@ -94,6 +144,7 @@ impl Search<'_> {
         let column = self.scope.column(qualifier.as_deref(), &tokens::name(name));
         if column.is_some_and(|term| !term.is_constant) {
             self.column.get_or_insert_with(|| tree::written(expression));
+            self.unqualified.extend(qualifier.is_none().then(|| tokens::name(name)));
         }
     }
 }

@@ -4,7 +4,7 @@
 //! A guard that rejects a value fails the query, or gives null if the query tolerates invalid values.
 
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use formats::data::decimal;
@@ -18,6 +18,7 @@ use crate::collation::{self, Measure};
 use crate::columns::quoted;
 use crate::functions::nanos_of;
 use crate::operand::{Operand, Origin, Scale, Sort, Unit, Usage, mirrored};
+use crate::paths::SAMPLED_TEXTS;
 use crate::plan::Bounds;
 use crate::signatures::class_of_type;
 use crate::term::{Class, MAX_TEXT_BYTES};
@@ -44,6 +45,10 @@ pub(crate) enum Guard {
     /// Passes on a value of the left (0) or the right (1) side of `IN`, and warns if one side has numbers and the other
     /// has numbers as text. It has the texts of the sides.
     Membership([String; 2]),
+    /// Passes on the result of the call with this text, and notes what its first texts are.
+    Sample(String),
+    /// Has no call. After a run, it warns if the guard with this number has sampled numbers of different lengths.
+    Order(usize),
 }
 
 /// What a number is needed for.
@@ -135,6 +140,8 @@ struct State {
     reported: BTreeSet<(usize, bool)>,
     /// For [`Guard::Membership`]: the guard, whether the side is the right one, and whether the number was text.
     members: BTreeSet<(usize, bool, bool)>,
+    /// For each [`Guard::Sample`], the number of its sampled texts, and what they are.
+    samples: BTreeMap<usize, (u32, Option<Sort>)>,
 }
 
 /// A guard has failed the query.
@@ -177,7 +184,20 @@ impl Guards {
     }
 
     pub(crate) fn take_warnings(&self) -> Vec<Report> {
+        for (number, guard) in self.guards.iter().enumerate() {
+            if let Guard::Order(sampling) = guard
+                && let Some(objection) = self.objection_to_order(*sampling)
+            {
+                Check { guards: self, number }.warn(|| objection);
+            }
+        }
         std::mem::take(&mut self.state.lock().warnings)
+    }
+
+    fn objection_to_order(&self, sampling: usize) -> Option<String> {
+        let Guard::Sample(written) = &self.guards[sampling] else { return None };
+        let sort = self.state.lock().samples.get(&sampling)?.1.clone()?;
+        Operand { written: written.clone(), sort, origin: Origin::Computed }.objection(&Usage::Ordered)
     }
 
     fn call(&self, context: &Context<'_>) -> Result<Output, Failed> {
@@ -205,6 +225,11 @@ impl Guards {
             }
             Guard::Bound(column, operator, side) => check.bound(column, operator, side, value)?,
             Guard::Division(written) => Some(check.divide(written, value, argument(2)?)),
+            Guard::Sample(_) => {
+                check.sample(value);
+                None
+            }
+            Guard::Order(_) => return Err(Failed),
             Guard::Membership(sides) => {
                 check.note_member(sides, argument(2)? == ValueRef::Integer(1), value);
                 None
@@ -330,6 +355,15 @@ impl Check<'_> {
             }
         }
         Ok(None)
+    }
+
+    fn sample(&self, value: ValueRef<'_>) {
+        let mut state = self.guards.state.lock();
+        let (count, texts) = state.samples.entry(self.number).or_default();
+        if *count < SAMPLED_TEXTS && !text_of(value).is_empty() {
+            *count += 1;
+            Sort::add_text(texts, text_of(value));
+        }
     }
 
     fn note_member(&self, [left, right]: &[String; 2], is_right: bool, value: ValueRef<'_>) {

@@ -6,7 +6,7 @@ use crate::operand::{Operand, Scale, Sort, Usage};
 use crate::{Value, guards};
 
 /// As many as a column's sample has.
-const SAMPLED_TEXTS: u32 = 1_000;
+pub(crate) const SAMPLED_TEXTS: u32 = 1_000;
 
 /// A use of nested values that is judged after each run.
 pub(crate) enum LateCheck {

@@ -87,6 +87,10 @@ impl Sample {
             let value = decoding.decode(session, record, 1)?;
             sample.note_schema(record, &value, decoding.schema_of(record, &value));
         }
+        let has_several_ids = sample.schemas.lock().has_several_ids();
+        if has_several_ids && let Some(id) = latest_id(session, topic)? {
+            sample.schemas.lock().prefer(id);
+        }
         let newest = sample.schemas.lock().end_sample();
 
         let mut last_schema = None;
@@ -184,9 +188,12 @@ impl Sample {
             }
         }
         let is_typed = !self.is_untyped;
-        fields::for_each_declared(schema, |place: Place<'_>, shape: &Shape| {
+        fields::for_each_declared(schema, |place: Place<'_>, shape: &Shape, new_name: Option<&str>| {
             // The newest schemas have not been resolved, so they do not know which of their names are former ones.
             let Some(field) = self.field(Place { is_shown: place.is_shown && !is_newest, ..place }) else { return };
+            if let Some(new_name) = new_name {
+                field.column.new_name = Some(new_name.to_owned());
+            }
             if is_typed && (is_newest || field.column.declared.is_none()) {
                 field.column.declared = Declared::of(shape);
             }
@@ -231,11 +238,8 @@ impl Sample {
 
     /// A topic without records may have a schema already. Any failure only means that its fields are not known yet.
     fn add_subject(&mut self, session: &Session, topic: &Topic, decoder: Option<&Decoder>) -> Result<()> {
-        let Some((registry, decoder)) = session.cluster.registry.as_ref().zip(decoder) else { return Ok(()) };
-        let latest = async {
-            let id = SchemaId::Id(registry.version(&format!("{}-value", topic.name), None, false).await.ok()?.id);
-            Some(Written { id, codec: Codec::new(&decoder.fetch(id).await.ok()?, None).ok()? })
-        };
+        let Some((id, decoder)) = latest_id(session, topic)?.zip(decoder) else { return Ok(()) };
+        let latest = async { Some(Written { id, codec: Codec::new(&decoder.fetch(id).await.ok()?, None).ok()? }) };
         if let Some(written) = session.wait(async { Ok(latest.await) })? {
             let schema = self.schemas.lock().of_registered(&written);
             self.note_captured(fields::row_shape(&schema.shape).is_some());
@@ -290,6 +294,14 @@ impl SampledField {
         }
         column
     }
+}
+
+/// The latest schema of the topic's usual subject. The topic may have none, or the user may not be allowed to see it.
+fn latest_id(session: &Session, topic: &Topic) -> Result<Option<SchemaId>> {
+    let Some(registry) = &session.cluster.registry else { return Ok(None) };
+    let subject = format!("{}-value", topic.name);
+    let latest = session.wait(async { Ok(registry.version(&subject, None, false).await.ok()) })?;
+    Ok(latest.map(|version| SchemaId::Id(version.id)))
 }
 
 /// Appends the records in the ranges, up to a limit on their size.

@@ -158,6 +158,24 @@ impl Schemas {
         }
     }
 
+    /// Whether the sampled records have more than one registered schema.
+    pub(crate) fn has_several_ids(&self) -> bool {
+        self.cache.iter().filter(|(key, _)| matches!(key, Key::Registered(..))).count() > 1
+    }
+
+    /// Makes a subject's latest version the newest of its type, if the sample has it. Its id is lower than that of an
+    /// earlier version if another subject has registered the schema first.
+    pub(crate) fn prefer(&mut self, latest: SchemaId) {
+        for (key, schema) in &self.cache {
+            if let (Key::Registered(id, _), Some(schema)) = (key, schema)
+                && *id == latest
+                && let Some(known) = self.newest.iter_mut().find(|(_, known)| known.type_name == schema.type_name)
+            {
+                *known = ((i32::MAX, 0, 0), schema.clone());
+            }
+        }
+    }
+
     /// Forgets the conversions that were made before the newest schemas were known. Returns those, the oldest first.
     pub(crate) fn end_sample(&mut self) -> Vec<Arc<Schema>> {
         self.cache.clear();

@@ -285,6 +285,9 @@ impl Walk<'_> {
 
         let (columns, aliases) = self.result_columns(results, &scope);
         self.found.warnings.extend(grouping::objection(results, group_by, having, &scope));
+        let computed_order = order.iter().map(|sorted| &sorted.expr).filter(|term| tree::column_name(term).is_none());
+        let uses = having.into_iter().chain(computed_order);
+        self.found.errors.extend(grouping::hidden_alias(results, group_by, uses, &scope));
         scope.aliases = aliases;
 
         if let Some(from) = from {

@@ -1,6 +1,6 @@
 //! What is known of an expression's values before the query runs. The default knows nothing, and so gets every guard.
 
-use crate::columns::{KEY, OFFSET, PARTITION, TIMESTAMP, VALUE};
+use crate::columns::{FIRST_FIELD, KEY, OFFSET, PARTITION, TIMESTAMP, VALUE};
 use crate::guards::Place;
 use crate::operand::{Operand, Origin, Scale, Sort, Unit};
 use crate::{Column, Type, Value};
@@ -30,6 +30,10 @@ pub(crate) struct Term {
     pub(crate) lacks_zone: bool,
     /// Whether it is JSON text, in which a string has its quotes.
     pub(crate) is_json: bool,
+    /// Whether it is a field that holds objects or arrays.
+    pub(crate) is_structure: bool,
+    /// If a pattern has cut it out of a text, the number of the guard that samples it.
+    pub(crate) sampling_guard: Option<usize>,
     /// Whether it is a value from inside of a field.
     pub(crate) is_nested: bool,
     /// Whether its texts must be compared by the times or the durations that they stand for.
@@ -124,6 +128,7 @@ impl Term {
             origin: Origin::Column,
             unit: (position == TIMESTAMP).then_some(Unit::Milliseconds),
             column: Some(access),
+            is_structure: position >= FIRST_FIELD && column.kind == Type::Json,
             is_ordered_by_time: column.is_ordered_by_time(),
             has_time_collation: column.is_ordered_by_time(),
             ..Term::default()
@@ -193,6 +198,8 @@ impl Term {
             is_opaque: main.is_opaque || other.is_opaque,
             lacks_zone: main.lacks_zone || other.lacks_zone,
             is_json: main.is_json && other.is_json,
+            is_structure: main.is_structure || other.is_structure,
+            sampling_guard: main.sampling_guard.or(other.sampling_guard),
             is_nested: main.is_nested || other.is_nested,
             is_ordered_by_time: main.is_ordered_by_time || other.is_ordered_by_time,
             has_time_collation: main.has_time_collation && other.has_time_collation,

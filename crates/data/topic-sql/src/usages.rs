@@ -84,9 +84,18 @@ fn is_json_text(term: &Term) -> bool {
     term.is_json || matches!(&term.literal, Some(Value::Text(text)) if is_json(text))
 }
 
+fn start_of_call(guard: usize) -> String {
+    format!("{}({guard}, ", guards::FUNCTION)
+}
+
 impl Walk<'_> {
-    /// Returns the start of the guard's call. Equal guards have one number, so that equal expressions stay equal.
+    /// Returns the start of the guard's call.
     fn add_guard(&mut self, guard: Guard) -> Option<String> {
+        self.number_guard(guard).map(start_of_call)
+    }
+
+    /// Equal guards have one number, so that equal expressions stay equal.
+    fn number_guard(&mut self, guard: Guard) -> Option<usize> {
         let guards = &mut self.found.guards;
         if guards.len() >= MAX_GUARDS {
             self.found.is_incomplete = true;
@@ -97,7 +106,22 @@ impl Walk<'_> {
             guards.push(guard);
         }
         self.needs_rewriting = true;
-        Some(format!("{}({number}, ", guards::FUNCTION))
+        Some(number)
+    }
+
+    /// For a call that may give numbers as text. Returns the number of its guard.
+    pub(crate) fn sample(&mut self, call: &Expr<'_>) -> Option<usize> {
+        let number = self.number_guard(Guard::Sample(tree::written(call)))?;
+        self.rewriter.wrap(call, &start_of_call(number), ")");
+        Some(number)
+    }
+
+    /// Warns of a use that takes an array as its JSON text, although other databases take its items.
+    pub(crate) fn use_as_one_text(&mut self, operand: &Visited<'_>, remedy: &str) {
+        if operand.term.is_structure {
+            let name = tree::written(operand.expression);
+            self.found.warnings.push(format!("{name} is JSON text, and not a list of items; for an array, {remedy}"));
+        }
     }
 
     fn guard_operand(&mut self, operand: &Visited<'_>, guard: Guard) {
@@ -186,6 +210,9 @@ impl Walk<'_> {
         }
         if (term.is_nested && !term.is_json) || (term.is_ordered_by_time && !term.has_time_collation) {
             self.collate_by_time(expression);
+        }
+        if let Some(sampling) = term.sampling_guard {
+            self.number_guard(Guard::Order(sampling));
         }
         match term.operand(written) {
             Some(operand) if term.is_json && term.is_nested => {

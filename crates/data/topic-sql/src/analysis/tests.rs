@@ -52,6 +52,7 @@ impl Database {
             Ok(format!("{}T00:00:00Z", &context.get::<String>(1)?[..10]))
         };
         connection.create_scalar_function("date_trunc", 2, flags, start_of_day).unwrap();
+        connection.create_scalar_function("regexp_substr", 2, flags, |context| context.get::<String>(0)).unwrap();
         // An ordinary table has no hidden columns, so a statement with `*` must use a subquery.
         connection.execute_batch(&columns::declaration(&columns).replace("TABLE x", "TABLE t")).unwrap();
         for (offset, row) in rows.iter().enumerate() {
@@ -153,6 +154,10 @@ fn misleading_usages_are_found_in_every_clause() {
         ("SELECT 1 FROM (SELECT '2026-01-31' AS at) JOIN t USING (at)", "join with ON"),
         ("SELECT 1 FROM t WHERE CAST(_new AS TEXT) = 'true'", "iif(_new, 'true', 'false')"),
         ("SELECT name || _new FROM t", "iif(_new, 'true', 'false')"),
+        ("SELECT name, avg(x) AS x FROM t GROUP BY 1 HAVING x > 90", "another alias"),
+        ("SELECT name, max(n), sum(x) + 1 AS x FROM t GROUP BY 1 ORDER BY -x", "another alias"),
+        ("SELECT 1 FROM t WHERE length(data) > 0", "json_array_length"),
+        ("SELECT 1 FROM t WHERE 'tea' IN (data)", "json_each"),
         ("SELECT 1 FROM t WHERE wait = 120", "duration(wait)"),
         ("SELECT sum(n > 5) / count(*) FROM t", "divides integers"),
         ("SELECT name, x, count(*) FROM t GROUP BY name", "x is neither grouped nor aggregated"),
@@ -179,6 +184,7 @@ fn sound_statements_get_no_objection() {
         "SELECT CAST(round(n * 0.5) AS INT) % 2 FROM t WHERE _timestamp > 1000 * (unixepoch() - 60)",
         "SELECT a AS b, b AS a, max(at) AS at FROM t WHERE a > b",
         "SELECT 1 FROM t WHERE at NOT IN ('', 'NA') AND at > '2026' AND at < 'infinity' AND wait > '1h30m'",
+        "SELECT name, max(x) AS x, sum(n) AS n FROM t GROUP BY 1 HAVING x > 90 AND sum(n) > 1 ORDER BY n",
         "SELECT n / 2.0, x / n, CAST(n / 2 AS INTEGER), floor(n / 2) FROM t",
         "SELECT T.name, n % 3 + 1 AS r, upper(name), sum(x) AS s FROM t GROUP BY \"name\", n%3 HAVING s > 1",
         "SELECT name, n + 1 AS m, count(*) FROM t GROUP BY 1, m",
@@ -347,6 +353,22 @@ fn a_day_matches_in_each_of_its_forms() {
     ] {
         assert_eq!(database.answer(&format!("{tables} SELECT count(*) FROM {rows}"), false), "1", "{rows}");
     }
+}
+
+#[test]
+fn the_order_of_extracted_numbers_gets_a_warning() {
+    let warnings = |values: &[&str], text: &str| {
+        let text = text.replace('$', "regexp_substr(maybe, '.*')");
+        Database::of_values(values).run(&text, false).unwrap().1
+    };
+    let numbers = [r#""99.9""#, r#""""#, r#""893""#];
+    for text in
+        ["SELECT max($) FROM t", "SELECT $ AS took FROM t ORDER BY took", "SELECT min(x) FROM (SELECT $ AS x FROM t)"]
+    {
+        assert!(warnings(&numbers, text)[0].contains("9 sorts after 10"), "{text}");
+        assert!(warnings(&[r#""/cart/1""#, r#""7""#, r#""10""#], text).is_empty(), "{text}");
+    }
+    assert!(warnings(&numbers, "SELECT $, max(try_cast($ AS REAL)) FROM t").is_empty());
 }
 
 #[test]
