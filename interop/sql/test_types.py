@@ -180,3 +180,19 @@ def test_the_latest_version_renames_a_field_whatever_its_id_is(sql, folder):
     assert sql.rows("SELECT sum(amount) FROM renamed") == [(3,)]
     assert sql.run("SELECT sum(amount) FROM renamed").stderr == ""
     assert "has renamed amt, so it is null in newer records; amount has" in sql.run("SELECT amt FROM renamed").stderr
+
+
+def test_operators_are_exact_for_decimals(sql, folder):
+    amount = {"type": "bytes", "logicalType": "decimal", "precision": 12, "scale": 2}
+    names = ("gross", "discount", "net", "double")
+    schema = {"type": "record", "name": "Invoice", "fields": [{"name": name, "type": amount} for name in names]}
+    chance = random.Random(SEED)
+    cents = [(chance.randrange(10**9), chance.randrange(10**5)) for _ in range(200)]
+    invoices = [dict(zip(names, (gross / 100, off / 100, (gross - off) / 100, gross / 50), strict=True))
+                for gross, off in cents]
+    produce(sql, folder / "invoice.avsc", "invoices", json.dumps(schema), invoices)
+
+    wrong = 'gross - discount <> net OR net + discount - gross <> 0 OR gross * 0.2 * 10 <> "double"'
+    assert sql.rows(f"SELECT count(*) FROM invoices WHERE {wrong}") == [(0,)]
+    assert sql.rows("SELECT sum(gross) - sum(discount) - sum(net), sum(gross - 150) FROM invoices") == [
+        (0, Decimal(sum(gross - 15_000 for gross, _ in cents)) / 100)]

@@ -27,6 +27,8 @@ impl Measure {
                 let instant = nanos_of(text).or_else(|| distant_instant(text));
                 instant.map(Measure::Instant).or_else(|| time_of_day(text).map(Measure::TimeOfDay))
             }
+            // Without a time, such as `P7D`, it may be a product's code.
+            [b'P', ..] if text.contains('T') => iso_duration(text).map(Measure::Duration),
             _ => None,
         }
     }
@@ -73,6 +75,12 @@ fn duration(text: &str) -> Option<i128> {
     Some(sign * text.strip_suffix('s').and_then(seconds_nanos).or_else(of_user)?)
 }
 
+/// `PT1M30S`, as Java and JSON Schema have it. Months and years have no fixed length.
+fn iso_duration(text: &str) -> Option<i128> {
+    let span = text.parse::<jiff::Span>().ok()?;
+    Some(span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok()?.as_nanos())
+}
+
 fn signed(text: &str) -> (i128, &str) {
     text.strip_prefix('-').map_or((1, text), |rest| (-1, rest))
 }
@@ -107,7 +115,22 @@ mod tests {
         ];
         let times_of_day =
             ["-838:59:59", "-02:00:00", "-01:00:00", "09:00", "09:00:00.000001", "24:00:00", "100:00:00"];
-        let durations = ["-10s", "-9s", "-8s", "0.000001s", "0.030s", "500ms", "9.500s", "10s", "1m", "120s", "1d"];
+        let durations = [
+            "-10s",
+            "-9s",
+            "-8s",
+            "0.000001s",
+            "0.030s",
+            "500ms",
+            "9.500s",
+            "10s",
+            "PT11S",
+            "1m",
+            "PT1M30S",
+            "120s",
+            "1d",
+            "P1DT1H",
+        ];
         for texts in [&times[..], &times_of_day, &durations] {
             for (left_position, left) in texts.iter().enumerate() {
                 for (right_position, right) in texts.iter().enumerate() {

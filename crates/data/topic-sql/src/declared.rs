@@ -8,6 +8,8 @@ use crate::operand::Sort;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Declared {
     pub(crate) kind: Type,
+    /// Whether it is a decimal with a fraction.
+    pub(crate) is_decimal: bool,
     /// What its texts stand for, if they are times or durations.
     pub(crate) texts: Option<Sort>,
 }
@@ -15,8 +17,8 @@ pub(crate) struct Declared {
 impl Declared {
     /// `None` where the schema allows several types.
     pub(crate) fn of(shape: &Shape) -> Option<Declared> {
-        let plain = |kind| Declared { kind, texts: None };
-        let text = |sort| Declared { kind: Type::Text, texts: Some(sort) };
+        let plain = |kind| Declared { kind, is_decimal: false, texts: None };
+        let text = |sort| Declared { texts: Some(sort), ..plain(Type::Text) };
         let kind = match (shape.detail, shape.kind) {
             (Some(Detail::Substitute), _) | (None, None) => return None,
             (Some(Detail::Duration), _) => return Some(text(Sort::Duration)),
@@ -24,7 +26,9 @@ impl Declared {
         };
         Some(match (kind, shape.encoding) {
             (Kind::Decimal { scale: 0, .. }, _) | (_, Encoding::Unscaled(..=0)) => plain(Type::Integer),
-            (Kind::Decimal { .. }, _) | (_, Encoding::Unscaled(_) | Encoding::VariableScale) => plain(Type::Real),
+            (Kind::Decimal { .. }, _) | (_, Encoding::Unscaled(_) | Encoding::VariableScale) => {
+                Declared { is_decimal: true, ..plain(Type::Real) }
+            }
             (Kind::Boolean, _) => plain(Type::Boolean),
             (Kind::Int | Kind::Long, _) => plain(Type::Integer),
             (Kind::Float | Kind::Double, _) => plain(Type::Real),

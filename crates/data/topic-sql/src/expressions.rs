@@ -66,6 +66,7 @@ fn of_arithmetic(left: &Term, operator: Operator, right: &Term) -> Term {
         unit: left.unit.filter(|_| is_shifted),
         is_constant: left.is_constant && right.is_constant,
         is_computed: true,
+        is_decimal: (left.is_decimal || right.is_decimal) && matches!(operator, Add | Subtract | Multiply),
         ..Term::default()
     }
 }
@@ -373,7 +374,9 @@ impl Walk<'_> {
         };
         // A collation reaches through a call.
         let is_opaque = !result.class.is_number() && visited.iter().any(|argument| argument.term.is_opaque);
-        Term { is_constant, is_opaque, ..result }
+        let keeps_decimal =
+            is_among(name, "sum total abs round trunc") && visited.first().is_some_and(|first| first.term.is_decimal);
+        Term { is_constant, is_opaque, is_decimal: result.is_decimal || keeps_decimal, ..result }
     }
 }
 

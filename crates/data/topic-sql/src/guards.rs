@@ -16,7 +16,7 @@ use rusqlite::types::{Assign, ToSql, ValueRef};
 use crate::Value;
 use crate::collation::{self, Measure};
 use crate::columns::quoted;
-use crate::functions::nanos_of;
+use crate::functions::{Operation, nanos_of};
 use crate::operand::{Operand, Origin, Scale, Sort, Unit, Usage, mirrored};
 use crate::paths::SAMPLED_TEXTS;
 use crate::plan::Bounds;
@@ -42,6 +42,8 @@ pub(crate) enum Guard {
     Bound(Side, &'static str, Side),
     /// Divides as SQLite does, and warns if that drops a fraction. It has the expression's text.
     Division(String),
+    /// Takes the place of an operator, and computes amounts in decimal arithmetic.
+    Decimal(Operation),
     /// Passes on a value of the left (0) or the right (1) side of `IN`, and warns if one side has numbers and the other
     /// has numbers as text. It has the texts of the sides.
     Membership([String; 2]),
@@ -225,6 +227,7 @@ impl Guards {
             }
             Guard::Bound(column, operator, side) => check.bound(column, operator, side, value)?,
             Guard::Division(written) => Some(check.divide(written, value, argument(2)?)),
+            Guard::Decimal(operation) => Some(compute(*operation, value, argument(2)?)),
             Guard::Sample(_) => {
                 check.sample(value);
                 None
@@ -556,6 +559,16 @@ pub(crate) fn try_cast(value: &Value, type_name: &Value) -> Result<Value, String
         (Class::Integer | Class::Real, _) => Value::Null,
         _ => return Err("write try_cast(VALUE AS INTEGER) or try_cast(VALUE AS REAL)".to_owned()),
     })
+}
+
+fn compute(operation: Operation, left: ValueRef<'_>, right: ValueRef<'_>) -> Value {
+    let Some((left, right)) = number_of(left).zip(number_of(right)) else { return Value::Null };
+    if let (Value::Integer(left), Value::Integer(right)) = (&left, &right)
+        && let Some(Ok(integer)) = operation.of_integers((*left).into(), (*right).into()).map(i64::try_from)
+    {
+        return Value::Integer(integer);
+    }
+    Value::Real(operation.of_reals(real_of(&left), real_of(&right)))
 }
 
 pub(crate) fn integer_division(written: &str) -> String {

@@ -150,6 +150,7 @@ impl Sort {
             match Measure::of(text) {
                 Some(Measure::TimeOfDay(_)) if zeroed(text).contains("00:00:00") => Sort::TimeOfDay,
                 Some(Measure::Duration(_)) if text.ends_with('s') && !text.contains(['d', 'h', 'm']) => Sort::Duration,
+                Some(Measure::Duration(_)) if text.starts_with('P') => Sort::Duration,
                 _ => Sort::Text,
             }
         }

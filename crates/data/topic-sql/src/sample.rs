@@ -191,7 +191,7 @@ impl Sample {
         fields::for_each_declared(schema, |place: Place<'_>, shape: &Shape, new_name: Option<&str>| {
             // The newest schemas have not been resolved, so they do not know which of their names are former ones.
             let Some(field) = self.field(Place { is_shown: place.is_shown && !is_newest, ..place }) else { return };
-            if let Some(new_name) = new_name {
+            if let Some(new_name) = new_name.filter(|_| !is_newest) {
                 field.column.new_name = Some(new_name.to_owned());
             }
             if is_typed && (is_newest || field.column.declared.is_none()) {

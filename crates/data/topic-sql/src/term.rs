@@ -30,6 +30,8 @@ pub(crate) struct Term {
     pub(crate) lacks_zone: bool,
     /// Whether it is JSON text, in which a string has its quotes.
     pub(crate) is_json: bool,
+    /// Whether it comes from a column of decimals, so that `+`, `-` and `*` must be exact.
+    pub(crate) is_decimal: bool,
     /// Whether it is a field that holds objects or arrays.
     pub(crate) is_structure: bool,
     /// If a pattern has cut it out of a text, the number of the guard that samples it.
@@ -128,6 +130,7 @@ impl Term {
             origin: Origin::Column,
             unit: (position == TIMESTAMP).then_some(Unit::Milliseconds),
             column: Some(access),
+            is_decimal: column.declared.as_ref().is_some_and(|declared| declared.is_decimal),
             is_structure: position >= FIRST_FIELD && column.kind == Type::Json,
             is_ordered_by_time: column.is_ordered_by_time(),
             has_time_collation: column.is_ordered_by_time(),
@@ -198,6 +201,7 @@ impl Term {
             is_opaque: main.is_opaque || other.is_opaque,
             lacks_zone: main.lacks_zone || other.lacks_zone,
             is_json: main.is_json && other.is_json,
+            is_decimal: main.is_decimal || other.is_decimal,
             is_structure: main.is_structure || other.is_structure,
             sampling_guard: main.sampling_guard.or(other.sampling_guard),
             is_nested: main.is_nested || other.is_nested,

@@ -7,7 +7,7 @@ use sqlite3_parser::ast::{Expr, OneSelect, Operator, ResultColumn, Select};
 
 use crate::analysis::{MAX_GUARDS, Walk};
 use crate::collation::Measure;
-use crate::functions::TIME_COLLATION;
+use crate::functions::{Operation, TIME_COLLATION};
 use crate::guards::{self, Guard, Need, Place, Side};
 use crate::operand::{Origin, Sort, Usage, mirrored};
 use crate::paths::LateCheck;
@@ -172,6 +172,16 @@ impl Walk<'_> {
                 _ => Need::Integer,
             };
             self.use_as_number(operand, need, scope);
+        }
+
+        let operation = match operator {
+            Operator::Add => Some(Operation::Add),
+            Operator::Subtract => Some(Operation::Subtract),
+            Operator::Multiply => Some(Operation::Multiply),
+            _ => None,
+        };
+        if let Some(operation) = operation.filter(|_| left.term.is_decimal || right.term.is_decimal) {
+            return self.guard_operator(whole, Guard::Decimal(operation), "");
         }
 
         let classes = [left.term.class, right.term.class];

@@ -16,7 +16,7 @@ use rusqlite::Connection;
 use rusqlite::functions::FunctionFlags;
 
 pub use self::list::{FUNCTIONS, Function};
-pub(crate) use self::numbers::without_noise;
+pub(crate) use self::numbers::{Operation, without_noise};
 pub(crate) use self::times::{TIME_COLLATION, nanos_of};
 use crate::Value;
 use crate::session::Session;

@@ -150,6 +150,35 @@ fn exact_units(real: f64) -> Option<i128> {
     digits.checked_mul(10_i128.checked_pow(u32::try_from(exponent + i64::from(AMOUNT_PLACES)).ok()?)?)
 }
 
+/// An operator whose result for two amounts is a decimal again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Operation {
+    Add,
+    Subtract,
+    Multiply,
+}
+
+impl Operation {
+    pub(crate) fn of_integers(self, left: i128, right: i128) -> Option<i128> {
+        match self {
+            Operation::Add => left.checked_add(right),
+            Operation::Subtract => left.checked_sub(right),
+            Operation::Multiply => left.checked_mul(right),
+        }
+    }
+
+    /// For two amounts, the double that is nearest to their exact result.
+    pub(crate) fn of_reals(self, left: f64, right: f64) -> f64 {
+        let (approximate, places) = match self {
+            Operation::Add => (left + right, AMOUNT_PLACES),
+            Operation::Subtract => (left - right, AMOUNT_PLACES),
+            Operation::Multiply => (left * right, 2 * AMOUNT_PLACES),
+        };
+        let units = amount_units(left).zip(amount_units(right)).and_then(|(left, right)| self.of_integers(left, right));
+        units.and_then(|units| format!("{units}e-{places}").parse().ok()).unwrap_or(approximate)
+    }
+}
+
 /// `sum`, `avg` or `total`.
 struct Sum {
     name: &'static str,

@@ -12,6 +12,7 @@ use rusqlite::Connection;
 
 use super::Outcome;
 use crate::Value;
+use crate::collation::Measure;
 use crate::session::Session;
 
 const DAY_MS: i64 = 86_400_000;
@@ -199,13 +200,12 @@ fn built_in(plain: &Connection, name: &str, position: usize, mut arguments: Vec<
 
 /// A length in milliseconds. One from a record, such as Protobuf's `-0.000250s`, may be negative or have a fraction.
 fn duration(value: &Value) -> Outcome {
-    let seconds = if let Value::Text(text) = value { text.strip_suffix('s') } else { None };
-    let is_plain = |seconds: &&str| seconds.trim_start_matches('-').bytes().all(|it| it.is_ascii_digit() || it == b'.');
-    match seconds.filter(is_plain).and_then(|seconds| format!("{seconds}e3").parse::<f64>().ok()) {
-        Some(ms) if ms.fract() == 0.0 && ms.abs() < i64::MAX as f64 => Ok(Value::Integer(ms as i64)),
-        Some(ms) => Ok(Value::Real(ms)),
-        None => duration_ms(value).map(Value::Integer),
-    }
+    let measure = if let Value::Text(text) = value { Measure::of(text) } else { None };
+    let Some(Measure::Duration(nanos)) = measure else { return duration_ms(value).map(Value::Integer) };
+    Ok(match i64::try_from(nanos / 1_000_000) {
+        Ok(ms) if nanos % 1_000_000 == 0 => Value::Integer(ms),
+        _ => Value::Real(nanos as f64 / 1e6),
+    })
 }
 
 fn duration_ms(value: &Value) -> Result<i64, String> {

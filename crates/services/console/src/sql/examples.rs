@@ -30,19 +30,24 @@ pub(super) fn of(topic: &str, columns: &[Column]) -> Vec<Example> {
     );
     add("Records per minute".to_owned(), per_minute, true);
 
+    // A captured table's topic has a row for each change. Only there does `*` leave out the field `op`.
+    let latest = quoted(&format!("{topic}@latest"));
+    let is_captured = columns.iter().any(|column| column.name == "op" && column.is_hidden);
+    let rows = if is_captured { &latest } else { &table };
+
     // An id is different in each record, so neither its counts nor its percentiles tell anything.
     let fields = || columns.iter().filter(|column| column.field.is_some() && !column.is_hidden && !is_id(&column.name));
     let key = columns.iter().find(|column| column.name == "_key" && column.kind != Type::Unknown);
     if let Some(column) = fields().find(|column| column.kind == Type::Text).or(key) {
         let name = quoted(&column.name);
-        let query = format!("SELECT {name}, count(*) AS records\nFROM {table}\nGROUP BY 1 ORDER BY 2 DESC LIMIT 20");
+        let query = format!("SELECT {name}, count(*) AS records\nFROM {rows}\nGROUP BY 1 ORDER BY 2 DESC LIMIT 20");
         add(format!("Count by {}", column.name), query, true);
     }
     if let Some(column) = fields().find(|column| matches!(column.kind, Type::Integer | Type::Real)) {
         let name = quoted(&column.name);
         let query = format!(
             "SELECT min({name}) AS min, median({name}) AS median,\n  \
-             percentile_cont({name}, 0.99) AS p99, max({name}) AS max\nFROM {table}"
+             percentile_cont({name}, 0.99) AS p99, max({name}) AS max\nFROM {rows}"
         );
         add(format!("Percentiles of {}", column.name), query, false);
     }
@@ -51,7 +56,6 @@ pub(super) fn of(topic: &str, columns: &[Column]) -> Vec<Example> {
         add("Search the text".to_owned(), query, false);
     }
     if key.is_some() {
-        let latest = quoted(&format!("{topic}@latest"));
         add("Latest of each key".to_owned(), format!("SELECT * FROM {latest} LIMIT 100"), false);
     }
     examples

@@ -393,3 +393,13 @@ async fn a_query_that_would_be_wrong_or_too_costly_fails_with_the_way_on() {
     let sound = browser.json(&url("/sql", "SELECT date(20484 * 86400000), date(0, 'unixepoch')", "")).await;
     assert_eq!(sound["result"]["rows"], json!([["2026-01-31", "1970-01-01"]]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_examples_for_a_captured_table_compute_over_its_rows() {
+    let (_broker, browser) = support::open().await;
+    fill(&browser, "orders", &[r#"{"after":{"status":"new","total":5},"source":{},"op":"c"}"#]).await;
+    let page = browser.html("/sql?topic=orders").await;
+    for end in ["records%0AFROM+%22orders%40latest%22%0AGROUP+BY+1+ORDER", "max%0AFROM+%22orders%40latest%22"] {
+        assert!(page.contains(end), "{end}: {page}");
+    }
+}
