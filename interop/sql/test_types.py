@@ -196,3 +196,35 @@ def test_operators_are_exact_for_decimals(sql, folder):
     assert sql.rows(f"SELECT count(*) FROM invoices WHERE {wrong}") == [(0,)]
     assert sql.rows("SELECT sum(gross) - sum(discount) - sum(net), sum(gross - 150) FROM invoices") == [
         (0, Decimal(sum(gross - 15_000 for gross, _ in cents)) / 100)]
+
+
+def test_the_end_of_a_new_read_removes_the_rows_that_it_lacks(sql):
+    end = {"id": 7, "rows": 1, "signal": "a", "has_key": True, "source": {"table": "posts"}}
+    other_table = json.dumps({"after": {"id": 9}, "source": {"table": "drafts"}, "op": "c"})
+    sql.fill("reread", [*(Record(f'{{"id": {it}}}', change("c", {"id": it})) for it in (1, 2)),
+                        Record('{"id": 9}', other_table)])
+    for key, value, headers in [('{"id": 1}', change("r", {"id": 1}), {"__vltava.read": "row:7"}),
+                                ('{"id": 3}', change("c", {"id": 3}), {"__vltava.read": "change:7"}),
+                                ("__vltava.read", "__vltava.read", {"__vltava.read.end": json.dumps(end)}),
+                                ('{"id": 4}', change("c", {"id": 4}), {})]:
+        sql.producer.produce("reread", value, key, headers=headers)
+    sql.send("reread", [])
+
+    assert sql.rows('SELECT id FROM "reread@latest" ORDER BY 1') == [(1,), (3,), (4,), (9,)]
+    assert sql.rows("SELECT count(*), count(id) FROM reread") == [(6, 6)]
+
+
+def test_a_flattened_table_has_no_deleted_rows_and_no_placeholders(sql):
+    rows = [(1, "__debezium_unavailable_value", "false"), (2, "b", "false"), (2, None, "true")]
+    sql.fill("flat", [Record(str(row[0]), json.dumps(dict(zip(("id", "body", "__deleted"), row, strict=True))))
+                      for row in rows])
+    assert sql.rows('SELECT count(*) FROM "flat@latest"') == [(1,)]
+    assert "REPLICA IDENTITY FULL" in sql.error('SELECT length(body) FROM "flat@latest"')
+    assert "REPLICA IDENTITY FULL" in sql.run("SELECT _value ->> 'body' FROM flat").stderr
+
+
+def test_a_column_that_some_changes_lack_gets_a_warning(sql):
+    rows = [{"id": 1, "old": 1}, {"id": 2, "new": 2}]
+    sql.fill("migrated", [Record(json.dumps({"id": row["id"]}), change("c", row)) for row in rows])
+    assert "lack the column new" in sql.run('SELECT sum(new) FROM "migrated@latest"').stderr
+    assert sql.run('SELECT sum(id) FROM "migrated@latest"').stderr == ""

@@ -16,7 +16,9 @@ use crate::schemas::{Schema, Schemas, Written};
 const SCHEMA: &str = "schema";
 const PAYLOAD: &str = "payload";
 const AFTER: &str = "after";
-const LACKS_VALUE: &str = "the change event has only a placeholder, because the update did not change this large \
+/// The field with which Debezium's `ExtractNewRecordState` marks the row of a delete event.
+pub(crate) const DELETED: &str = "__deleted";
+pub(crate) const LACKS_VALUE: &str = "the change event has only a placeholder, because the update did not change this large \
      value. After ALTER TABLE … REPLICA IDENTITY FULL, new events have all values";
 
 /// The forms of Debezium's placeholder, also that in an array of integers.
@@ -103,7 +105,28 @@ impl<'a> Opened<'a> {
 
     /// Whether it says that its key has no row, as a delete event or a null payload does.
     pub(crate) fn is_delete(&self) -> bool {
-        self.change.is_some_and(|(operation, _)| operation == "\"d\"") || self.json == "null"
+        if let Some((operation, _)) = self.change {
+            return operation == "\"d\"";
+        }
+        let mut is_marked = false;
+        // A scan reports a value that is not valid.
+        let _ =
+            row::members(self.json, &mut |name, json| is_marked |= name == DELETED && json.trim_matches('"') == "true");
+        is_marked || self.json == "null"
+    }
+
+    /// Whether it is a change event whose row was written when its table did not have this column.
+    pub(crate) fn lacks_column(&self, name: &str) -> bool {
+        if self.change.is_none_or(|(_, after)| after == "null") {
+            return false;
+        }
+        // Protobuf leaves out the fields that are null.
+        let shape = self.schema.as_ref().and_then(|schema| row_shape(&schema.shape));
+        let mut is_present = shape.is_some_and(|shape| conversion::fields(shape).any(|field| field.name == name));
+        if !is_present {
+            let _ = self.for_each_field(false, |field| is_present |= field.place.name == name);
+        }
+        !is_present
     }
 
     pub(crate) fn is_truncate(&self) -> bool {
@@ -118,7 +141,9 @@ impl<'a> Opened<'a> {
         // An hstore has it as a key and a value.
         let is_pair =
             || field.json.len() < 4 * debezium::PLACEHOLDER.len() && field.json.contains(debezium::PLACEHOLDER);
-        if may_lack && (PLACEHOLDERS.iter().any(is_placeholder) || is_pair()) {
+        // A flattened event has lost its envelope, but not the placeholder of a text.
+        let is_flattened = self.change.is_none() && field.json.trim_matches('"') == debezium::PLACEHOLDER;
+        if is_flattened || (may_lack && (PLACEHOLDERS.iter().any(is_placeholder) || is_pair())) {
             return Err(LACKS_VALUE.to_owned());
         }
         Ok(())

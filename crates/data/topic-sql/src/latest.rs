@@ -3,7 +3,8 @@
 //! For a standing query, a record takes effect in the step of its timestamp, by the rules in `steps.rs`. So a step that
 //! runs late gets the values that it would have got on time.
 //!
-//! For a captured table, it has the table's current rows: a delete event and a truncate event remove rows too.
+//! For a captured table, it has the table's current rows: a delete event, a truncate event and the end of a new read
+//! remove rows too.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -11,6 +12,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
 use formats::Decoder;
+use formats::data::read::End;
 use parking_lot::Mutex;
 use types::Offset;
 use vltava_client::ConsumerRecord;
@@ -18,10 +20,10 @@ use vltava_client::ConsumerRecord;
 use crate::decode::Decoding;
 use crate::error::Result;
 use crate::fields::Opened;
-use crate::row;
 use crate::session::Session;
 use crate::steps::{MAX_CLOCK_SKEW_MS, lookahead_ms};
 use crate::topic::{Ranges, Records, Topic};
+use crate::{reads, row};
 
 /// What a record and its entry take besides their bytes.
 const ENTRY_BYTES: usize = size_of::<ConsumerRecord>() + 100;
@@ -262,6 +264,9 @@ impl Latest {
         if self.truncated.get(&record.partition.partition).is_some_and(|offset| record.offset < *offset) {
             return Ok(());
         }
+        if let Some(end) = reads::end_of(&record) {
+            return self.end_read(session, &record, &end, decoding);
+        }
         let record = detached(record);
         let topic = record.partition.topic.clone();
         let Some(written_key) = record.key.clone() else {
@@ -289,6 +294,33 @@ impl Latest {
         self.reserved_bytes = self.reserved_bytes + added - freed;
         session.release(freed);
         session.reserve(added, || format!("the keys of {topic}@latest"))
+    }
+
+    /// Removes the earlier rows of the `marker`'s partition that the read has not found.
+    fn end_read(
+        &mut self,
+        session: &Session,
+        marker: &ConsumerRecord,
+        end: &End,
+        mut decoding: Option<&mut Decoding>,
+    ) -> Result<()> {
+        let mut gone = Vec::new();
+        for (key, record) in &self.records {
+            let is_earlier = record.partition == marker.partition && record.offset < marker.offset;
+            if !is_earlier || record.value.is_none() || reads::is_in_read(record, end) {
+                continue;
+            }
+            let value = decoding.as_mut().map(|decoding| decoding.decode(session, record, 1)).transpose()?;
+            let text = value.as_ref().and_then(|value| row::object_text(value, record.value.as_deref()).ok()?);
+            if !text.is_some_and(|text| reads::is_of_other_table(text, end)) {
+                gone.push(key.clone());
+            }
+        }
+
+        let freed: usize = gone.iter().filter_map(|key| self.records.remove(key)).map(|record| size(&record)).sum();
+        self.reserved_bytes -= freed;
+        session.release(freed);
+        Ok(())
     }
 
     fn truncate(&mut self, session: &Session, event: &ConsumerRecord) {

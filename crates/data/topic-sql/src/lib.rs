@@ -49,6 +49,7 @@ mod operand;
 mod options;
 mod paths;
 mod plan;
+mod reads;
 mod row;
 mod run;
 mod sample;

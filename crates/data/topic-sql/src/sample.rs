@@ -19,7 +19,7 @@ use crate::operand::Sort;
 use crate::schemas::{Schema, Schemas, Written};
 use crate::session::Session;
 use crate::topic::{Ranges, Records, Topic};
-use crate::{Column, ErrorKind, Type, Value, row};
+use crate::{Column, ErrorKind, Type, Value, reads, row};
 
 /// The sample has about this many of the newest records, and as many of the first that the query reads.
 const RECORDS: i64 = 500;
@@ -316,7 +316,7 @@ fn read(session: &Session, topic: &Topic, ranges: &Ranges, sampled: &mut Vec<Con
             _ => break,
         };
         bytes += chunk.iter().map(record_filter::reader::size).sum::<usize>();
-        sampled.extend(chunk);
+        sampled.extend(chunk.into_iter().filter(|record| reads::end_of(record).is_none()));
     }
     Ok(())
 }

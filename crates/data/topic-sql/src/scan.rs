@@ -9,12 +9,12 @@ use vltava_client::ConsumerRecord;
 use crate::columns::{FIRST_FIELD, HEADERS, KEY, NEW, OFFSET, PARTITION, TIMESTAMP, VALUE};
 use crate::decode::{Decoding, Part};
 use crate::error::Result;
-use crate::fields::{Layer, Opened};
+use crate::fields::{DELETED, Layer, Opened};
 use crate::plan::{Bounds, Plan};
 use crate::steps::Selection;
 use crate::table::Table;
 use crate::topic::Records;
-use crate::{Error, ErrorKind, Event, Type, Value, latest, row};
+use crate::{Error, ErrorKind, Event, Type, Value, latest, reads, row};
 
 /// The keys of an `@latest` table that a scan takes at a time.
 const PAGE_KEYS: usize = 256;
@@ -46,6 +46,10 @@ pub(crate) struct Scan<'a> {
     /// Whether the value is opened, and whether the plan uses a field of the outer layer.
     opens_value: bool,
     uses_outer_fields: bool,
+    /// Whether it is an `@latest` table whose values say that their rows are deleted.
+    skips_deletes: bool,
+    /// The used columns of a captured table that no row has lacked so far.
+    complete_columns: Vec<usize>,
     /// Whether the plan uses the columns that `*` stands for, and not the whole value.
     may_be_star: bool,
     selection: Selection,
@@ -92,7 +96,11 @@ impl<'a> Scan<'a> {
         let used_fields = || plan.used.iter().filter(|column| **column >= FIRST_FIELD).map(|column| &columns[*column]);
         let uses_outer_fields = used_fields().any(|column| column.layer == Layer::Outer);
         // Only its value shows that a key's last change event has deleted the row.
-        let opens_value = used_fields().next().is_some() || (table.is_latest() && table.is_captured);
+        let is_flattened = !session.options.has_untyped_json && table.position(Layer::Outer, DELETED).is_some();
+        let skips_deletes = table.is_latest() && (table.is_captured || is_flattened);
+        let opens_value = used_fields().next().is_some() || skips_deletes;
+        let complete_columns =
+            plan.used.iter().copied().filter(|column| columns[*column].layer == Layer::Inner).collect();
         let decodes = |part: usize| {
             let is_whole_decoded = slots[KEY + part].is_some() && !columns[KEY + part].is_forced_to_text;
             is_whole_decoded || session.options.filter.reads()[part] || (part == 1 && opens_value)
@@ -107,6 +115,8 @@ impl<'a> Scan<'a> {
             decodes: [0, 1].map(decodes),
             opens_value,
             uses_outer_fields,
+            skips_deletes,
+            complete_columns,
             may_be_star: slots[VALUE].is_none()
                 && columns.iter().zip(&slots).all(|(it, at)| it.is_hidden || at.is_some()),
             slots,
@@ -183,7 +193,7 @@ impl<'a> Scan<'a> {
                 }
             };
             let Some(mut chunk) = chunk else { return Ok(None) };
-            chunk.retain(|record| self.selection.contains(record));
+            chunk.retain(|record| self.selection.contains(record) && reads::end_of(record).is_none());
             self.decoding.mask(session, &mut chunk)?;
             self.chunk = chunk.into_iter();
         }
@@ -220,7 +230,7 @@ impl<'a> Scan<'a> {
         {
             let opened =
                 Opened::new(text, self.decoding.schema_of(record, &parts[1]), &table.schemas, table.is_captured);
-            if table.is_captured && table.is_latest() && opened.is_delete() {
+            if self.skips_deletes && opened.is_delete() {
                 return Ok(None);
             }
             match self.read_fields(&opened, &mut values) {
@@ -238,6 +248,7 @@ impl<'a> Scan<'a> {
     fn read_fields(&mut self, opened: &Opened<'_>, values: &mut [Value]) -> Result<(), (usize, String)> {
         let table = self.table;
         let mut fault = None;
+        let mut inner_fields = 0;
         let read = opened.for_each_field(self.uses_outer_fields, |field| {
             let Some(column) = table.position(field.place.layer, field.place.name) else {
                 if self.may_be_star && field.place.is_shown {
@@ -247,7 +258,9 @@ impl<'a> Scan<'a> {
             };
             let Some(slot) = self.slots[column] else { return };
             let kind = &mut self.kinds[column];
-            let presence = if table.columns[column].is_forced_to_text { Ok(()) } else { opened.check_presence(&field) };
+            inner_fields += usize::from(field.place.layer == Layer::Inner && self.complete_columns.contains(&column));
+            let is_checked = !table.columns[column].is_forced_to_text && !table.session.options.has_untyped_json;
+            let presence = if is_checked { opened.check_presence(&field) } else { Ok(()) };
             let json = presence.and_then(|()| field.typed());
             match json.and_then(|json| row::of_field(&json, &table.columns[column], kind)) {
                 Ok(value) => {
@@ -266,7 +279,23 @@ impl<'a> Scan<'a> {
             }
         });
         read.map_err(|reason| (VALUE, reason))?;
+        if inner_fields < self.complete_columns.len() {
+            self.warn_of_missing_columns(opened);
+        }
         fault.map_or(Ok(()), Err)
+    }
+
+    fn warn_of_missing_columns(&mut self, opened: &Opened<'_>) {
+        let table = self.table;
+        let is_missing =
+            |column: &mut usize| table.columns[*column].field.as_ref().is_some_and(|field| opened.lacks_column(field));
+        for column in self.complete_columns.extract_if(.., is_missing) {
+            self.warnings.push(format!(
+                "some rows of {} lack the column {}, which was added, renamed or dropped, and have null in it; \
+                 `vltava connect snapshot --replace` reads the table again",
+                table.name, table.columns[column].name
+            ));
+        }
     }
 
     #[cold]

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use formats::data::json::{MAX_DEPTH, Scanner, Syntax};
+use record_types::debezium;
 use rusqlite::Connection;
 use rusqlite::functions::{Context, FunctionFlags};
 
 use super::Outcome;
+use crate::fields::LACKS_VALUE;
 use crate::session::Session;
 use crate::{Value, row};
 
@@ -43,6 +45,9 @@ fn extract(session: &Session, json: &Value, path: &Value) -> Outcome {
     let found = found.map_err(|reason| format!("cannot read a number, because {reason}; `->` returns its text"))?;
     if let Value::Text(path) = path {
         session.paths.lock().add(path, found.as_ref());
+    }
+    if matches!(&found, Some(Value::Text(text)) if text == debezium::PLACEHOLDER) {
+        session.warn(format!("a path gives no real value: {LACKS_VALUE}")).map_err(|error| error.to_string())?;
     }
     Ok(found.unwrap_or(Value::Null))
 }
