@@ -104,3 +104,11 @@ def test_only_a_new_connector_stops_at_an_invalid_value(sql, folder):
         rows = wait_for("the rows", lambda: written(sql, "old"), until=lambda found: len(found) == 2)
         assert rows == [{"twice": None}, {"twice": 10_000}]
         wait_for("the warning", lambda: status("old"), until=lambda it: "takes null" in it and "offset 1 of pay" in it)
+
+
+def test_skipping_errors_covers_paths_and_times(sql):
+    sql.fill("odd", [Record(None, '{"at": "2026-01-31"}'), Record(None, '{"at": ""}'), Record(None, "a line")])
+    text = "SELECT count(_value ->> 'at'), count(date(_value ->> 'at')), count(epoch_ms(_value ->> 'at')) FROM odd"
+    assert "a value is not" in sql.error(text)
+    assert sql.rows(text, "--skip-errors") == [(2, 1, 1)]
+    assert "takes null" in sql.run(text, "--skip-errors").stderr

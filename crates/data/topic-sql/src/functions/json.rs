@@ -21,7 +21,9 @@ const JSON_SUBTYPE: u32 = b'J' as u32;
 pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
     for name in ["->>", "json_extract"] {
         let session = session.clone();
-        super::add(connection, name, 2..=2, move |arguments| extract(&session, &arguments[0], &arguments[1]))?;
+        super::add_tolerant(connection, session.clone(), name, 2..=2, move |arguments| {
+            extract(&session, &arguments[0], &arguments[1])
+        })?;
     }
 
     let session = session.clone();

@@ -24,6 +24,9 @@ use crate::session::Session;
 /// SQLite calls such a function once for constant arguments, in each run of a statement.
 const FLAGS: FunctionFlags = FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQLITE_DETERMINISTIC);
 
+/// A reason has these words if the fault is in a value, and not in the statement.
+const INVALID_VALUE: &str = "a value is not";
+
 /// The result, or why there is none.
 type Outcome = Result<Value, String>;
 
@@ -58,6 +61,26 @@ fn add(
         })?;
     }
     Ok(())
+}
+
+/// Like [`add`], for a function that reads JSON or a time. A value that is none gives null and a warning if the query
+/// tolerates invalid values.
+fn add_tolerant(
+    connection: &Connection,
+    session: Arc<Session>,
+    name: &'static str,
+    counts: std::ops::RangeInclusive<i32>,
+    function: impl Fn(&[Value]) -> Outcome + Send + Sync + 'static,
+) -> rusqlite::Result<()> {
+    add(connection, name, counts, move |arguments| match function(arguments) {
+        Err(reason) if session.options.is_tolerant() && reason.contains(INVALID_VALUE) => {
+            // The rest of a reason can differ for each value.
+            let summary = reason.split(": ").next().unwrap_or_default();
+            let warning = format!("{name}: {summary}. The query takes null for such values");
+            session.warn(warning).map(|()| Value::Null).map_err(|error| error.to_string())
+        }
+        outcome => outcome,
+    })
 }
 
 fn failure(name: &str, reason: &str) -> rusqlite::Error {

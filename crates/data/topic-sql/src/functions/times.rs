@@ -50,12 +50,12 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
     })?;
     super::add(connection, "duration", 1..=1, |arguments| duration(&arguments[0]))?;
     let shared = session.clone();
-    super::add(connection, "epoch_ms", 1..=2, move |arguments| {
+    super::add_tolerant(connection, session.clone(), "epoch_ms", 1..=2, move |arguments| {
         warn_of_seconds(&shared, &arguments[0])?;
         Ok(Value::Integer(time(&arguments[0], &zone(arguments.get(1))?)?.as_millisecond()))
     })?;
     let shared = session.clone();
-    super::add(connection, "iso_time", 1..=2, move |arguments| {
+    super::add_tolerant(connection, session.clone(), "iso_time", 1..=2, move |arguments| {
         warn_of_seconds(&shared, &arguments[0])?;
         let zone = zone(arguments.get(1))?;
         let time = time(&arguments[0], &zone)?;
@@ -65,13 +65,13 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
         }))
     })?;
     let shared = session.clone();
-    super::add(connection, "time_bucket", 2..=3, move |arguments| {
+    super::add_tolerant(connection, session.clone(), "time_bucket", 2..=3, move |arguments| {
         warn_of_seconds(&shared, &arguments[1])?;
         warn_of_local_text(&shared, "time_bucket", &arguments[1], arguments.get(2))?;
         time_bucket(arguments)
     })?;
     let shared = session.clone();
-    super::add(connection, "date_trunc", 2..=3, move |arguments| {
+    super::add_tolerant(connection, session.clone(), "date_trunc", 2..=3, move |arguments| {
         warn_of_seconds(&shared, &arguments[1])?;
         warn_of_local_text(&shared, "date_trunc", &arguments[1], arguments.get(2))?;
         date_trunc(arguments)
@@ -83,7 +83,7 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
         let plain = plain.clone();
         let counts = position as i32 + 1..=position as i32 + 6;
         let session = session.clone();
-        super::add(connection, name, counts, move |arguments| {
+        super::add_tolerant(connection, session.clone(), name, counts, move |arguments| {
             let arguments = in_zone(&session, name, position, arguments)?;
             if is_before_calendar(&arguments[position..]) {
                 if !session.options.is_tolerant() {
