@@ -127,7 +127,12 @@ def test_company_ca_with_configuration_management(machines, checks):
     init = (f"vltava setup init prod {HOSTS} --connect node-4.example --ca chain.pem --ca-key kafka.key "
             "--set 'log.dirs=/var/my $(data)' --set delegation.token.secret.key=hunter2")
     machines.fail(init, "…has no root certificate…")
-    machines.run(f"cat root.pem >> chain.pem && {init}")
+    machines.run(f"cat root.pem >> chain.pem && {init}", "warning: the CA expires on …")
+    with checks.step("a CA issues nothing outside its name constraints"):
+        machines.run(f"{new} -subj /CN=narrow -addext 'nameConstraints=critical,permitted;DNS:corp.example' "
+                     "-keyout narrow.key -out narrow.pem 2>/dev/null")
+        machines.fail("vltava setup init narrow node-1.example --ca narrow.pem --ca-key narrow.key",
+                      "error: the CA cannot issue a valid certificate for node-1.example: …")
 
     with checks.step("install and deploy --no-ssh"):
         machines.run("for h in node-{1,2,3,4}.example; do\n"
@@ -198,6 +203,7 @@ def test_older_copies_and_wrong_settings(machines, checks):
     with checks.step("the warnings about a running node's new file are printed"):
         machines.run("echo num.partitons=2 >> prod/node-1.example/node/server.properties")
         machines.run("vltava setup deploy prod", "only this copy of prod can deploy from now on; …\n"
+                     "changing num.partitons for the node on node-1.example\n"
                      "warning: node-1.example: node: …num.partitons…")
     with checks.step("an older copy changes nothing"):
         machines.fail("vltava setup deploy old", "error: old is not the newest copy…")
@@ -207,6 +213,10 @@ def test_older_copies_and_wrong_settings(machines, checks):
     with checks.step("a host without the package is not added"):
         machines.fail("vltava setup add prod node-4.example --deploy", "error: nothing was written, …")
         machines.run("test ! -e prod/node-4.example && test ! -e prod/private/issued/node-4.example")
+    with checks.step("a lower retention needs consent"):
+        machines.run("echo log.retention.hours=1 >> prod/node-2.example/node/server.properties")
+        machines.fail("vltava setup deploy prod", "error: node-2.example: …--accept-lower-retention")
+        machines.run("sed -i '$d' prod/node-2.example/node/server.properties")
     with checks.step("a file without an authorizer or a super user is rejected"):
         file = "prod/node-2.example/node/server.properties"
         for key, error in [("authorizer", "has no authorizer"), ("super.users", "lacks User:CN=admin")]:

@@ -12,6 +12,7 @@ use terminal::exit::Failure;
 use super::files::{self, Files, Readers};
 use super::history::History;
 use super::host::{Host, Part};
+use super::install::check_key;
 use super::site::{ADMIN_CERTIFICATE, CA, CA_KEY, CRL, PRIVATE, Site, TRUST};
 
 /// Nodes accept this organization only in a certificate of the cluster's CA.
@@ -234,6 +235,22 @@ impl<'a> Signer<'a> {
         Ok(Signer { site, authority })
     }
 
+    /// The day on which the CA expires, if a new certificate would outlast it.
+    pub(super) fn early_end(&self) -> Option<String> {
+        let end = self.authority.expires();
+        (end < validity(CERTIFICATE_DAYS).end).then(|| tls::day(end))
+    }
+
+    /// Warns if new certificates work for less than their year.
+    pub(super) fn warn_of_early_end(&self) {
+        if let Some(day) = self.early_end() {
+            terminal::warn(&format!(
+                "the CA expires on {day}, and its certificates end with it; replace it before that, as in \
+                 docs/how-to/rotate-certificates.md#replace-the-ca"
+            ));
+        }
+    }
+
     /// A new key with its certificate chain. `owner` is a host, or [`PRIVATE`] for the administrator.
     ///
     /// The certificate is recorded before its key can be written, so every key that exists can be revoked.
@@ -245,14 +262,22 @@ impl<'a> Signer<'a> {
             purpose,
             validity: validity(CERTIFICATE_DAYS),
         })?;
+        let chain = certificate_pem(self.authority.certificate());
+        let pem = format!("{}{}{chain}", issued.key_pem, issued.certificate_pem).into_bytes();
+        // A company's intermediate may have name constraints that exclude the host.
+        if purpose != Purpose::Client {
+            check_key(&pem, Some(chain.as_bytes()), None).map_err(|reason| {
+                let remedy =
+                    "use a host name that the CA's name constraints permit, or a new directory with another CA";
+                Failure::new(format!("the CA cannot issue a valid certificate for {owner}: {reason}; {remedy}"))
+            })?;
+        }
         let serial = Serial::of(&issued.certificate_der).expect("the issuer has parsed its certificate");
 
         let records = self.site.private(ISSUED).join(owner);
         files::create_private_directory(&records)?;
         files::write(&records.join(format!("{name}-{serial}.pem")), issued.certificate_pem.as_bytes(), Readers::Owner)?;
-
-        let chain = certificate_pem(self.authority.certificate());
-        Ok(format!("{}{}{chain}", issued.key_pem, issued.certificate_pem).into_bytes())
+        Ok(pem)
     }
 
     /// All certificates that were issued to an owner, also by other copies of the directory as far as that is known.

@@ -62,10 +62,12 @@ pub(super) struct Options {
     /// undoes a setting that has locked this command out, and can interrupt clients.
     #[arg(long, value_name = "HOST", value_parser = host::name, conflicts_with_all = ["no_ssh", "no_start"])]
     restart_now: Vec<String>,
-    /// Deploy although the hosts have a later deployment from another copy of the directory. Its settings are lost,
-    /// and a shorter retention deletes records.
+    /// Deploy although the hosts have a later deployment from another copy of the directory. Its settings are lost.
     #[arg(long, conflicts_with = "no_ssh")]
     overwrite_newer: bool,
+    /// Deploy properties that lower the nodes' retention, which deletes records.
+    #[arg(long, conflicts_with = "no_ssh")]
+    accept_lower_retention: bool,
     /// The limit for each wait, such as for a restarted node's replicas.
     #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_WAIT_SECONDS, value_parser = terminal::parse::seconds::<u32>)]
     wait: u32,
@@ -86,6 +88,7 @@ impl Default for Options {
             accept_unavoidable: false,
             restart_now: Vec::new(),
             overwrite_newer: false,
+            accept_lower_retention: false,
             wait: DEFAULT_WAIT_SECONDS,
             revokes: false,
             first_host: None,
@@ -201,6 +204,7 @@ pub(super) fn run(site: &Site, options: &Options) -> Result<Outcome, Failure> {
         if options.no_ssh { Default::default() } else { check_hosts(site, &hosts, &unreachable, options)? };
     if problems.is_empty() || options.revokes {
         problems.extend(stamp_hosts(site, &hosts, &stamps, &mut processes, options)?);
+        note_changed_keys(&processes);
     }
     warn_of_valid_keys(site, &hosts)?;
 
@@ -299,7 +303,8 @@ fn prepare_directory(site: &Site, options: &Options) -> Result<(Vec<Host>, Vec<H
     let (hosts, revoked) = certificates::active_and_revoked(site)?;
     if !hosts.iter().any(|host| host.has_role("broker")) {
         return Err(Failure::new(format!(
-            "{} has no broker to deploy; repeat `vltava setup init`, or name revoked hosts with --replace",
+            "{} has no broker to deploy; repeat `vltava setup init`, or name revoked hosts with --replace; if \
+             a lost copy has revoked its keys, see docs/how-to/secure-platform.md#keep-the-directory",
             site.directory.display()
         )));
     }
@@ -375,7 +380,8 @@ fn check_hosts<'a>(
     }
     for host in hosts.iter().filter(|host| !unreachable.contains_key(&host.name)) {
         terminal::progress(&format!("checking {}", host.name));
-        match ssh::install(host, &Part::ALL, &["--check"]) {
+        let states = ssh::install(host, &Part::ALL, &["--check"]);
+        match states.and_then(|states| require_consent(site, host, &states, options).map(|()| states)) {
             Ok(states) => processes.extend(states.into_iter().map(|(part, state)| {
                 let action = if state.is_running { Action::Keep } else { Action::Start };
                 Process { host, part, state, action }
@@ -388,6 +394,34 @@ fn check_hosts<'a>(
         problems = plan_nodes(site, &mut processes, options)?;
     }
     Ok((processes, problems))
+}
+
+/// Fails if the host's new properties would delete records, unless the options accept that.
+fn require_consent(site: &Site, host: &Host, states: &BTreeMap<Part, State>, options: &Options) -> Result<(), Failure> {
+    let Some(node) = states.get(&Part::Node).filter(|node| node.has_run) else { return Ok(()) };
+    if node.difference.lower_retention.is_empty() || options.accept_lower_retention {
+        return Ok(());
+    }
+    Err(Failure::new(terminal::visible(&format!(
+        "{}: the new properties lower {}, which deletes records; if they are the newest ones and that is meant, run \
+         `vltava setup deploy {}` with --accept-lower-retention",
+        host.name,
+        node.difference.lower_retention.join(" and "),
+        site.argument()
+    ))))
+}
+
+/// Prints the keys that change, once for all processes that have the same.
+fn note_changed_keys(processes: &[Process<'_>]) {
+    let mut hosts_by_change: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for process in processes.iter().filter(|process| !process.state.difference.keys.is_empty()) {
+        hosts_by_change.entry((process.part, &process.state.difference.keys)).or_default().push(&process.host.name);
+    }
+    for ((part, keys), hosts) in hosts_by_change {
+        let keys = Vec::from_iter(keys.iter().map(String::as_str)).join(", ");
+        terminal::end_progress();
+        terminal::note(&terminal::visible(&format!("changing {keys} for the {} on {}", part.noun(), hosts.join(", "))));
+    }
 }
 
 /// Sets the nodes' actions. Returns what is in the way.
@@ -685,9 +719,10 @@ impl<'a> Rollout<'a> {
         }
 
         let is_recovering = self.options.no_ssh || self.options.revokes || !self.outcome.started.is_empty();
-        let has_restarted = !self.outcome.restarted.is_empty();
+        // A worker that gets valid keys again needs some seconds to join its group.
+        let has_changed = !self.outcome.restarted.is_empty() || self.processes.iter().any(Process::reloads);
         let health = async {
-            self.settle("the services", is_recovering || has_restarted, async || {
+            self.settle("the services", is_recovering || has_changed, async || {
                 for host in hosts {
                     host.parts.keys().try_for_each(|part| self.require_listening(host, *part))?;
                     self.probe.require_joined_worker(host).await?;

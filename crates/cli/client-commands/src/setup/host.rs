@@ -1,8 +1,9 @@
 //! A host's directory on the workstation, and what its properties say. There is no other description of the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use terminal::exit::Failure;
@@ -97,6 +98,13 @@ pub(super) fn list<'a>(properties: &'a Pairs, key: &str) -> Vec<&'a str> {
     entries.map(str::trim).filter(|entry| !entry.is_empty()).collect()
 }
 
+/// A command reads each file several times, and prints its warnings only the first time.
+fn read_properties(file: &Path) -> Result<Pairs, Failure> {
+    static READ: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+    let is_first = READ.lock().unwrap_or_else(PoisonError::into_inner).insert(file.to_owned());
+    if is_first { pairs::properties(file) } else { Ok(pairs::with_warnings(file)?.0) }
+}
+
 /// A host with a node, a worker, or both.
 #[derive(Debug)]
 pub(super) struct Host {
@@ -112,7 +120,7 @@ impl Host {
         for part in Part::ALL {
             let folder = directory.join(part.folder());
             if folder.exists() {
-                parts.insert(part, pairs::properties(&folder.join(part.properties_file()))?);
+                parts.insert(part, read_properties(&folder.join(part.properties_file()))?);
             }
         }
         Ok(Host { name: name.to_owned(), directory: directory.to_owned(), parts })

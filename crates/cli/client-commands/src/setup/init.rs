@@ -83,6 +83,7 @@ impl Init {
         }
 
         let signer = Signer::open(&site)?;
+        signer.warn_of_early_end();
         for host in &hosts {
             if let Some(kept) = existing.iter().find(|kept| kept.name == host.name) {
                 if kept.parts != host.parts {
@@ -185,7 +186,9 @@ fn require_same_cluster(
     } else if ca.as_ref().zip(imported).is_some_and(|(own, imported)| imported.get(CA) != Some(own)) {
         "another CA".to_owned()
     } else if existing.iter().any(|host| host.has(Part::Node) && voters(host) != voters(&wanted[0])) {
-        "other controllers; `vltava setup add` adds a broker to it".to_owned()
+        "other controllers; `vltava setup add` adds a broker to it; if it was never deployed, delete the directory and \
+         repeat this command"
+            .to_owned()
     } else {
         return Ok(());
     };

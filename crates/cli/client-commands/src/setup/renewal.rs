@@ -106,7 +106,9 @@ impl Renew {
         }
 
         let mut report = Report::new();
-        report.line(format!("renewed the certificates of {} and of admin for a year", counted(hosts.len(), "host")));
+        signer.warn_of_early_end();
+        let period = signer.early_end().map_or_else(|| "for a year".to_owned(), |day| format!("until {day}"));
+        report.line(format!("renewed the certificates of {} and of admin {period}", counted(hosts.len(), "host")));
         report.set("renewed", hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>());
         let mut options = Options::default();
         if self.revoke_old {

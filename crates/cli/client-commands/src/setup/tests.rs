@@ -477,3 +477,17 @@ fn changed_certificate_needs_its_key_its_name_and_a_trusted_root() {
         assert!(check(&files, &["trust.pem"]).unwrap_err().contains("trust.pem was not installed"));
     }
 }
+
+#[test]
+fn ca_that_ends_within_a_year_shortens_its_certificates() {
+    let copies = Copies::new();
+    let site = copies.open("prod");
+    assert_eq!(Signer::open(&site).unwrap().early_end(), None);
+
+    let now = runtime::Clock::system().now_ms() / 1000;
+    let end = now + 60 * issuer::SECONDS_PER_DAY;
+    let (_, short) = issuer::Authority::generate("Short", now - 60..end).unwrap();
+    files::write(&site.private("ca.key"), short.key_pem.as_bytes(), Readers::Owner).unwrap();
+    files::write(&site.private("ca.pem"), short.certificate_pem.as_bytes(), Readers::Owner).unwrap();
+    assert_eq!(Signer::open(&site).unwrap().early_end(), Some(tls::day(end)));
+}

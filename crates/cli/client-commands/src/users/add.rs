@@ -79,7 +79,8 @@ impl Add {
         };
 
         // The ACLs come first, so a broker that has the password also has them.
-        if !acls.is_empty() {
+        let has_roles = !acls.is_empty();
+        if has_roles {
             crate::acls::reconcile_roles(&admin, &mut acls).await?;
             for outcome in crate::acls::create_denials_first(&admin, acls).await.into_values() {
                 outcome.map_err(|error| Failure::from(error).about("cannot grant the roles"))?;
@@ -92,6 +93,10 @@ impl Add {
         }
         let written = directory.publish(&password, Some(&connection))?;
         crate::ownership::warn(&admin, crate::ownership::USER, vec![principal]).await;
+
+        if has_roles && !existing.is_empty() {
+            terminal::note("the user now has the ACLs of these roles, besides its earlier ones");
+        }
 
         let mut report = Report::new();
         if written.is_empty() {

@@ -45,7 +45,10 @@ pub(in crate::setup) fn require_usable_keys(
         let Some(pem) = wanted.get(&name).filter(|pem| is_affected && !is_encrypted(pem)) else { continue };
 
         let host = if name == PUBLIC { public_name(part, properties) } else { None };
-        check(pem, trust.map(Vec::as_slice), host).map_err(|reason| unusable(&name, reason))?;
+        check_key(pem, trust.map(Vec::as_slice), host).map_err(|reason| {
+            let remedy = format!("it needs its key, this host's name, and a root that is in {TRUST}");
+            unusable(&name, format!("{reason}; {remedy}"))
+        })?;
     }
     Ok(())
 }
@@ -71,7 +74,11 @@ fn public_name(part: Part, properties: &Pairs) -> Option<ServerName<'static>> {
 }
 
 /// Loads a key as a listener does. With `trust`, it also lets a client connect to that listener, in memory.
-fn check(pem: &[u8], trust: Option<&[u8]>, name: Option<ServerName<'static>>) -> Result<(), String> {
+pub(in crate::setup) fn check_key(
+    pem: &[u8],
+    trust: Option<&[u8]>,
+    name: Option<ServerName<'static>>,
+) -> Result<(), String> {
     let identity = store::identity_of_pem(pem, pem, None).map_err(|error| error.to_string())?;
     let server = ServerTls { identity, roots: Roots::new(), client_auth: ClientAuth::None, choice: Choice::all() };
     let server = tls::server_config(server).map_err(|error| error.to_string())?;
@@ -82,9 +89,7 @@ fn check(pem: &[u8], trust: Option<&[u8]>, name: Option<ServerName<'static>>) ->
     let name = name.unwrap_or_else(|| ServerName::from(std::net::IpAddr::from([0, 0, 0, 0])));
     let client = ClientConnection::new(client, name).map_err(|error| error.to_string())?;
     let server = ServerConnection::new(server).map_err(|error| error.to_string())?;
-    handshake(client.into(), server.into()).map_err(|reason| {
-        format!("clients would reject it ({reason}); it must name this host, and {TRUST} must have its root")
-    })
+    handshake(client.into(), server.into()).map_err(|reason| format!("clients would reject it ({reason})"))
 }
 
 fn handshake(mut client: Connection, mut server: Connection) -> Result<(), String> {

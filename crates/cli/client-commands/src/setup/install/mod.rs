@@ -2,8 +2,9 @@
 //!
 //! `record.rs` knows which files were edited on the host, `disk.rs` examines and formats the log directories, and
 //! `system.rs` calls systemd and changes the user. `requirements.rs` rejects properties that are unsafe, and
-//! `keys.rs` certificates that are unusable.
+//! `keys.rs` certificates that are unusable. `difference.rs` compares the properties.
 
+mod difference;
 mod disk;
 mod keys;
 mod record;
@@ -21,9 +22,10 @@ use serde::{Deserialize, Serialize};
 use terminal::exit::Failure;
 use terminal::output::Report;
 
+use self::difference::Difference;
 pub(super) use self::disk::DiskState;
 use self::disk::LogDirectories;
-pub(super) use self::keys::require_usable_keys;
+pub(super) use self::keys::{check_key, require_usable_keys};
 use self::record::Installation;
 pub(super) use self::requirements::require_authorization;
 use self::system::Warnings;
@@ -108,6 +110,9 @@ pub(super) struct State {
     /// A node has run on this host, or may have: a restore has formatted its disk, or a formatted disk is gone.
     pub(super) has_run: bool,
     pub(super) disk: DiskState,
+    /// What the wanted properties change. An earlier version does not report it.
+    #[serde(default)]
+    pub(super) difference: Difference,
 }
 
 impl Install {
@@ -200,6 +205,7 @@ struct Target {
     installation: Installation,
     /// A worker has none.
     disks: Option<LogDirectories>,
+    difference: Difference,
 }
 
 impl Target {
@@ -231,7 +237,15 @@ impl Target {
         }
         let installation = Installation::examine(directory, by_path, &samples)?;
         require_usable_keys(part, &properties, &wanted, &|name| installation.changes(&directory.join(name)))?;
-        Ok(Target { part, group, installation, disks })
+
+        // The package's sample is no earlier configuration of this cluster.
+        let installed = files::read_if_present(&directory.join(part.properties_file()))?;
+        let mut difference = Difference::default();
+        if let Some(installed) = installed.filter(|installed| !samples.contains(installed)) {
+            let (installed, _) = Properties::parse(part.properties_file(), &installed)?.effective();
+            difference = Difference::between(&installed, &properties);
+        }
+        Ok(Target { part, group, installation, disks, difference })
     }
 
     fn properties_path(&self) -> PathBuf {
@@ -249,6 +263,7 @@ impl Target {
             needs_restart: pid.is_some_and(|pid| self.installation.needs_restart(pid)),
             has_run: self.installation.has_run(&disk, has_meta_properties),
             disk,
+            difference: if self.installation.has_changes() { self.difference.clone() } else { Difference::default() },
         })
     }
 
