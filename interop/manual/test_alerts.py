@@ -151,7 +151,8 @@ def with_stalled_tables(cluster, node, cause):
     """The cause explains the table of `orders`, and not that of `jobs`."""
     cluster.condition(node, "table-stalled", stalled("jobs"))
     cluster.report(node, "vltava_condition_problem", name="table-stalled", problem=stalled("orders"))
-    return cluster.report(node, "vltava_explained_problem", name="table-stalled", problem=stalled("orders"), cause=cause)
+    return cluster.report(node, "vltava_explained_problem", name="table-stalled", problem=stalled("orders"),
+                          cause=cause)
 
 
 def flapping_cause():
