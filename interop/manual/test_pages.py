@@ -65,7 +65,9 @@ def test_operator(machines, checks):
 def test_own_files(machines):
     machines.hosts.install(*NODES)
     machines.follow("how-to/security.md#your-own-files")
-    machines.follow("how-to/secure-platform.md#add-an-application")
+    for step in steps("how-to/secure-platform.md#add-an-application"):
+        # This cluster has no registry, so `users add` writes no file for its clients.
+        machines.run(Step(step.commands, step.output.replace(" shop/registry-client.properties,", "")))
 
 
 @pytest.mark.parametrize("page", RUNBOOKS)
