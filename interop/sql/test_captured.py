@@ -3,6 +3,7 @@
 import json
 import os
 import random
+import subprocess
 from contextlib import closing
 from decimal import Decimal
 
@@ -13,7 +14,7 @@ from connect.mysql_servers import MySql, manual
 from connect.servers import Postgres, Worker
 from harness.environment import IS_LONG, VLTAVA
 from harness.pages import Shell, code_block
-from harness.waiting import wait_for
+from harness.waiting import TIMEOUT_SECONDS, wait_for
 from sql.questions import Column, Question, check, literal, question, value_of
 from sql.support import SEED
 
@@ -172,6 +173,20 @@ def test_paths_placeholders_and_truncates(sql, worker, postgres, variant):
     await_row(sql, topic, 5)
     done = sql.run(f"SELECT id FROM {table}", "--json")
     assert (json.loads(done.stdout), done.stderr) == ({"id": 5}, "")
+
+    postgres.sql("""UPDATE orders SET total = 1; ALTER TABLE orders RENAME total TO amount;
+                    INSERT INTO orders VALUES (6, 2)""", database)
+    await_row(sql, topic, 6)
+    assert sql.rows(f"SELECT sum(amount) FROM {table}") == [(3,)]
+
+    # The end of a new read is no row.
+    postgres.sql("ALTER TABLE orders ADD fee int DEFAULT 4; INSERT INTO orders VALUES (7)", database)
+    await_row(sql, topic, 7)
+    subprocess.run([VLTAVA, "connect", "snapshot", f"{database}_{variant}", "public.orders", "--replace", "--wait"],
+                   check=True, env=os.environ | {"VLTAVA_CONNECT_URL": worker.url}, timeout=TIMEOUT_SECONDS)
+    postgres.sql("INSERT INTO orders VALUES (8)", database)
+    await_row(sql, topic, 8)
+    assert sql.rows(f"SELECT count(*), sum(fee) FROM {table}") == [(4, 16)]
 
 
 def test_the_guide(sql, worker, postgres, folder):

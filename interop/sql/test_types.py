@@ -4,6 +4,8 @@ import itertools
 import json
 import random
 import subprocess
+import urllib.request
+import uuid
 from decimal import Decimal
 
 import duckdb
@@ -179,7 +181,89 @@ def test_the_latest_version_renames_a_field_whatever_its_id_is(sql, folder):
 
     assert sql.rows("SELECT sum(amount) FROM renamed") == [(3,)]
     assert sql.run("SELECT sum(amount) FROM renamed").stderr == ""
-    assert "has renamed amt, so it is null in newer records; amount has" in sql.run("SELECT amt FROM renamed").stderr
+    assert sql.rows("SELECT sum(amt) FROM renamed") == [(3,)]
+
+
+def test_the_old_name_of_a_protobuf_field_gets_a_warning(sql, folder):
+    for name in ("amt", "amount"):
+        schema = f'syntax = "proto3"; message Payment {{ int32 {name} = 1; }}'
+        produce(sql, folder / "payment.proto", "numbered", schema, [{name: 1}])
+    assert "has renamed amt, so it is null in newer records; amount has" in sql.run("SELECT amt FROM numbered").stderr
+
+
+def test_each_name_in_a_chain_of_renames_has_all_values(sql, folder):
+    history = [{"name": "amt"}, {"name": "amount", "aliases": ["amt"]}, {"name": "amount", "default": 0},
+               {"name": "total", "aliases": ["amount"], "default": 0}]
+    for position, field in enumerate(history):
+        produce(sql, folder / "payment.avsc", "chained", payment(field), [{field["name"]: 2**position}])
+    assert sql.rows("SELECT sum(amt), sum(amount), sum(total) FROM chained") == [(15, 15, 15)]
+    assert list(json.loads(sql.run("SELECT * FROM chained LIMIT 1", "--json").stdout))[2:] == ["total"]
+
+
+def avro_record(name, *fields):
+    return {"type": "record", "name": name, "fields": [{"type": "int", **field} for field in fields]}
+
+
+def test_each_record_of_a_union_follows_its_newest_version(sql, folder):
+    # A refund has only fields that a payment has too, so its JSON names its type.
+    old = [avro_record("Paid", {"name": "amt"}), avro_record("Refund", {"name": "amt"})]
+    new = [avro_record("Paid", {"name": "amount", "aliases": ["amt"]}, {"name": "qty", "default": 1}),
+           avro_record("Refund", {"name": "amt"}, {"name": "fee", "default": 5})]
+    for union, events in [(old, [{"amt": 1}, {"Refund": {"amt": 100}}]), (new, [{"amount": 2, "qty": 3}])]:
+        produce(sql, folder / "union.avsc", "unions", json.dumps(union), events)
+        nested = json.dumps(avro_record("Event", {"name": "e", "type": union}))
+        produce(sql, folder / "nested.avsc", "nested_unions", nested, [{"e": it} for it in events])
+
+    assert sql.rows("SELECT sum(amount * qty), sum(Refund ->> 'fee') FROM unions") == [(7, 5)]
+    text = "SELECT sum((e ->> 'amount') * (e ->> 'qty')), sum(e ->> 'Refund.fee') FROM nested_unions"
+    assert sql.rows(text) == [(7, 5)]
+
+
+def test_the_sample_has_the_newest_of_large_records(sql):
+    rows = [{"pad": "x" * 25_000}] * 600 + [{"pad": "x" * 25_000, "fee": 2}] * 3
+    sql.fill("wide", [Record(None, json.dumps(it)) for it in rows])
+    assert sql.rows("SELECT sum(fee) FROM wide") == [(6,)]
+
+
+def register(sql, subject, schema):
+    request = urllib.request.Request(f"{sql.registry}/subjects/{subject}/versions",
+                                     json.dumps({"schema": json.dumps(schema)}).encode(),
+                                     {"Content-Type": "application/json"})
+    with urllib.request.urlopen(request) as response:
+        return json.load(response)
+
+
+def test_a_key_stays_one_in_each_version_of_its_schema(sql):
+    schemas = [avro_record("Key", {"name": "k", "doc": doc}) for doc in ("one", "two")]
+    schemas.append(avro_record("OtherKey", {"name": "k"}))
+    keys = [b"\0" + register(sql, "rekeyed-key", it)["id"].to_bytes(4) + b"\2" for it in schemas]
+    sql.fill("rekeyed", [Record(key, json.dumps({"v": number})) for number, key in enumerate(keys)])
+    assert sql.rows('SELECT v FROM "rekeyed@latest" ORDER BY 1') == [(1,), (2,)]
+
+
+def test_the_latest_version_is_the_newest_also_by_its_guid(sql):
+    schemas = [avro_record("Line", {"name": "a"}), avro_record("Line", {"name": "a"}, {"name": "qty", "default": 1})]
+    old, new = (b"\1" + uuid.UUID(register(sql, "guids-value", it)["guid"]).bytes for it in schemas)
+    create_topic(sql.node, "guids", 1)
+    for header, value in [(old, b"\2"), (new, b"\2\6"), (old, b"\2")]:
+        sql.producer.produce("guids", value, headers={"__value_schema_id": header})
+    sql.send("guids", [])
+    assert sql.rows("SELECT sum(a * qty) FROM guids") == [(5,)]
+
+
+@pytest.mark.parametrize(("number", "total"), [(0, 7), (1, 6)])
+def test_a_captured_column_is_followed_through_its_renames(sql, number, total):
+    """With the number 1, the first row's column was dropped, and another one has taken its name."""
+    topic = f"moved{number}"
+    create_topic(sql.node, topic, 1)
+    for version, name in enumerate(["first", "second", "third"]):
+        ids = {"lineage": 1, "version": version, "ids": {name: ["first", number]}}
+        headers = {"__vltava.column.ids": json.dumps(ids)} if version else {}
+        sql.producer.produce(topic, change("c", {"id": version, name: 2**version}), str(version), headers=headers)
+    sql.send(topic, [])
+
+    done = sql.run(f'SELECT sum(third) AS total FROM "{topic}@latest"', "--json")
+    assert (json.loads(done.stdout), "lack the column" in done.stderr) == ({"total": total}, number == 1)
 
 
 def test_operators_are_exact_for_decimals(sql, folder):

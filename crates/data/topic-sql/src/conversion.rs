@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -46,6 +47,17 @@ pub(crate) enum Conversion {
     Struct(Members),
     List(Box<Conversion>),
     Map(Box<[Conversion; 2]>),
+    /// The records of an Avro union.
+    Union(Vec<Branch>),
+}
+
+/// A record in an Avro union. Its JSON is `{"NAME": RECORD}` if its fields alone could be taken for another branch.
+#[derive(Debug)]
+pub(crate) struct Branch {
+    pub(crate) written: Arc<Shape>,
+    pub(crate) conversion: Conversion,
+    /// An earlier map can have any keys, so the record is always under its name then.
+    follows_map: bool,
 }
 
 /// The differences between the members of a written struct and those that a query sees.
@@ -61,6 +73,8 @@ pub(crate) struct Member {
     pub(crate) conversion: Conversion,
     /// Its name in the newest schema, if that differs. The value is available under both names.
     pub(crate) new_name: Option<String>,
+    /// Its Avro aliases that no field has as its name. A column with such a name has the value too.
+    pub(crate) former_names: Vec<String>,
 }
 
 impl Conversion {
@@ -77,6 +91,7 @@ impl Conversion {
         let is_plain = |shape: &Shape| shape.detail.is_none() && shape.encoding == Encoding::Plain;
 
         match (written.kind, newest.kind) {
+            _ if bytes == ByteText::Characters && is_union(written) => Branch::between(written, newest),
             _ if written.detail.is_some() => Conversion::Unchanged,
             (Some(Kind::Struct), Some(Kind::Struct)) if is_plain(newest) => Members::between(written, newest, bytes),
             (Some(Kind::Struct), _) => Members::between(written, written, bytes),
@@ -125,6 +140,23 @@ impl Conversion {
         if let Conversion::Struct(members) = self { Some(members) } else { None }
     }
 
+    /// For an object of a union, the conversion of its record, and whether the record is under its name.
+    pub(crate) fn branch_of(&self, json: &str) -> Option<(&Conversion, bool)> {
+        let Conversion::Union(branches) = self else { return None };
+        let members = members_of(json).ok()?;
+
+        if let [(label, _)] = &members[..]
+            && let Some(branch) = branches.iter().find(|it| label.rsplit('.').next() == Some(it.written.name.as_str()))
+        {
+            return Some((&branch.conversion, true));
+        }
+        let has_members = |branch: &&Branch| {
+            let names = fields(&branch.written).map(|field| field.name.as_str());
+            !branch.follows_map && names.eq(members.iter().map(|(name, _)| &**name))
+        };
+        branches.iter().find(has_members).map(|branch| (&branch.conversion, false))
+    }
+
     /// Converts a valid JSON value.
     #[inline]
     pub(crate) fn apply<'a>(&self, json: &'a str) -> Result<Cow<'a, str>, String> {
@@ -143,6 +175,11 @@ impl Conversion {
         }
         let is_written = match (self, json.as_bytes().first()) {
             (Conversion::Struct(members), Some(b'{')) => return members.write(json, out),
+            (Conversion::Union(_), Some(b'{')) => match self.branch_of(json) {
+                Some((record, true)) => return write_object(json, out, |_| record),
+                Some((record, false)) => return record.write(json, out),
+                None => None,
+            },
             (Conversion::List(element), Some(b'[')) => {
                 return write_array(json, out, |_, item, out| element.write(item, out));
             }
@@ -179,6 +216,55 @@ impl Conversion {
     }
 }
 
+impl Branch {
+    fn between(written: &Shape, newest: &Shape) -> Conversion {
+        let mut branches = Vec::new();
+        let mut follows_map = false;
+        for child in &written.children {
+            follows_map |= child.kind == Some(Kind::Map);
+            if child.kind == Some(Kind::Struct) {
+                let newest_child = branch_named(newest, &child.name).unwrap_or(child);
+                let conversion = Conversion::between(child, newest_child, ByteText::Characters);
+                branches.push(Branch { written: child.clone(), conversion, follows_map });
+            }
+        }
+        let is_same = branches.iter().all(|branch| matches!(branch.conversion, Conversion::Unchanged));
+        if is_same { Conversion::Unchanged } else { Conversion::Union(branches) }
+    }
+}
+
+/// Whether a shape from Avro is that of a union with several types besides null.
+pub(crate) fn is_union(shape: &Shape) -> bool {
+    shape.kind == Some(Kind::Struct) && shape.detail == Some(Detail::Substitute)
+}
+
+/// The branch of an Avro union that has this name without its namespace.
+pub(crate) fn branch_named<'a>(union: &'a Shape, name: &str) -> Option<&'a Shape> {
+    union.children.iter().find(|branch| is_union(union) && branch.name == name).map(|branch| &**branch)
+}
+
+/// Gives each field of `newer`, at any depth, the aliases that it had in `older`. That links a chain of renames.
+pub(crate) fn inherit_aliases(newer: &mut Shape, older: &Shape) {
+    for (index, child) in newer.children.iter_mut().enumerate() {
+        let before = match older.kind {
+            Some(Kind::Struct) => {
+                let renamed = || older.children.iter().find(|it| child.aliases.contains(&it.name));
+                older.children.iter().find(|it| it.name == child.name).or_else(renamed)
+            }
+            _ => older.children.get(index),
+        };
+        let Some(before) = before else { continue };
+
+        let child = Arc::make_mut(child);
+        for alias in &before.aliases {
+            if !child.aliases.contains(alias) {
+                child.aliases.push(alias.clone());
+            }
+        }
+        inherit_aliases(child, before);
+    }
+}
+
 impl Members {
     fn between(written: &Shape, newest: &Shape, bytes: ByteText) -> Conversion {
         let written_fields = fields_by_name(written);
@@ -192,10 +278,15 @@ impl Members {
             let position = added.iter().position(|other| namesake.is_none() && is_renamed(field, other));
             let renamed = position.map(|position| added.remove(position));
 
-            let conversion = Conversion::between(field, namesake.or(renamed).unwrap_or(field), bytes);
+            let successor = namesake.or(renamed).unwrap_or(field);
+            let conversion = Conversion::between(field, successor, bytes);
+            let is_free = |name: &&String| {
+                !written_fields.contains_key(name.as_str()) && !newest_fields.contains_key(name.as_str())
+            };
+            let former_names: Vec<String> = successor.aliases.iter().filter(is_free).cloned().collect();
             let new_name = renamed.map(|other| other.name.clone());
-            if new_name.is_some() || !matches!(conversion, Conversion::Unchanged) {
-                members.changed.insert(field.name.clone(), Member { conversion, new_name });
+            if new_name.is_some() || !former_names.is_empty() || !matches!(conversion, Conversion::Unchanged) {
+                members.changed.insert(field.name.clone(), Member { conversion, new_name, former_names });
             }
         }
 

@@ -48,11 +48,18 @@ pub(crate) struct Place<'a> {
 /// A field of one record.
 pub(crate) struct Field<'a> {
     pub(crate) place: Place<'a>,
+    /// Whether it repeats another field under a name that the field had earlier.
+    pub(crate) is_former: bool,
     json: &'a str,
     conversion: &'a Conversion,
 }
 
 impl<'a> Field<'a> {
+    #[inline]
+    fn new(place: Place<'a>, json: &'a str, conversion: &'a Conversion) -> Self {
+        Field { place, is_former: false, json, conversion }
+    }
+
     /// Its JSON in the form of its type.
     #[inline]
     pub(crate) fn typed(&self) -> Result<Cow<'a, str>, String> {
@@ -173,8 +180,8 @@ impl<'a> Opened<'a> {
         };
         // Without its members, `*` would show nothing of a payload that is a string or an array.
         let place = |name, is_shown| Place { layer: Layer::Outer, name, is_shown };
-        take(Field { place: place(SCHEMA, false), json: schema_json(start), conversion: &Conversion::Unchanged });
-        take(Field { place: place(PAYLOAD, !self.json.starts_with(['{', 'n'])), json: self.json, conversion });
+        take(Field::new(place(SCHEMA, false), schema_json(start), &Conversion::Unchanged));
+        take(Field::new(place(PAYLOAD, !self.json.starts_with(['{', 'n'])), self.json, conversion));
         if !self.json.starts_with('{') {
             return Ok(());
         }
@@ -199,6 +206,11 @@ pub(crate) fn for_each_declared(schema: &Schema, mut take: impl FnMut(Place<'_>,
     }
     let layer = if schema.has_envelope { layer_in_payload } else { |_: &str| Layer::Outer };
     take_all(&schema.shape, &schema.conversion, layer, row.is_none());
+    if let Conversion::Union(branches) = &schema.conversion {
+        for branch in branches {
+            take_all(&branch.written, &branch.conversion, layer, false);
+        }
+    }
 
     if schema.has_envelope {
         take(Place { layer: Layer::Outer, name: PAYLOAD, is_shown: false }, &schema.shape, None);
@@ -236,24 +248,32 @@ fn for_each_member(
     is_shown: bool,
     take: &mut impl FnMut(Field<'_>),
 ) -> Result<(), String> {
-    let mut take_named = |name: &str, json: &str, conversion: &Conversion, is_shown: bool| {
-        take(Field { place: Place { layer: layer(name), name, is_shown }, json, conversion });
+    let mut take_named = |name: &str, json: &str, conversion: &Conversion, is_shown: bool, is_former: bool| {
+        take(Field { place: Place { layer: layer(name), name, is_shown }, is_former, json, conversion });
+    };
+    let (conversion, of_each_member) = match conversion.branch_of(json) {
+        Some((record, true)) => (&Conversion::Unchanged, record),
+        Some((record, false)) => (record, &Conversion::Unchanged),
+        None => (conversion, &Conversion::Unchanged),
     };
     let Some(members) = conversion.members() else {
-        return row::members(json, &mut |name, json| take_named(&name, json, &Conversion::Unchanged, is_shown));
+        return row::members(json, &mut |name, json| take_named(&name, json, of_each_member, is_shown, false));
     };
 
     // The defaults come first, so that a member which its JSON Schema does not declare replaces them.
     for (name, default) in &members.defaults {
-        take_named(name, default, &Conversion::Unchanged, is_shown);
+        take_named(name, default, &Conversion::Unchanged, is_shown, false);
     }
     row::members(json, &mut |name, json| {
         let member = members.get(&name);
         let conversion = member.map_or(&Conversion::Unchanged, |member| &member.conversion);
         let new_name = member.and_then(|member| member.new_name.as_deref());
-        take_named(&name, json, conversion, is_shown && new_name.is_none());
+        take_named(&name, json, conversion, is_shown && new_name.is_none(), false);
         if let Some(new_name) = new_name {
-            take_named(new_name, json, conversion, is_shown);
+            take_named(new_name, json, conversion, is_shown, false);
+        }
+        for former_name in member.iter().flat_map(|member| &member.former_names) {
+            take_named(former_name, json, conversion, false, true);
         }
     })
 }

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use types::Offset;
 use vltava_client::ConsumerRecord;
 
-use crate::decode::Decoding;
+use crate::decode::{Decoding, Part};
 use crate::error::Result;
 use crate::fields::Opened;
 use crate::session::Session;
@@ -184,7 +184,8 @@ impl Latest {
     }
 
     fn decoding(&self, session: &Session, topic: &Topic) -> Option<Decoding> {
-        self.is_captured.then(|| Decoding::new(session, &topic.name, self.decoder.clone()))
+        let decodes_keys = self.decoder.is_some() && !session.options.has_untyped_json;
+        (self.is_captured || decodes_keys).then(|| Decoding::new(session, &topic.name, self.decoder.clone()))
     }
 
     /// Whether it has a record that retention or DeleteRecords has removed since the last update. A restart would not
@@ -258,7 +259,7 @@ impl Latest {
         session.reserve(bytes, || format!("the keys of {topic}@latest"))
     }
 
-    /// `decoding` is given for a captured table.
+    /// Without `decoding`, keys are compared by their bytes.
     fn add(&mut self, session: &Session, record: ConsumerRecord, decoding: Option<&mut Decoding>) -> Result<()> {
         self.has_changed = true;
         if self.truncated.get(&record.partition.partition).is_some_and(|offset| record.offset < *offset) {
@@ -270,13 +271,14 @@ impl Latest {
         let record = detached(record);
         let topic = record.partition.topic.clone();
         let Some(written_key) = record.key.clone() else {
-            if decoding.map_or(Ok(false), |decoding| is_truncate(session, decoding, &record))? {
+            if self.is_captured && decoding.map_or(Ok(false), |decoding| is_truncate(session, decoding, &record))? {
                 self.truncate(session, &record);
                 return Ok(());
             }
             return session.warn(format!("{topic}@latest leaves out the records without a key"));
         };
-        let identity = decoding.map_or(Ok(None), |decoding| row_identity(session, decoding, &record))?;
+        let identify = if self.is_captured { row_identity } else { key_identity };
+        let identity = decoding.map_or(Ok(None), |decoding| identify(session, decoding, &record))?;
         let key = identity.unwrap_or(written_key);
         let key = (session.cluster.masks.as_ref().map_or(0, |_| self.hasher.hash_one(&key)), key);
         // A key moves to another partition when the topic gets more. Only the timestamps order the two.
@@ -360,6 +362,15 @@ fn is_truncate(session: &Session, decoding: &mut Decoding, record: &ConsumerReco
     let value = decoding.decode(session, record, 1)?;
     let Ok(Some(text)) = row::object_text(&value, record.value.as_deref()) else { return Ok(false) };
     Ok(Opened::new(text, None, &Mutex::default(), true).is_truncate())
+}
+
+/// The name of a key's type and its decoded value, which are the same in each version of its schema. `None` if it has
+/// no schema.
+fn key_identity(session: &Session, decoding: &mut Decoding, record: &ConsumerRecord) -> Result<Option<Bytes>> {
+    let Part::Decoded(json, written) = decoding.decode(session, record, 0)? else { return Ok(None) };
+    let message = written.codec.message().map(|message| message.full_name().to_owned());
+    let type_name = message.or_else(|| written.codec.schema().record_name()).unwrap_or_default();
+    Ok(Some(format!("\0{type_name}\0{json}").into()))
 }
 
 /// The values of a row's primary key, so that the row stays one when the key gets another schema, as from `int` to

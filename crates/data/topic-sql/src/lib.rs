@@ -27,6 +27,7 @@ mod advice;
 mod alerts;
 mod analysis;
 mod collation;
+mod column_ids;
 mod columns;
 pub mod connector;
 mod conversion;

@@ -3,7 +3,7 @@
 use formats::data::read::{END_HEADER, End, PART_HEADER, Part};
 use vltava_client::ConsumerRecord;
 
-fn header<'a>(record: &'a ConsumerRecord, name: &str) -> Option<&'a [u8]> {
+pub(crate) fn header<'a>(record: &'a ConsumerRecord, name: &str) -> Option<&'a [u8]> {
     record.headers.iter().rfind(|header| header.key == name)?.value.as_deref()
 }
 

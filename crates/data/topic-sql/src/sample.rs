@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use formats::schema::Schema as Registered;
-use formats::wire::SchemaId;
+use formats::wire::{Guid, SchemaId};
 use formats::{Codec, Decoder};
 use parking_lot::Mutex;
 use record_types::{Shape, may_be_envelope};
 use vltava_client::ConsumerRecord;
 
+use crate::column_ids::ColumnIds;
 use crate::columns::{self, KEY, VALUE};
 use crate::declared::Declared;
 use crate::decode::{Decoding, Part};
@@ -47,6 +48,8 @@ pub(crate) struct Sample {
     is_untyped: bool,
     /// Whether that leaves change events or Connect's envelopes unopened.
     pub(crate) has_closed_envelopes: bool,
+    /// What the newest change event with such ids says about renamed columns.
+    pub(crate) column_ids: Option<ColumnIds>,
     /// Why a value could not be decoded.
     pub(crate) failure: Option<String>,
 }
@@ -68,12 +71,17 @@ impl Sample {
         decoder: Option<&Decoder>,
     ) -> Result<Sample> {
         let mut records = Vec::new();
+        let mut has_newest = true;
         // Compaction and aborted transactions can leave long ranges without records.
         for count in [RECORDS, RECORDS * 100, i64::MAX] {
-            read(session, topic, &ends(&topic.ranges, count, true), &mut records)?;
+            has_newest = read(session, topic, &ends(&topic.ranges, count, true), &mut records)?;
             if records.iter().any(|record| record.value.is_some()) {
                 break;
             }
+        }
+        // Large records reach the limit before the newest ones, which have the newest schema.
+        for count in [RECORDS / 8, 0] {
+            has_newest = has_newest || read(session, topic, &ends(&topic.ranges, count, true), &mut records)?;
         }
         read(session, topic, &ends(selected, RECORDS, false), &mut records)?;
 
@@ -88,9 +96,10 @@ impl Sample {
             sample.note_schema(record, &value, decoding.schema_of(record, &value));
         }
         let has_several_ids = sample.schemas.lock().has_several_ids();
-        if has_several_ids && let Some(id) = latest_id(session, topic)? {
-            sample.schemas.lock().prefer(id);
+        if has_several_ids {
+            latest_ids(session, topic)?.into_iter().for_each(|id| sample.schemas.lock().prefer(id));
         }
+        sample.column_ids = ColumnIds::newest(&records);
         let newest = sample.schemas.lock().end_sample();
 
         let mut last_schema = None;
@@ -170,6 +179,10 @@ impl Sample {
         }
         self.objects += 1;
         let _ = opened.for_each_field(true, |field| {
+            // An alias makes no column of its own.
+            if field.is_former {
+                return;
+            }
             let Some(sampled) = self.field(field.place) else { return };
             // A scan reports a value that cannot be read, if the query uses it.
             if let Ok(json) = opened.check_presence(&field).and_then(|()| field.typed()) {
@@ -191,7 +204,8 @@ impl Sample {
         fields::for_each_declared(schema, |place: Place<'_>, shape: &Shape, new_name: Option<&str>| {
             // The newest schemas have not been resolved, so they do not know which of their names are former ones.
             let Some(field) = self.field(Place { is_shown: place.is_shown && !is_newest, ..place }) else { return };
-            if let Some(new_name) = new_name.filter(|_| !is_newest) {
+            // Only Protobuf's fields have numbers, and those have no aliases that would keep the old name filled.
+            if let Some(new_name) = new_name.filter(|_| !is_newest && shape.number.is_some()) {
                 field.column.new_name = Some(new_name.to_owned());
             }
             if is_typed && (is_newest || field.column.declared.is_none()) {
@@ -238,7 +252,7 @@ impl Sample {
 
     /// A topic without records may have a schema already. Any failure only means that its fields are not known yet.
     fn add_subject(&mut self, session: &Session, topic: &Topic, decoder: Option<&Decoder>) -> Result<()> {
-        let Some((id, decoder)) = latest_id(session, topic)?.zip(decoder) else { return Ok(()) };
+        let Some((id, decoder)) = latest_ids(session, topic)?.first().copied().zip(decoder) else { return Ok(()) };
         let latest = async { Some(Written { id, codec: Codec::new(&decoder.fetch(id).await.ok()?, None).ok()? }) };
         if let Some(written) = session.wait(async { Ok(latest.await) })? {
             let schema = self.schemas.lock().of_registered(&written);
@@ -296,16 +310,19 @@ impl SampledField {
     }
 }
 
-/// The latest schema of the topic's usual subject. The topic may have none, or the user may not be allowed to see it.
-fn latest_id(session: &Session, topic: &Topic) -> Result<Option<SchemaId>> {
-    let Some(registry) = &session.cluster.registry else { return Ok(None) };
+/// The id and the GUID of the latest schema of the topic's usual subject. The topic may have none, or the user may not
+/// be allowed to see it.
+fn latest_ids(session: &Session, topic: &Topic) -> Result<Vec<SchemaId>> {
+    let Some(registry) = &session.cluster.registry else { return Ok(Vec::new()) };
     let subject = format!("{}-value", topic.name);
     let latest = session.wait(async { Ok(registry.version(&subject, None, false).await.ok()) })?;
-    Ok(latest.map(|version| SchemaId::Id(version.id)))
+    let Some(latest) = latest else { return Ok(Vec::new()) };
+    let guid = latest.guid.as_deref().and_then(Guid::parse).map(SchemaId::Guid);
+    Ok([SchemaId::Id(latest.id)].into_iter().chain(guid).collect())
 }
 
-/// Appends the records in the ranges, up to a limit on their size.
-fn read(session: &Session, topic: &Topic, ranges: &Ranges, sampled: &mut Vec<ConsumerRecord>) -> Result<()> {
+/// Appends the records in the ranges, up to a limit on their size. Returns false if it has stopped at that limit.
+fn read(session: &Session, topic: &Topic, ranges: &Ranges, sampled: &mut Vec<ConsumerRecord>) -> Result<bool> {
     let mut records = Records::new(session, &topic.name, ranges);
     let mut bytes = 0;
     while bytes < MAX_BYTES {
@@ -318,7 +335,7 @@ fn read(session: &Session, topic: &Topic, ranges: &Ranges, sampled: &mut Vec<Con
         bytes += chunk.iter().map(record_filter::reader::size).sum::<usize>();
         sampled.extend(chunk.into_iter().filter(|record| reads::end_of(record).is_none()));
     }
-    Ok(())
+    Ok(bytes < MAX_BYTES)
 }
 
 /// The most frequent type. Integers count as numbers with fractions if there is one of those.
@@ -334,7 +351,8 @@ fn usual_type(counts: &BTreeMap<Type, u64>) -> Type {
 fn ends(ranges: &Ranges, records: i64, is_newest: bool) -> Ranges {
     let filled: Vec<_> = ranges.iter().filter(|(_, range)| !range.is_empty()).collect();
     let chosen: Vec<_> = filled.iter().step_by(filled.len().div_ceil(MAX_PARTITIONS).max(1)).collect();
-    let span = records / chosen.len().max(1) as i64;
+    // The last offset may be the marker of a transaction.
+    let span = (records / chosen.len().max(1) as i64).max(2);
     let cut = |range: &std::ops::Range<i64>| match is_newest {
         true => range.start.max(range.end.saturating_sub(span))..range.end,
         false => range.start..range.end.min(range.start.saturating_add(span)),

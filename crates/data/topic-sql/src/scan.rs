@@ -6,10 +6,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use vltava_client::ConsumerRecord;
 
+use crate::column_ids::ColumnIds;
 use crate::columns::{FIRST_FIELD, HEADERS, KEY, NEW, OFFSET, PARTITION, TIMESTAMP, VALUE};
 use crate::decode::{Decoding, Part};
 use crate::error::Result;
-use crate::fields::{DELETED, Layer, Opened};
+use crate::fields::{DELETED, Field, Layer, Opened, Place};
 use crate::plan::{Bounds, Plan};
 use crate::steps::Selection;
 use crate::table::Table;
@@ -50,6 +51,8 @@ pub(crate) struct Scan<'a> {
     skips_deletes: bool,
     /// The used columns of a captured table that no row has lacked so far.
     complete_columns: Vec<usize>,
+    /// For the last header of column ids, the used columns that its events have under other names.
+    renames: Option<(Option<Vec<u8>>, Vec<Rename>)>,
     /// Whether the plan uses the columns that `*` stands for, and not the whole value.
     may_be_star: bool,
     selection: Selection,
@@ -62,6 +65,9 @@ pub(crate) struct Scan<'a> {
     /// The columns that it has reported as masked.
     masked: BTreeSet<usize>,
 }
+
+/// A column's position, and the name of its field in a change event.
+type Rename = (usize, String);
 
 enum Source {
     Topic(Records),
@@ -117,6 +123,7 @@ impl<'a> Scan<'a> {
             uses_outer_fields,
             skips_deletes,
             complete_columns,
+            renames: None,
             may_be_star: slots[VALUE].is_none()
                 && columns.iter().zip(&slots).all(|(it, at)| it.is_hidden || at.is_some()),
             slots,
@@ -233,7 +240,8 @@ impl<'a> Scan<'a> {
             if self.skips_deletes && opened.is_delete() {
                 return Ok(None);
             }
-            match self.read_fields(&opened, &mut values) {
+            let renames = self.renames_in(record, &opened);
+            match self.read_fields(&opened, &renames, &mut values) {
                 // A statement that also uses the whole value can tell such records from the others.
                 Err((VALUE, _)) if self.slots[VALUE].is_some() && !text.trim_start().starts_with('{') => {}
                 read => read?,
@@ -245,12 +253,36 @@ impl<'a> Scan<'a> {
         Ok(Some(Row { id, timestamp_ms: record.timestamp_ms, values }))
     }
 
-    fn read_fields(&mut self, opened: &Opened<'_>, values: &mut [Value]) -> Result<(), (usize, String)> {
+    /// The used columns that a change event has only under other names.
+    fn renames_in(&mut self, record: &ConsumerRecord, opened: &Opened<'_>) -> Vec<Rename> {
+        let table = self.table;
+        let Some(ids) = &table.column_ids else { return Vec::new() };
+        let header = ColumnIds::header(record);
+        let name = |column: usize| table.columns[column].field.as_deref().unwrap_or_default();
+
+        self.renames.take_if(|(known, _)| known.as_deref() != header);
+        let used = &self.plan.used;
+        let (_, renames) = self.renames.get_or_insert_with(|| {
+            let inner = used.iter().filter(|column| table.columns[**column].layer == Layer::Inner);
+            let renames = inner.filter_map(|&column| Some((column, ids.other_name(name(column), header)?)));
+            (header.map(<[u8]>::to_vec), renames.collect())
+        });
+        let applies = |(column, other): &&Rename| opened.lacks_column(name(*column)) && !opened.lacks_column(other);
+        renames.iter().filter(applies).cloned().collect()
+    }
+
+    fn read_fields(
+        &mut self,
+        opened: &Opened<'_>,
+        renames: &[Rename],
+        values: &mut [Value],
+    ) -> Result<(), (usize, String)> {
         let table = self.table;
         let mut fault = None;
         let mut inner_fields = 0;
-        let read = opened.for_each_field(self.uses_outer_fields, |field| {
-            let Some(column) = table.position(field.place.layer, field.place.name) else {
+        let uses_outer_fields = self.uses_outer_fields;
+        let mut read_field = |field: &Field<'_>, column: Option<usize>| {
+            let Some(column) = column else {
                 if self.may_be_star && field.place.is_shown {
                     self.warn_of_unknown_field(opened, field.place.name);
                 }
@@ -260,7 +292,7 @@ impl<'a> Scan<'a> {
             let kind = &mut self.kinds[column];
             inner_fields += usize::from(field.place.layer == Layer::Inner && self.complete_columns.contains(&column));
             let is_checked = !table.columns[column].is_forced_to_text && !table.session.options.has_untyped_json;
-            let presence = if is_checked { opened.check_presence(&field) } else { Ok(()) };
+            let presence = if is_checked { opened.check_presence(field) } else { Ok(()) };
             let json = presence.and_then(|()| field.typed());
             match json.and_then(|json| row::of_field(&json, &table.columns[column], kind)) {
                 Ok(value) => {
@@ -277,18 +309,27 @@ impl<'a> Scan<'a> {
                 }
                 Err(reason) => _ = fault.get_or_insert((column, reason)),
             }
+        };
+        let read = opened.for_each_field(uses_outer_fields, |field| {
+            let Place { layer, name, .. } = field.place;
+            read_field(&field, table.position(layer, name));
+            if let Some((column, _)) = renames.iter().find(|(_, other)| layer == Layer::Inner && other == name) {
+                read_field(&field, Some(*column));
+            }
         });
         read.map_err(|reason| (VALUE, reason))?;
         if inner_fields < self.complete_columns.len() {
-            self.warn_of_missing_columns(opened);
+            self.warn_of_missing_columns(opened, renames);
         }
         fault.map_or(Ok(()), Err)
     }
 
-    fn warn_of_missing_columns(&mut self, opened: &Opened<'_>) {
+    fn warn_of_missing_columns(&mut self, opened: &Opened<'_>, renames: &[Rename]) {
         let table = self.table;
-        let is_missing =
-            |column: &mut usize| table.columns[*column].field.as_ref().is_some_and(|field| opened.lacks_column(field));
+        let is_missing = |column: &mut usize| {
+            let is_renamed = renames.iter().any(|(renamed, _)| *renamed == *column);
+            !is_renamed && table.columns[*column].field.as_ref().is_some_and(|field| opened.lacks_column(field))
+        };
         for column in self.complete_columns.extract_if(.., is_missing) {
             self.warnings.push(format!(
                 "some rows of {} lack the column {}, which was added, renamed or dropped, and have null in it; \

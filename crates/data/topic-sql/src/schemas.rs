@@ -9,12 +9,15 @@ use formats::wire::SchemaId;
 use record_types::{Shape, connect, split_envelope};
 use vltava_client::ConsumerRecord;
 
-use crate::conversion::{ByteText, Conversion};
+use crate::conversion::{self, ByteText, Conversion};
 
 /// The schemas that one table remembers.
 const MAX_CACHED: usize = 64;
 /// The text of a longer schema in an envelope is not kept.
 const MAX_CACHED_BYTES: usize = 256 << 10;
+
+/// Stands for the name of a top-level Avro union, which has none. No record can have this name.
+const UNION: &str = "[]";
 
 /// The registered schema with which a value was written.
 #[derive(Clone)]
@@ -53,6 +56,8 @@ enum Key {
 pub(crate) struct Schemas {
     /// The newest schema of each type in the sample.
     newest: Vec<(Age, Arc<Schema>)>,
+    /// The sample's Avro schemas, until its end.
+    versions: Vec<(Age, Arc<Schema>)>,
     /// The last added is first. `None` stands for JSON that only looks like an envelope.
     cache: VecDeque<(Key, Option<Arc<Schema>>)>,
     /// See [`crate::Options::has_untyped_json`].
@@ -78,7 +83,10 @@ impl Schemas {
         let (format, name) = match &registered {
             Registered::Avro(avro) => {
                 aliases.extend(avro.node(avro.root()).aliases().iter().map(|alias| alias.full().to_owned()));
-                (SchemaType::Avro, registered.record_name())
+                (
+                    SchemaType::Avro,
+                    registered.record_name().or_else(|| conversion::is_union(&shape).then(|| UNION.to_owned())),
+                )
             }
             _ if codec.message().is_some() => (SchemaType::Protobuf, Some(message.to_owned())),
             // In JSON Schema itself, a default is only a comment.
@@ -131,8 +139,11 @@ impl Schemas {
         let type_name = name.map(|name| (format, name));
         let bytes = if format == Some(SchemaType::Avro) { ByteText::Characters } else { ByteText::Base64 };
 
-        let of_type = self.newest.iter().filter(|(_, other)| type_name.as_ref().is_some_and(|it| other.reads(it)));
-        let newest = of_type.max_by_key(|(age, _)| *age).map_or(&shape, |(_, newest)| &newest.shape);
+        let of_type = self.newest.iter().filter_map(|(age, other)| Some((age, other.version_of(type_name.as_ref()?)?)));
+        // A branch of a union could add columns to the output of a stored connector.
+        let is_branch = |newest: &Shape| !newest.name.is_empty() && format == Some(SchemaType::Avro);
+        let of_type = of_type.filter(|(_, newest)| !(self.is_untyped && is_branch(newest)));
+        let newest = of_type.max_by_key(|(age, _)| **age).map_or(&shape, |(_, newest)| newest);
         let conversion = Conversion::between(&shape, newest, bytes);
         let conversion = if self.is_untyped { conversion.without_changed_values() } else { conversion };
         Arc::new(Schema { shape, has_envelope: format.is_none(), conversion, type_name, aliases })
@@ -150,6 +161,11 @@ impl Schemas {
         }
         let id = if let Some(SchemaId::Id(id)) = id { id } else { 0 };
         let age = (id, record.timestamp_ms, record.offset);
+        let is_new = !self.versions.iter().any(|(_, known)| Arc::ptr_eq(known, schema));
+        if is_new && schema.is_avro() && self.versions.len() < MAX_CACHED {
+            self.versions.push((age, schema.clone()));
+        }
+
         let has_room = self.newest.len() < MAX_CACHED;
         match self.newest.iter_mut().find(|(_, known)| known.type_name == schema.type_name) {
             Some(known) if known.0 < age => *known = (age, schema.clone()),
@@ -180,11 +196,49 @@ impl Schemas {
     pub(crate) fn end_sample(&mut self) -> Vec<Arc<Schema>> {
         self.cache.clear();
         self.newest.sort_by_key(|(age, _)| *age);
-        self.newest.iter().map(|(_, schema)| schema.clone()).collect()
+        let newest = self.newest.iter().map(|(_, schema)| schema.clone()).collect();
+
+        let mut versions = std::mem::take(&mut self.versions);
+        versions.sort_by_key(|(age, _)| *age);
+        for (_, schema) in self.newest.iter_mut().filter(|(_, schema)| schema.is_avro()) {
+            *schema = Arc::new(schema.with_aliases_of(&versions));
+        }
+        newest
     }
 }
 
 impl Schema {
+    fn is_avro(&self) -> bool {
+        matches!(self.type_name, Some((Some(SchemaType::Avro), _)))
+    }
+
+    /// A copy to resolve other schemas against. Its fields also have the aliases from `versions`, the oldest first.
+    fn with_aliases_of(&self, versions: &[(Age, Arc<Schema>)]) -> Schema {
+        let mut shape = self.shape.clone();
+        for (_, older) in versions.iter().rev() {
+            if older.type_name.as_ref().is_some_and(|name| self.reads(name)) {
+                conversion::inherit_aliases(&mut shape, &older.shape);
+            }
+        }
+        Schema {
+            shape,
+            has_envelope: self.has_envelope,
+            conversion: Conversion::Unchanged,
+            type_name: self.type_name.clone(),
+            aliases: self.aliases.clone(),
+        }
+    }
+
+    /// Its version of the type with this name, which may be a branch of its union.
+    fn version_of(&self, type_name: &TypeName) -> Option<&Shape> {
+        if self.reads(type_name) {
+            return Some(&self.shape);
+        }
+        let (format, name) = type_name;
+        let short_name = name.rsplit('.').next().filter(|_| self.is_avro() && *format == Some(SchemaType::Avro))?;
+        conversion::branch_named(&self.shape, short_name)
+    }
+
     /// Whether it is a version of the type with this name.
     fn reads(&self, (format, name): &TypeName) -> bool {
         let is_named = |own: &String| own == name || self.aliases.contains(name);

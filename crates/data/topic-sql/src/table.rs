@@ -8,6 +8,7 @@ use formats::Decoder;
 use parking_lot::Mutex;
 use types::Offset;
 
+use crate::column_ids::ColumnIds;
 use crate::columns::{FIRST_FIELD, NEW, TIMESTAMP};
 use crate::error::Result;
 use crate::fields::Layer;
@@ -42,6 +43,7 @@ pub(crate) struct Table {
     pub(crate) schemas: Mutex<Schemas>,
     /// Whether the topic has Debezium's change events.
     pub(crate) is_captured: bool,
+    pub(crate) column_ids: Option<ColumnIds>,
     /// Whether [`CLOSED_ENVELOPES`] applies.
     pub(crate) has_closed_envelopes: bool,
     pub(crate) decoder: Option<Decoder>,
@@ -127,6 +129,7 @@ impl Table {
             has_values: sample.values > 0,
             schemas: sample.schemas,
             is_captured: sample.is_captured,
+            column_ids: sample.column_ids,
             has_closed_envelopes: sample.has_closed_envelopes,
             decoding_failure: sample.failure,
             positions,

@@ -1,6 +1,6 @@
 //! A result as a picture: lines if its first column has times, and otherwise bars.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use record_filter::WrittenTime;
 
@@ -37,10 +37,14 @@ impl Picture {
     pub(super) fn of(result: &ResultTable, statement: &str) -> Picture {
         // The first column names the rows, unless it is the only row's number.
         let is_value = |column: &usize| result.is_numeric(column) && (*column > 0 || result.rows.len() == 1);
-        let (values, labels): (Vec<usize>, Vec<usize>) = (0..result.columns.len()).partition(is_value);
+        let (mut values, mut labels): (Vec<usize>, Vec<usize>) = (0..result.columns.len()).partition(is_value);
         if values.is_empty() {
             return Picture::None("A chart needs a column of numbers after the first column.");
         }
+        let keys = count_numeric_keys(result, statement, &labels, &values);
+        labels.extend(values.drain(..keys));
+        labels.sort_unstable();
+
         if let Some(chart) = lines(result, statement, &labels, &values).filter(|_| result.is_complete) {
             return Picture::Lines(chart);
         }
@@ -72,6 +76,17 @@ impl Picture {
             }
         })
     }
+}
+
+/// How many of the first `values` are keys of groups, such as HTTP statuses. The `labels` alone repeat then.
+fn count_numeric_keys(result: &ResultTable, statement: &str, labels: &[usize], values: &[usize]) -> usize {
+    let words: Vec<&str> = statement.split_whitespace().collect();
+    let is_grouped = words.windows(2).any(|pair| pair.join(" ").eq_ignore_ascii_case("group by"));
+    let names_each_row = |count: &usize| {
+        let columns = [labels, &values[..*count]].concat();
+        result.rows.iter().map(|row| label(row, &columns)).collect::<BTreeSet<_>>().len() == result.rows.len()
+    };
+    if is_grouped { (0..values.len()).find(names_each_row).unwrap_or(0) } else { 0 }
 }
 
 fn label(row: &[Cell], columns: &[usize]) -> String {
@@ -121,4 +136,26 @@ fn with_gaps(labels: BTreeMap<i64, String>, statement: &str) -> Vec<(i64, String
         points.push((time_ms, label));
     }
     points
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_number_that_rows_are_grouped_by_names_a_line() {
+        let cell = |text: &str| Cell { text: Some(text.to_owned()), number: text.parse().ok() };
+        let rows = ["2026-10-01T10:00:00Z", "2026-10-01T10:01:00Z"]
+            .into_iter()
+            .flat_map(|time| [[time, "200", "7"], [time, "500", "1"]])
+            .map(|row| row.map(cell).into());
+        let columns = ["time", "status", "requests"].map(str::to_owned).into();
+        let result = ResultTable { columns, rows: rows.collect(), is_complete: true };
+
+        assert!(matches!(
+            Picture::of(&result, "SELECT time, status, count(*) FROM t GROUP BY 1, 2"),
+            Picture::Lines(_)
+        ));
+        assert!(matches!(Picture::of(&result, "SELECT time, status, requests FROM t"), Picture::Bars(_)));
+    }
 }

@@ -1,0 +1,59 @@
+//! The header with which change capture identifies the columns of a table across renames.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value as Json;
+use vltava_client::ConsumerRecord;
+
+use crate::reads;
+
+const IDS_HEADER: &str = "__vltava.column.ids";
+
+/// A column's first name, and a number that tells it from earlier columns with that name.
+type Id = (String, i64);
+
+#[derive(Default)]
+pub(crate) struct ColumnIds {
+    /// Ids can be compared only within a lineage.
+    lineage: i64,
+    /// It rises with each rename and drop.
+    version: i64,
+    /// By field. The id of any other field is its name with 0.
+    ids: BTreeMap<String, Id>,
+}
+
+impl ColumnIds {
+    pub(crate) fn header(record: &ConsumerRecord) -> Option<&[u8]> {
+        reads::header(record, IDS_HEADER)
+    }
+
+    pub(crate) fn newest(records: &[ConsumerRecord]) -> Option<ColumnIds> {
+        let all = records.iter().filter_map(|record| Some((record.timestamp_ms, Self::parse(Self::header(record)?)?)));
+        all.max_by_key(|(time_ms, ids)| (*time_ms, ids.version)).map(|(_, ids)| ids)
+    }
+
+    /// The header is JSON text, which a header converter may have quoted and put into an envelope.
+    fn parse(header: &[u8]) -> Option<ColumnIds> {
+        let outer: Json = serde_json::from_slice(header).ok()?;
+        let json = match outer.get("payload").unwrap_or(&outer) {
+            Json::String(text) => serde_json::from_str(text).ok()?,
+            other => other.clone(),
+        };
+        let ids = serde_json::from_value(json["ids"].clone()).ok()?;
+        Some(ColumnIds { lineage: json["lineage"].as_i64()?, version: json["version"].as_i64()?, ids })
+    }
+
+    /// The other name that the column `name` has in an event with this header, if that is known.
+    pub(crate) fn other_name(&self, name: &str, header: Option<&[u8]>) -> Option<String> {
+        let of_event = match header {
+            Some(header) => Self::parse(header).filter(|it| it.lineage == self.lineage)?,
+            None => ColumnIds::default(),
+        };
+        let id = self.ids.get(name).cloned().unwrap_or_else(|| (name.to_owned(), 0));
+        let listed = of_event.ids.iter().find(|(_, other)| **other == id).map(|(field, _)| field.clone());
+
+        let (first_name, number) = id;
+        let has_first_name = number == 0 && !of_event.ids.contains_key(&first_name);
+        listed.or(has_first_name.then_some(first_name)).filter(|field| field != name)
+    }
+}
