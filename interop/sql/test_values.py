@@ -112,3 +112,53 @@ def test_skipping_errors_covers_paths_and_times(sql):
     assert "a value is not" in sql.error(text)
     assert sql.rows(text, "--skip-errors") == [(2, 1, 1)]
     assert "takes null" in sql.run(text, "--skip-errors").stderr
+
+
+def test_an_outlier_beyond_the_sample_is_not_missed(sql):
+    texts = [f"0.{number % 1000:03}" for number in range(3_000)]
+    texts[1_500:1_502] = ["12.345", "2.500"]
+    sql.fill("outliers", records({"rt": text, "in": {"rt": text}} for text in texts))
+    for text in ["SELECT max(rt) FROM outliers", "SELECT * FROM outliers ORDER BY rt DESC LIMIT 1",
+                 "SELECT max(\"in\" ->> 'rt') FROM outliers"]:
+        assert "9 sorts after 10" in sql.run(text).stderr
+    assert sql.run("SELECT max(rt) FROM outliers WHERE _offset < 1500").stderr == ""
+    for condition in ["rt > '2.000'", "rt BETWEEN '2.000' AND '9.000'"]:
+        assert "offset 1500 of outliers-0" in sql.error(f"SELECT count(*) FROM outliers WHERE {condition}")
+
+
+def test_the_values_of_a_log_need_no_cleaning(sql):
+    lines = [("12.5ms", 1, 100), ("250\u00b5s", 2, 100), ("1.5s", 3, 100), ("900ms", 4, 2 * 10**12 + 1), ("-", "-", 1)]
+    sql.fill("go-log", records({"took": took, "ms": ms, "bytes": size} for took, ms, size in lines))
+    assert sql.rows('SELECT max(took), sum(took > \'200ms\') FROM "go-log"') == [("1.5s", 2)]
+    assert sql.rows('SELECT sum(try_cast(ms AS INTEGER)), count(*) FROM "go-log"') == [(10, 5)]
+    assert sql.rows('SELECT count(*) FROM "go-log" WHERE bytes > 1610612736') == [(1,)]
+
+    total = 'SELECT sum(duration(took)) FROM "go-log"'
+    assert "offset 4 of go-log-0" in sql.error(total)
+    assert sql.rows(total, "--skip-errors") == [(Decimal("2412.75"),)]
+
+
+@pytest.mark.parametrize(("text", "expected"), [
+    ("SELECT time('2026-01-01T10:00:00.123+0100'), time('2026-01-01 10:00:00,123')", [("09:00:00", "10:00:00")]),
+    ("SELECT date('2026-03-31', '-1 month'), date('2026-03-31', '-1 month', 'ceiling')",
+     [("2026-02-28", "2026-03-03")]),
+    ("SELECT time_bucket('1h', column1, 'Europe/Prague') FROM (VALUES ('2026-10-25T01:30Z'), ('2026-10-25T00:30Z')) "
+     "ORDER BY 1", [("2026-10-25T02:00:00+02:00",), ("2026-10-25T02:00:00+01:00",)]),
+])
+def test_times_follow_the_calendar(sql, text, expected):
+    assert sql.rows(text) == expected
+
+
+def test_a_cut_fraction_gets_a_warning(sql):
+    assert "is cut off" in sql.run("SELECT CAST(avg(_offset) AS INTEGER) FROM pay").stderr
+    assert "cuts off a fraction" in sql.run("SELECT try_cast('12.9' AS INTEGER)").stderr
+
+
+def test_change_events_without_a_schema_do_not_mislead(sql):
+    rows = [{"referrer": referrer, "due": 20_711} for referrer in ("ads", "mail", "ads")]
+    sql.fill("leads", records({"before": None, "after": row, "source": {"connector": "postgresql"}, "op": "c",
+                               "ts_ms": 1} for row in rows))
+    text = "SELECT referrer AS source, count(*) FROM leads GROUP BY source ORDER BY 1"
+    assert sql.rows(text) == [("ads", 2), ("mail", 1)]
+    for expression in ["date_trunc('month', due)", "due > ago('30d')"]:
+        assert "86400000" in sql.run(f"SELECT {expression} FROM leads").stderr

@@ -28,7 +28,7 @@ impl Measure {
                 instant.map(Measure::Instant).or_else(|| time_of_day(text).map(Measure::TimeOfDay))
             }
             // Without a time, such as `P7D`, it may be a product's code.
-            [b'P', ..] if text.contains('T') => iso_duration(text).map(Measure::Duration),
+            [b'P', ..] if text.contains('T') => span_nanos(text).map(Measure::Duration),
             _ => None,
         }
     }
@@ -68,15 +68,16 @@ fn time_of_day(text: &str) -> Option<i128> {
     Some(sign * ((integer(hours)? * 60 + integer(minutes)?) * 60 * SECOND_NANOS + seconds_nanos(seconds)?))
 }
 
-/// `9.500s`, as schemas have it, or `1h30m`, as users write it.
+/// `9.500s`, as schemas have it, `10.784ms`, as Go has it, or `1h30m`, as users write it.
 fn duration(text: &str) -> Option<i128> {
     let (sign, text) = signed(text);
-    let of_user = || Some(i128::from(config::units::duration_ms(text)?) * 1_000_000);
-    Some(sign * text.strip_suffix('s').and_then(seconds_nanos).or_else(of_user)?)
+    // The comma of `1,500ms` may separate thousands.
+    let of_units = || span_nanos(text).filter(|_| !text.contains(','));
+    Some(sign * text.strip_suffix('s').and_then(seconds_nanos).or_else(of_units)?)
 }
 
-/// `PT1M30S`, as Java and JSON Schema have it. Months and years have no fixed length.
-fn iso_duration(text: &str) -> Option<i128> {
+/// `1m30s`, or `PT1M30S` as Java and JSON Schema have it. Months and years have no fixed length.
+fn span_nanos(text: &str) -> Option<i128> {
     let span = text.parse::<jiff::Span>().ok()?;
     Some(span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok()?.as_nanos())
 }
@@ -120,6 +121,9 @@ mod tests {
             "-9s",
             "-8s",
             "0.000001s",
+            "250µs",
+            "10.784ms",
+            "10.9ms",
             "0.030s",
             "500ms",
             "9.500s",

@@ -178,6 +178,20 @@ pub(crate) fn translated(text: &str) -> String {
     result
 }
 
+/// Whether a statement uses the column, and only as the whole argument of `try_cast`. The tokens are those of
+/// [`translated`] text.
+pub(crate) fn only_tries_to_cast(tokens: &[Token<'_>], column: &str) -> bool {
+    let takes_all =
+        |pair: &[Token<'_>]| pair[1].is("NATURAL") || (pair[1].is("*") && pair[0].is("SELECT DISTINCT ALL , ."));
+    let is_use = |at: &usize| tokens::name(tokens[*at].text).eq_ignore_ascii_case(column) && !tokens[*at - 1].is("AS");
+    let is_cast = |at: usize| {
+        let start = if tokens[at - 1].is(".") { at.saturating_sub(2) } else { at };
+        matches(tokens, start.saturating_sub(2), "try_cast (") && matches(tokens, at + 1, ",")
+    };
+    let mut uses = (1..tokens.len()).filter(is_use).peekable();
+    uses.peek().is_some() && uses.all(is_cast) && !tokens.windows(2).any(takes_all)
+}
+
 /// The name of a result's column as the user has written it. `name` may be a part of `translated`.
 pub(crate) fn written_name<'a>(name: &'a str, translated: &str, written: &'a str) -> &'a str {
     let Some(start) = translated.find(name).filter(|_| !written.contains(name)) else { return name };

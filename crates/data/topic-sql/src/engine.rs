@@ -15,7 +15,7 @@ use crate::paths::Paths;
 use crate::session::Session;
 use crate::table::{CLOSED_ENVELOPES, LATEST_SUFFIX, Table};
 use crate::topic::Topic;
-use crate::{Error, Event, Limits, Position, Type, Value, advice, dialect, functions, sandbox, virtual_table};
+use crate::{Error, Event, Limits, Position, Type, Value, advice, dialect, functions, sandbox, tokens, virtual_table};
 
 /// SQLite checks the limits after this many of its instructions.
 const CHECK_INSTRUCTIONS: i32 = 10_000;
@@ -107,10 +107,25 @@ impl Engine {
             }
 
             let known_fields = position.topics.get(&name).map_or(&[][..], |topic| &topic.fields);
-            let table = Arc::new(Table::open(&self.session, &name, known_fields)?);
+            let mut table = Table::open(&self.session, &name, known_fields)?;
+            self.leave_types_to_try_cast(&mut table);
+            let table = Arc::new(table);
             self.check_spellings(&table)?;
             virtual_table::register(&self.connection, table.clone()).map_err(|error| self.explain(&error))?;
             self.tables.push(table);
+        }
+    }
+
+    /// A scan rejects text among numbers before `try_cast` sees it. So a field without a schema that has no other use is
+    /// read as text. It keeps its type, which a standing query stores.
+    fn leave_types_to_try_cast(&self, table: &mut Table) {
+        let tokens = tokens::of(&self.text);
+        if table.is_captured || !tokens.iter().any(|token| token.is("try_cast")) {
+            return;
+        }
+        for column in table.columns.iter_mut().filter(|column| column.field.is_some() && column.declared.is_none()) {
+            let is_scalar = matches!(column.kind, Type::Integer | Type::Real | Type::Text);
+            column.is_forced_to_text |= is_scalar && dialect::only_tries_to_cast(&tokens, &column.name);
         }
     }
 

@@ -243,7 +243,7 @@ impl Walk<'_> {
         if let (Expr::Parenthesized(left), Expr::Parenthesized(right)) = (left, right)
             && left.len() > 1
             && left.len() == right.len()
-            && matches!(operator, Operator::Less | Operator::LessEquals | Operator::Greater | Operator::GreaterEquals)
+            && tree::is_ordering(operator)
         {
             for (left, right) in left.iter().zip(right.iter()) {
                 let pair = [self.visit(left, scope), self.visit(right, scope)];
@@ -347,6 +347,8 @@ impl Walk<'_> {
                 self.use_as_number(&argument, Need::Argument(name.to_owned()), scope);
             } else if signatures::takes_condition(name, position, arguments.len()) {
                 self.use_as_number(&argument, Need::Condition, scope);
+            } else if signatures::takes_time(name, position) {
+                self.use_as_time(&argument, name, scope);
             } else if name == "length" {
                 self.use_as_one_text(&argument, "write json_array_length; octet_length gives the size of the text");
             } else if is_among(name, "min max") {

@@ -1,18 +1,19 @@
 //! Finds a column that is neither grouped nor aggregated. SQLite takes its value from any row of the group.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use sqlite3_parser::ast::{Expr, FunctionTail, ResultColumn};
+use sqlite3_parser::ast::{Expr, FunctionTail, Over, ResultColumn, Window};
 
 use crate::scopes::{Scope, alias_name, column_number};
 use crate::tokens::{self, is_among};
 use crate::{signatures, tree};
 
-/// The warning for one SELECT.
-pub(crate) fn objection(
+/// The warning for one SELECT. `uses` are the expressions of HAVING and ORDER BY.
+pub(crate) fn objection<'a>(
     results: &[ResultColumn<'_>],
     group_by: Option<&[Expr<'_>]>,
-    having: Option<&Expr<'_>>,
+    windows: impl Iterator<Item = &'a Window<'a>>,
+    uses: impl Iterator<Item = &'a Expr<'a>>,
     scope: &Scope<'_>,
 ) -> Option<String> {
     let mut selected = Vec::new();
@@ -25,7 +26,8 @@ pub(crate) fn objection(
 
     let mut search = Search::new(scope);
     for group in group_by.unwrap_or_default() {
-        let name = tree::column_name(group);
+        // SQLite prefers a column to an alias.
+        let name = tree::column_name(group).filter(|name| !scope.has_own_column(name));
         let by_alias = selected.iter().find(|(_, alias)| alias.is_some() && *alias == name);
         let by_number = column_number(group).and_then(|position| selected.get(position));
         search.add_group(group);
@@ -36,11 +38,10 @@ pub(crate) fn objection(
     for (expression, _) in &selected {
         search.visit(expression);
     }
-    // HAVING may use the aliases of the result.
+    windows.for_each(|window| search.visit_window(window));
+    // These may use the aliases of the result.
     search.groups.extend(selected.iter().filter_map(|(_, alias)| alias.clone()));
-    if let Some(having) = having {
-        search.visit(having);
-    }
+    uses.for_each(|expression| search.visit(expression));
 
     // With one `min` or `max`, SQLite takes the other columns from the row that has that value.
     if (group_by.is_none() && search.aggregates == 0) || search.extremes.len() == 1 {
@@ -90,10 +91,30 @@ pub(crate) fn hidden_alias<'a>(
     ))
 }
 
+/// The number of the result's column that a term of GROUP BY means, if SQLite would take a hidden field of that name.
+pub(crate) fn shadowed_alias(results: &[ResultColumn<'_>], group: &Expr<'_>, scope: &Scope<'_>) -> Option<usize> {
+    let Expr::Id(name) = group else { return None };
+    let name = tokens::name(name.0);
+    if scope.has_own_column(&name) || scope.column(None, &name).is_none() {
+        return None;
+    }
+    for (position, result) in results.iter().enumerate() {
+        let ResultColumn::Expr(expression, alias) = result else { return None };
+        if alias.as_ref().is_some_and(|alias| alias_name(alias) == name) {
+            let mut search = Search::new(scope);
+            search.visit(expression);
+            return (search.aggregates == 0).then_some(position + 1);
+        }
+    }
+    None
+}
+
 struct Search<'a> {
     scope: &'a Scope<'a>,
     /// The canonical texts of the grouped expressions.
     groups: BTreeSet<String>,
+    /// For each grouped column, the qualifiers that GROUP BY gives it.
+    qualifiers: BTreeMap<String, BTreeSet<Option<String>>>,
     aggregates: usize,
     /// The different calls of `min` and `max`.
     extremes: BTreeSet<String>,
@@ -108,6 +129,7 @@ impl<'a> Search<'a> {
         Search {
             scope,
             groups: BTreeSet::new(),
+            qualifiers: BTreeMap::new(),
             aggregates: 0,
             extremes: BTreeSet::new(),
             column: None,
@@ -118,10 +140,26 @@ impl<'a> Search<'a> {
     fn add_group(&mut self, group: &Expr<'_>) {
         self.groups.insert(tree::canonical_of(group));
         match group {
+            Expr::Id(name) => _ = self.qualifiers.entry(tokens::name(name.0)).or_default().insert(None),
+            Expr::Qualified(table, name) => {
+                self.qualifiers.entry(tokens::name(name.0)).or_default().insert(Some(tokens::name(table.0)));
+            }
             Expr::Collate(inner, _) => self.add_group(inner),
             Expr::Parenthesized(items) => items.iter().for_each(|item| self.add_group(item)),
             _ => {}
         }
+    }
+
+    /// Whether it is a column that has only the name of a grouped one.
+    fn is_of_other_table(&self, expression: &Expr<'_>) -> bool {
+        let Expr::Qualified(table, name) = expression else { return false };
+        let grouped = self.qualifiers.get(&tokens::name(name.0));
+        grouped.is_some_and(|tables| !tables.contains(&None) && !tables.contains(&Some(tokens::name(table.0))))
+    }
+
+    fn visit_window(&mut self, window: &Window<'_>) {
+        window.partition_by.unwrap_or_default().iter().for_each(|partition| self.visit(partition));
+        window.order_by.unwrap_or_default().iter().for_each(|sorted| self.visit(&sorted.expr));
     }
 
     fn visit(&mut self, expression: &Expr<'_>) {
@@ -132,8 +170,14 @@ impl<'a> Search<'a> {
             }
             return;
         }
-        if !self.groups.is_empty() && self.groups.contains(&tree::canonical_of(expression)) {
+        let is_grouped = !self.groups.is_empty() && self.groups.contains(&tree::canonical_of(expression));
+        if is_grouped && !self.is_of_other_table(expression) {
             return;
+        }
+        if let Expr::FunctionCall { filter_over, .. } | Expr::FunctionCallStar { filter_over, .. } = expression
+            && let Some(FunctionTail { over_clause: Some(Over::Window(window)), .. }) = filter_over
+        {
+            self.visit_window(window);
         }
 
         let (qualifier, name) = match expression {

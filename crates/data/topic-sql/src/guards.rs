@@ -16,12 +16,13 @@ use rusqlite::types::{Assign, ToSql, ValueRef};
 use crate::Value;
 use crate::collation::{self, Measure};
 use crate::columns::quoted;
-use crate::functions::{Operation, nanos_of};
-use crate::operand::{Operand, Origin, Scale, Sort, Unit, Usage, mirrored};
+use crate::functions::{NOT_A_DURATION, NOT_A_TIME, Operation, nanos_of};
+use crate::operand::{LIKELY_DAYS, Operand, Origin, Scale, Sort, Unit, Usage, mirrored};
 use crate::paths::SAMPLED_TEXTS;
 use crate::plan::Bounds;
 use crate::signatures::class_of_type;
 use crate::term::{Class, MAX_TEXT_BYTES};
+use crate::tokens::is_among;
 
 /// Its first argument is the number of a guard.
 pub(crate) const FUNCTION: &str = "_guard";
@@ -32,6 +33,8 @@ const NEAR_SECONDS: f64 = 30.0 * 86_400.0;
 pub(crate) enum Guard {
     /// Passes a number on, or text that is one.
     Number(Side, Need),
+    /// Passes on the argument of the function with this name, unless it is text without a digit.
+    Time(Side, String),
     /// Gives the literal that means the same as the value, or else the value.
     Among(Side, Vec<Value>),
     /// Gives -1, 0 or 1 for the order of two values.
@@ -211,6 +214,7 @@ impl Guards {
 
         let changed = match self.guards.get(number).ok_or(Failed)? {
             Guard::Number(side, need) => check.number(side, need, value)?,
+            Guard::Time(side, function) => check.time(side, function, value)?,
             Guard::Among(side, literals) => check.among(side, literals, value)?,
             Guard::Comparison(left, operator, right) => {
                 sign(check.order((left, value), operator, (right, argument(2)?))?)
@@ -303,7 +307,7 @@ impl Check<'_> {
                 })?;
                 return Ok(Some(Value::Null));
             }
-            (Need::Integer, Value::Real(real)) if real.fract() != 0.0 && side.origin == Origin::Column => {
+            (Need::Integer, Value::Real(real)) if real.fract() != 0.0 => {
                 let operand =
                     Operand { written: name.clone(), sort: Sort::Number(Scale::Fractions), origin: side.origin };
                 self.warn(|| operand.objection(&Usage::Truncated).unwrap_or_default());
@@ -320,6 +324,16 @@ impl Check<'_> {
         let has_exponent = matches!(value, ValueRef::Text(text) if text.contains(&b'e') || text.contains(&b'E'));
         let has_quotes = matches!(value, ValueRef::Text([b'"', ..]));
         Ok((has_quotes || (has_exponent && *need == Need::Integer)).then_some(number))
+    }
+
+    fn time(&self, side: &Side, function: &str, value: ValueRef<'_>) -> Result<Option<Value>, Failed> {
+        let ValueRef::Text(text) = value else { return Ok(None) };
+        if text.iter().any(u8::is_ascii_digit) || is_among(text_of(value), "now subsec subsecond") {
+            return Ok(None);
+        }
+        let reason = if function == "duration" { NOT_A_DURATION } else { NOT_A_TIME };
+        self.reject_as_null(side, value, || format!("{function}: {reason}"))?;
+        Ok(Some(Value::Null))
     }
 
     fn among(&self, side: &Side, literals: &[Value], value: ValueRef<'_>) -> Result<Option<Value>, Failed> {
@@ -366,6 +380,8 @@ impl Check<'_> {
         if *count < SAMPLED_TEXTS && !text_of(value).is_empty() {
             *count += 1;
             Sort::add_text(texts, text_of(value));
+        } else {
+            Sort::add_later_text(texts, text_of(value));
         }
     }
 
@@ -462,6 +478,9 @@ impl Check<'_> {
         };
         let Some(other) = other else { return Ok(None) };
 
+        self.warn_of_days(left.0, &own, right.0);
+        self.warn_of_days(right.0, &other, left.0);
+
         let numbers = [real_of(&own), real_of(&other)];
         let units = [left.0.unit.or(Unit::of_number(numbers[0])), right.0.unit.or(Unit::of_number(numbers[1]))];
         if let [Some(first), Some(second)] = units
@@ -479,6 +498,16 @@ impl Check<'_> {
             }
         }
         Ok(Some(order_of_numbers(&own, &other)))
+    }
+
+    /// Without a schema, a captured date is a number of days.
+    fn warn_of_days(&self, side: &Side, number: &Value, time: &Side) {
+        let is_field = side.origin == Origin::Column && side.unit.is_none();
+        let is_time = time.origin != Origin::Literal && time.unit == Some(Unit::Milliseconds);
+        if is_field && is_time && matches!(number, Value::Integer(days) if LIKELY_DAYS.contains(days)) {
+            let (name, time) = (&side.written, &time.written);
+            self.warn(|| format!("{name} looks like days, and {time} is in milliseconds; write 86400000 * ({name})"));
+        }
     }
 
     /// The number for text that is ordered against one. `None` is null.
@@ -559,6 +588,11 @@ pub(crate) fn try_cast(value: &Value, type_name: &Value) -> Result<Value, String
         (Class::Integer | Class::Real, _) => Value::Null,
         _ => return Err("write try_cast(VALUE AS INTEGER) or try_cast(VALUE AS REAL)".to_owned()),
     })
+}
+
+/// Whether the value is a number with a fraction, or such a number as text.
+pub(crate) fn has_fraction(value: &Value) -> bool {
+    matches!(number_of(value.as_sql()), Some(Value::Real(real)) if real.fract() != 0.0)
 }
 
 fn compute(operation: Operation, left: ValueRef<'_>, right: ValueRef<'_>) -> Value {

@@ -15,9 +15,12 @@ const DATE_BYTES: usize = 10;
 const PLACEHOLDER_BYTES: usize = 4;
 /// The years 2001 to 2103. The largest integer, which often stands for "never", is beyond them in every unit.
 const LIKELY_SECONDS: Range<f64> = 1e9..4.2e9;
+/// As days since 1970, these are the years 1980 to 2106.
+pub(crate) const LIKELY_DAYS: Range<i64> = 3_652..50_000;
 /// The years 2008 to 2036. They leave out 2 to the power of 30, 31, 40 and 41.
 const RECENT_SECONDS: Range<i64> = 1_200_000_000..2_100_000_000;
 const ROUND_SECONDS: i64 = 10_000_000;
+const MEBIBYTE: i64 = 1 << 20;
 
 static TIME: LazyLock<Option<Regex>> =
     LazyLock::new(|| Regex::new(r"^[0-9]{4}-[01][0-9](-[0-3][0-9]([T ][0-9]{2}:[0-9]{2}[^a-z]*)?)?$").ok());
@@ -101,7 +104,9 @@ impl Unit {
         let Value::Integer(integer) = *literal else { return None };
         let unit = Unit::of_number(integer as f64)?;
         let seconds = integer / unit.per_second() as i64;
-        (RECENT_SECONDS.contains(&seconds) && seconds % ROUND_SECONDS != 0).then_some(unit)
+        // In the smaller units, many a midnight is such a multiple.
+        let is_size = matches!(unit, Unit::Seconds | Unit::Milliseconds) && integer % (16 * MEBIBYTE) == 0;
+        (RECENT_SECONDS.contains(&seconds) && seconds % ROUND_SECONDS != 0 && !is_size).then_some(unit)
     }
 
     /// The objection to comparing `name`, in this unit, with a time in another.
@@ -146,10 +151,10 @@ impl Sort {
         } else if text.trim().parse::<f64>().is_ok_and(f64::is_finite) {
             Sort::Digits(Some(zeroed(text)).filter(|form| !form.contains(['-', 'e', 'E'])))
         } else {
-            // Only the forms of schemas count, because `12d` may be an id, and `1:0` a score.
+            // Only the forms of schemas and of Go count, because `12d` may be an id, and `1:0` a score.
             match Measure::of(text) {
                 Some(Measure::TimeOfDay(_)) if zeroed(text).contains("00:00:00") => Sort::TimeOfDay,
-                Some(Measure::Duration(_)) if text.ends_with('s') && !text.contains(['d', 'h', 'm']) => Sort::Duration,
+                Some(Measure::Duration(_)) if text.ends_with('s') && !text.contains('d') => Sort::Duration,
                 Some(Measure::Duration(_)) if text.starts_with('P') => Sort::Duration,
                 _ => Sort::Text,
             }
@@ -184,13 +189,24 @@ impl Sort {
         if is_placeholder || *known == Some(Sort::Text) {
             return;
         }
-        *known = Some(match (known.take(), Sort::of_text(text)) {
+        // The sample passes JSON strings with their escapes, and some encoders escape the µ of a duration.
+        let unescaped = text.strip_suffix(r"\u00b5s").map(|number| format!("{number}µs"));
+        *known = Some(match (known.take(), Sort::of_text(unescaped.as_deref().unwrap_or(text))) {
             (None, found) => found,
             (Some(earlier), found) if earlier == found => found,
             (Some(Sort::Digits(_)), Sort::Digits(_)) => Sort::Digits(None),
             (Some(Sort::Time(_)), Sort::Time(_)) => Sort::Time(None),
             _ => Sort::Text,
         });
+    }
+
+    /// Adds a value from beyond the sample. It only matters if it is a number of another form, which is often the largest.
+    pub(crate) fn add_later_text(known: &mut Option<Sort>, text: &str) {
+        let Some(Sort::Digits(Some(form))) = known else { return };
+        let has_form = text.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte }).eq(form.bytes());
+        if !has_form && matches!(Sort::of_text(text), Sort::Digits(_)) {
+            *known = Some(Sort::Digits(None));
+        }
     }
 }
 

@@ -1,16 +1,19 @@
-//! What a query has found at the paths of `->>` and `->`. Some mistakes show only in all values together.
+//! What a query has found at the paths of `->>` and `->`, and in the columns that it sorts by. Some mistakes show only
+//! in all values together.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::operand::{Operand, Scale, Sort, Usage};
+use crate::operand::{Operand, Origin, Scale, Sort, Usage};
 use crate::{Value, guards};
 
 /// As many as a column's sample has.
 pub(crate) const SAMPLED_TEXTS: u32 = 1_000;
 
-/// A use of nested values that is judged after each run.
+/// A use of values that is judged after each run.
 pub(crate) enum LateCheck {
     Order(Operand),
+    /// With the column's name, and the text of the sorted expression.
+    ColumnOrder(String, String),
     /// An equality in which SQLite converts neither side.
     Join(Operand, Operand),
 }
@@ -18,6 +21,7 @@ pub(crate) enum LateCheck {
 #[derive(Default)]
 pub(crate) struct Paths {
     found: BTreeMap<String, Found>,
+    columns: BTreeMap<String, Found>,
     checks: Vec<LateCheck>,
 }
 
@@ -33,9 +37,35 @@ struct Found {
     texts: Option<Sort>,
 }
 
+impl Found {
+    fn add_text(&mut self, text: &str) {
+        if self.sampled_texts < SAMPLED_TEXTS {
+            self.sampled_texts += 1;
+            Sort::add_text(&mut self.texts, text);
+        } else {
+            Sort::add_later_text(&mut self.texts, text);
+        }
+    }
+}
+
 impl Paths {
     pub(crate) fn new(paths: BTreeSet<String>, checks: Vec<LateCheck>) -> Paths {
-        Paths { found: paths.into_iter().map(|path| (path, Found::default())).collect(), checks }
+        let column = |check: &LateCheck| match check {
+            LateCheck::ColumnOrder(name, _) => Some((name.clone(), Found::default())),
+            _ => None,
+        };
+        let columns = checks.iter().filter_map(column).collect();
+        Paths { found: paths.into_iter().map(|path| (path, Found::default())).collect(), columns, checks }
+    }
+
+    pub(crate) fn watches_column(&self, name: &str) -> bool {
+        self.columns.contains_key(name)
+    }
+
+    pub(crate) fn add_to_column(&mut self, name: &str, text: &str) {
+        if let Some(found) = self.columns.get_mut(name) {
+            found.add_text(text);
+        }
     }
 
     /// `value` is `None` if the JSON lacks the path.
@@ -46,10 +76,7 @@ impl Paths {
         match value {
             Some(Value::Integer(_) | Value::Real(_)) => found.has_numbers = true,
             Some(Value::Boolean(_)) => found.has_booleans = true,
-            Some(Value::Text(text)) if found.sampled_texts < SAMPLED_TEXTS => {
-                found.sampled_texts += 1;
-                Sort::add_text(&mut found.texts, text);
-            }
+            Some(Value::Text(text)) => found.add_text(text),
             _ => {}
         }
     }
@@ -86,6 +113,10 @@ impl Paths {
                     ));
                 }
                 Operand { sort: sorts.into_iter().next()?, ..operand.clone() }.objection(&Usage::Ordered)
+            }
+            LateCheck::ColumnOrder(name, written) => {
+                let sort = self.columns.get(name)?.texts.clone()?;
+                Operand { written: written.clone(), sort, origin: Origin::Column }.objection(&Usage::Ordered)
             }
             LateCheck::Join(left, right) => {
                 let has_numbers = |side| self.sorts(side).iter().any(|sort| matches!(sort, Sort::Number(_)));

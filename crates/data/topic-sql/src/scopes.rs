@@ -104,6 +104,12 @@ impl<'a> Scope<'a> {
         columns.map(|column| column.term.clone()).reduce(Term::or)
     }
 
+    /// Whether its tables have such a column, apart from hidden fields, which the user may not know of.
+    pub(crate) fn has_own_column(&self, name: &str) -> bool {
+        let mut columns = self.sources.iter().filter_map(|source| source.column(name));
+        columns.any(|column| !column.is_hidden || name.starts_with('_'))
+    }
+
     fn qualified(&self, qualifier: Option<&str>) -> impl Iterator<Item = &Source> {
         self.sources.iter().filter(move |source| qualifier.is_none_or(|name| source.name == name))
     }
@@ -284,7 +290,10 @@ impl Walk<'_> {
         }
 
         let (columns, aliases) = self.result_columns(results, &scope);
-        self.found.warnings.extend(grouping::objection(results, group_by, having, &scope));
+        let named_windows = windows.unwrap_or_default().iter().map(|definition| &definition.window);
+        let own_order = order.iter().map(|sorted| &sorted.expr).filter(|_| !is_compound);
+        let uses = having.into_iter().chain(own_order);
+        self.found.warnings.extend(grouping::objection(results, group_by, named_windows, uses, &scope));
         let computed_order = order.iter().map(|sorted| &sorted.expr).filter(|term| tree::column_name(term).is_none());
         let uses = having.into_iter().chain(computed_order);
         self.found.errors.extend(grouping::hidden_alias(results, group_by, uses, &scope));
@@ -298,6 +307,10 @@ impl Walk<'_> {
         }
         for group in group_by.unwrap_or_default() {
             self.term(group, &scope);
+            if let Some(number) = grouping::shadowed_alias(results, group, &scope) {
+                self.rewriter.replace(group, number.to_string());
+                self.needs_rewriting = true;
+            }
         }
         for definition in windows.unwrap_or_default() {
             self.window(&definition.window, &scope);
@@ -384,6 +397,10 @@ impl Walk<'_> {
                 for name in names {
                     let left = earlier.iter().find_map(|source| source.column(&name));
                     if let Some((left, right)) = left.zip(source.column(&name)) {
+                        if is_natural && name == "_timestamp" {
+                            let warning = "NATURAL JOIN also compares _timestamp and _key; name the columns with USING";
+                            self.found.warnings.push(warning.to_owned());
+                        }
                         self.use_as_shared(&name, &left.term, &right.term);
                         source.shared.push(name);
                     }

@@ -33,6 +33,15 @@ pub(crate) fn takes_number(name: &str, position: usize) -> bool {
         || (is_among(name, "substr substring") && position > 0)
 }
 
+/// Whether the argument is a time or a duration.
+pub(crate) fn takes_time(name: &str, position: usize) -> bool {
+    match position {
+        0 => is_among(name, "date datetime duration epoch_ms iso_time julianday time unixepoch"),
+        1 => is_among(name, "date_trunc strftime time_bucket"),
+        _ => false,
+    }
+}
+
 /// For each argument that follows a format of `printf`, whether it is formatted as a number.
 pub(crate) fn numbers_in_format(format: &str) -> Vec<bool> {
     let mut numbers = Vec::new();
@@ -97,7 +106,9 @@ pub(crate) fn result(name: &str, arguments: &[Term]) -> Term {
         ("iso_time", 1) => time("0000-00-00T00:00:00.000Z"),
         ("time_bucket", 2) => time("0000-00-00T00:00:00Z"),
         // No literal has this form, because the offset changes with the season.
-        ("iso_time" | "time_bucket", _) | ("date_trunc", 3) => time("0000-00-00T00:00:00±00:00"),
+        ("iso_time" | "time_bucket", _) | ("date_trunc", 3) => {
+            Term { is_ordered_by_time: true, ..time("0000-00-00T00:00:00±00:00") }
+        }
         ("duration", _) => Term::of_class(Class::Number),
         ("abs" | "mod", _) => Term {
             is_computed: name == "mod" || arguments.iter().any(|argument| argument.is_computed),

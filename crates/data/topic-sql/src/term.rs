@@ -36,6 +36,8 @@ pub(crate) struct Term {
     pub(crate) is_structure: bool,
     /// If a pattern has cut it out of a text, the number of the guard that samples it.
     pub(crate) sampling_guard: Option<usize>,
+    /// The name of its column, if the sample cannot tell whether that has numbers as text of different lengths.
+    pub(crate) watched_column: Option<String>,
     /// Whether it is a value from inside of a field.
     pub(crate) is_nested: bool,
     /// Whether its texts must be compared by the times or the durations that they stand for.
@@ -124,8 +126,11 @@ impl Term {
             _ if column.kind == Type::Unknown => Access::Untyped,
             _ => Access::Typed,
         };
+        let sort = Sort::of_column(column);
+        let is_watched = matches!(sort, None | Some(Sort::Digits(Some(_)))) && column.name.len() <= MAX_TEXT_BYTES;
         Term {
-            sort: Sort::of_column(column),
+            sort,
+            watched_column: is_watched.then(|| column.name.clone()),
             class,
             origin: Origin::Column,
             unit: (position == TIMESTAMP).then_some(Unit::Milliseconds),
@@ -204,6 +209,7 @@ impl Term {
             is_decimal: main.is_decimal || other.is_decimal,
             is_structure: main.is_structure || other.is_structure,
             sampling_guard: main.sampling_guard.or(other.sampling_guard),
+            watched_column: main.watched_column.or(other.watched_column),
             is_nested: main.is_nested || other.is_nested,
             is_ordered_by_time: main.is_ordered_by_time || other.is_ordered_by_time,
             has_time_collation: main.has_time_collation && other.has_time_collation,

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::ops::Range;
 
 use sqlite3_parser::ast::fmt::{ToTokens, TokenStream};
-use sqlite3_parser::ast::{Cmd, Expr, Literal, Select, Stmt};
+use sqlite3_parser::ast::{Cmd, Expr, Literal, Operator, Select, Stmt};
 use sqlite3_parser::dialect::TokenType;
 use sqlite3_parser::lexer::sql::Parser;
 use sqlite3_parser::{Bump, FallibleIterator};
@@ -56,6 +56,10 @@ pub(crate) fn operands<'a>(expression: &'a Expr<'a>) -> Vec<&'a Expr<'a>> {
         Expr::Parenthesized(items) => items.iter().collect(),
         _ => Vec::new(),
     }
+}
+
+pub(crate) fn is_ordering(operator: Operator) -> bool {
+    matches!(operator, Operator::Less | Operator::LessEquals | Operator::Greater | Operator::GreaterEquals)
 }
 
 /// The name of the column that an expression is.
@@ -202,6 +206,13 @@ impl Rewriter {
         if let Some(range) = self.find(expression) {
             self.words[range.start].insert_str(0, before);
             self.words[range.end - 1].push_str(after);
+        }
+    }
+
+    pub(crate) fn replace(&mut self, expression: &Expr<'_>, text: String) {
+        if let Some(range) = self.find(expression) {
+            self.words[range.clone()].fill(String::new());
+            self.words[range.start] = text;
         }
     }
 

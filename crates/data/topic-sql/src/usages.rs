@@ -68,6 +68,12 @@ fn is_comparable(left: &Term, right: &Term) -> bool {
     left.class.is_number() && right.class.is_number() && !may_differ_in_unit
 }
 
+/// Whether the order of the two is right only for the sample, whose numbers as text have one length.
+fn is_ordered_by_sample(left: &Term, right: &Term) -> bool {
+    [left, right].iter().all(|term| matches!(term.sort, Some(Sort::Digits(_))))
+        && [left, right].iter().any(|term| term.watched_column.is_some())
+}
+
 /// Whether a value of another type or form can be meant by this literal.
 fn has_twins(literal: &Term) -> bool {
     match &literal.literal {
@@ -155,6 +161,13 @@ impl Walk<'_> {
         self.guard_operand(operand, Guard::Number(operand.side(scope), need));
     }
 
+    /// For the argument of a function of times. Unlike the function, a guard can name the record of a placeholder.
+    pub(crate) fn use_as_time(&mut self, operand: &Visited<'_>, function: &str, scope: &Scope<'_>) {
+        if !operand.term.class.is_number() && !operand.term.is_constant && !operand.term.lacks_zone {
+            self.guard_operand(operand, Guard::Time(operand.side(scope), function.to_owned()));
+        }
+    }
+
     pub(crate) fn use_in_arithmetic(
         &mut self,
         whole: &Expr<'_>,
@@ -164,6 +177,10 @@ impl Walk<'_> {
         scope: &Scope<'_>,
     ) {
         for (operand, other) in [(left, right), (right, left)] {
+            if matches!(operand.expression, Expr::Binary(_, Operator::Concat, _)) {
+                let written = tree::written(whole);
+                self.found.warnings.push(format!("in {written}, || comes before the arithmetic; add parentheses"));
+            }
             let need = match (operator, other.term.unit) {
                 (Operator::Subtract, Some(unit)) if operand.term.unit != Some(unit) && !operand.term.is_constant => {
                     Need::Difference(tree::written(other.expression), unit)
@@ -218,8 +235,12 @@ impl Walk<'_> {
         if term.is_opaque {
             return;
         }
-        if (term.is_nested && !term.is_json) || (term.is_ordered_by_time && !term.has_time_collation) {
+        let may_be_time = (term.is_nested && !term.is_json) || (term.watched_column.is_some() && term.sort.is_none());
+        if may_be_time || (term.is_ordered_by_time && !term.has_time_collation) {
             self.collate_by_time(expression);
+        }
+        if let Some(name) = &term.watched_column {
+            self.found.late_checks.push(LateCheck::ColumnOrder(name.clone(), written.clone()));
         }
         if let Some(sampling) = term.sampling_guard {
             self.number_guard(Guard::Order(sampling));
@@ -303,10 +324,14 @@ impl Walk<'_> {
         if left.term.is_null() || right.term.is_null() {
             return;
         }
+        let is_ordered = is_among(operator, "< <= > >=");
+        if is_ordered && matches!(left.expression, Expr::Binary(_, inner, _) if tree::is_ordering(*inner)) {
+            let written = tree::written(whole);
+            self.found.errors.push(format!("{written} compares the 1 or 0 of its first part; write a < x AND x < b"));
+        }
         if operator.starts_with("IS") && matches!(right.term.literal, Some(Value::Boolean(_))) {
             return self.use_as_number(&left, Need::Condition, scope);
         }
-        let is_ordered = is_among(operator, "< <= > >=");
         let is_meant_as_json = !is_ordered && is_json_text(&left.term) && is_json_text(&right.term);
         if is_meant_as_json && (left.term.is_json || right.term.is_json) {
             return;
@@ -326,7 +351,8 @@ impl Walk<'_> {
         // A collation does not matter beside a number.
         let has_number = left.term.class.is_number() || right.term.class.is_number();
         let is_opaque = (left.term.is_opaque || right.term.is_opaque) && !has_number;
-        if is_opaque || (!has_objection && is_comparable(&left.term, &right.term)) {
+        let is_doubtful = has_objection || (is_ordered && is_ordered_by_sample(&left.term, &right.term));
+        if is_opaque || (!is_doubtful && is_comparable(&left.term, &right.term)) {
             return;
         }
 
@@ -418,7 +444,8 @@ impl Walk<'_> {
         let [value, low, high] = &operands;
         let mut doubtful = Vec::new();
         for (operator, bound) in [(">=", low), ("<=", high)] {
-            if self.object(value, operator, bound) || !is_comparable(&value.term, &bound.term) {
+            let is_sound = is_comparable(&value.term, &bound.term) && !is_ordered_by_sample(&value.term, &bound.term);
+            if self.object(value, operator, bound) || !is_sound {
                 doubtful.push((operator, bound));
             }
         }

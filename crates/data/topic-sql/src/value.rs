@@ -5,6 +5,7 @@ use record_filter::content;
 use rusqlite::types::{Assign, ToSql, ValueRef};
 
 use crate::Error;
+use crate::functions::nanos_of;
 
 /// A value in a row.
 #[derive(Clone, Debug, PartialEq)]
@@ -156,6 +157,19 @@ pub struct Output {
 }
 
 impl Output {
+    /// Like [`Output::of`], but a time as text in `_timestamp` also becomes the timestamp, and no member of the value.
+    pub fn of_typed(columns: &[String], mut values: Vec<Value>, end_ms: i64) -> Result<Output, Error> {
+        for (name, value) in columns.iter().zip(&mut values) {
+            if name == "_timestamp"
+                && let Value::Text(text) = value
+                && let Some(Ok(time_ms @ 0..)) = nanos_of(text).map(|nanos| i64::try_from(nanos.div_euclid(1_000_000)))
+            {
+                *value = Value::Integer(time_ms);
+            }
+        }
+        Output::of(columns, &values, end_ms)
+    }
+
     /// `end_ms` is the end of the row's window.
     pub fn of(columns: &[String], values: &[Value], end_ms: i64) -> Result<Output, Error> {
         let mut key = None;
@@ -174,5 +188,21 @@ impl Output {
             }
         }
         Ok(Output { key, timestamp_ms, json: json_object(members) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_as_text_becomes_the_timestamp_only_of_typed_output() {
+        let columns = ["_timestamp".to_owned()];
+        let values = vec![Value::Text("1970-01-01T01:00:02+01:00".to_owned())];
+        let untyped = Output::of(&columns, &values, 9_000).unwrap();
+        assert!(untyped.timestamp_ms == 8_999 && untyped.json.contains("_timestamp"));
+
+        let typed = Output::of_typed(&columns, values, 9_000).unwrap();
+        assert_eq!((typed.timestamp_ms, typed.json.as_str()), (2_000, "{}"));
     }
 }

@@ -63,7 +63,10 @@ unsafe impl VTab for VirtualTable {
     }
 
     fn open(&self) -> rusqlite::Result<Cursor<'_>> {
-        Ok(Cursor { base: ffi::sqlite3_vtab_cursor::default(), table: &self.table, scan: None, current: None })
+        let table = &self.table;
+        let paths = table.session.paths.lock();
+        let is_watched = table.columns.iter().map(|column| paths.watches_column(&column.name)).collect();
+        Ok(Cursor { base: ffi::sqlite3_vtab_cursor::default(), table, is_watched, scan: None, current: None })
     }
 }
 
@@ -71,6 +74,8 @@ unsafe impl VTab for VirtualTable {
 struct Cursor<'a> {
     base: ffi::sqlite3_vtab_cursor,
     table: &'a Table,
+    /// For each column, whether a late check needs its texts.
+    is_watched: Vec<bool>,
     scan: Option<(Arc<Plan>, Rows<'a>)>,
     /// `None` after the last row.
     current: Option<Current>,
@@ -128,6 +133,11 @@ unsafe impl VTabCursor for Cursor<'_> {
     fn column(&self, context: &mut Context, column: c_int) -> rusqlite::Result<()> {
         // A null in place of a column that was not read would be a wrong result.
         let value = self.value(column).ok_or(rusqlite::Error::InvalidColumnIndex(column as usize))?;
+        if let Value::Text(text) = value
+            && self.is_watched[column as usize]
+        {
+            self.table.session.paths.lock().add_to_column(&self.table.columns[column as usize].name, text);
+        }
         context.set_result(value.as_sql())
     }
 

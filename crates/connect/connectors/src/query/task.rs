@@ -179,7 +179,12 @@ impl QueryTask {
     fn batch(&mut self, step: Step) -> Result<SourceBatch> {
         let mut records = Vec::new();
         for values in self.rows.drain(..) {
-            let output = Output::of(&self.columns, &values, step.position.end_ms).map_err(Error::fatal)?;
+            let output = if self.options.has_untyped_json {
+                Output::of(&self.columns, &values, step.position.end_ms)
+            } else {
+                Output::of_typed(&self.columns, values, step.position.end_ms)
+            };
+            let output = output.map_err(Error::fatal)?;
             let mut record = Record::new(self.topic.clone(), Data::schemaless(json::parse(&Bytes::from(output.json))?));
             record.key = output.key.map_or(Data::NULL, |key| Data::schemaless(Text::from(key)));
             record.timestamp_ms = Some(output.timestamp_ms);

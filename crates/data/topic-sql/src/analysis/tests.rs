@@ -162,6 +162,14 @@ fn misleading_usages_are_found_in_every_clause() {
         ("SELECT sum(n > 5) / count(*) FROM t", "divides integers"),
         ("SELECT name, x, count(*) FROM t GROUP BY name", "x is neither grouped nor aggregated"),
         ("SELECT upper(t.name), sum(n) FROM t", "t.name is neither"),
+        ("SELECT name, avg(x) FROM t GROUP BY 1 ORDER BY x DESC", "x is neither"),
+        ("SELECT name, avg(x) AS x, rank() OVER (ORDER BY x) FROM t GROUP BY 1", "x is neither"),
+        ("SELECT name, rank() OVER w FROM t GROUP BY 1 WINDOW w AS (PARTITION BY n)", "n is neither"),
+        ("SELECT a.name, b.name, count(*) FROM t a JOIN t b USING (n) GROUP BY a.name", "b.name is neither"),
+        ("SELECT name AS n, count(*) FROM t GROUP BY n", "name is neither"),
+        ("SELECT 1 FROM t WHERE 10 < n < 100", "a < x AND x < b"),
+        ("SELECT 1 FROM t a NATURAL JOIN t b", "with USING"),
+        ("SELECT 1 + 1 || '0'", "add parentheses"),
         ("SELECT name, min(n), max(n) FROM t", "name is neither"),
         ("SELECT * FROM t GROUP BY name", "a column of * is neither"),
     ] {
@@ -189,6 +197,7 @@ fn sound_statements_get_no_objection() {
         "SELECT T.name, n % 3 + 1 AS r, upper(name), sum(x) AS s FROM t GROUP BY \"name\", n%3 HAVING s > 1",
         "SELECT name, n + 1 AS m, count(*) FROM t GROUP BY 1, m",
         "SELECT name, max(x), count(*) FROM t",
+        "SELECT t.name, sum(x) AS x, rank() OVER (ORDER BY sum(n)) FROM t GROUP BY name ORDER BY x, t.name, avg(n)",
         "SELECT name, sum(n) OVER (), max(n, 1), (SELECT count(*) + t.n FROM t u) FROM t",
     ] {
         assert_eq!(objections(text), [""; 0], "{text}");

@@ -17,7 +17,7 @@ use rusqlite::functions::FunctionFlags;
 
 pub use self::list::{FUNCTIONS, Function};
 pub(crate) use self::numbers::{Operation, without_noise};
-pub(crate) use self::times::{TIME_COLLATION, nanos_of};
+pub(crate) use self::times::{NOT_A_DURATION, NOT_A_TIME, TIME_COLLATION, nanos_of};
 use crate::Value;
 use crate::session::Session;
 
@@ -31,7 +31,15 @@ const INVALID_VALUE: &str = "a value is not";
 type Outcome = Result<Value, String>;
 
 pub(crate) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
-    add(connection, "try_cast", 2..=2, |arguments| crate::guards::try_cast(&arguments[0], &arguments[1]))?;
+    let shared = session.clone();
+    add(connection, "try_cast", 2..=2, move |arguments| {
+        let cast = crate::guards::try_cast(&arguments[0], &arguments[1])?;
+        if matches!(cast, Value::Integer(_)) && crate::guards::has_fraction(&arguments[0]) {
+            let warning = "try_cast to INTEGER cuts off a fraction; write round(try_cast(VALUE AS REAL)), or use trunc";
+            shared.warn(warning.to_owned()).map_err(|error| error.to_string())?;
+        }
+        Ok(cast)
+    })?;
     json::register(connection, session)?;
     numbers::register(connection, session)?;
     mathematics::register(connection)?;

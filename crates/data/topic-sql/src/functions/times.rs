@@ -13,6 +13,7 @@ use rusqlite::Connection;
 use super::Outcome;
 use crate::Value;
 use crate::collation::Measure;
+use crate::operand::LIKELY_DAYS;
 use crate::session::Session;
 
 const DAY_MS: i64 = 86_400_000;
@@ -28,7 +29,9 @@ const SMALL_NUMBER: &str = "an integer is too small for a time in milliseconds; 
     86400000, and for a time before 1974, write iso_time(TIME)";
 /// A column of times has it.
 pub(crate) const TIME_COLLATION: &str = "by_time";
-const NOT_A_TIME: &str =
+pub(crate) const NOT_A_DURATION: &str =
+    "a value is not a duration; expected a duration such as '500ms', '15m', '1h30m' or '7d'";
+pub(crate) const NOT_A_TIME: &str =
     "a value is not a time; expected milliseconds since 1970 (seconds * 1000), or text such as '2026-01-31 12:00'";
 
 /// SQLite's functions of times, with the position of their time argument.
@@ -48,15 +51,15 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
         }
         Ok(Value::Integer(shared.now_ms.load(Relaxed).saturating_sub(age_ms)))
     })?;
-    super::add(connection, "duration", 1..=1, |arguments| duration(&arguments[0]))?;
+    super::add_tolerant(connection, session.clone(), "duration", 1..=1, |arguments| duration(&arguments[0]))?;
     let shared = session.clone();
     super::add_tolerant(connection, session.clone(), "epoch_ms", 1..=2, move |arguments| {
-        warn_of_seconds(&shared, &arguments[0])?;
+        warn_of_other_unit(&shared, &arguments[0])?;
         Ok(Value::Integer(time(&arguments[0], &zone(arguments.get(1))?)?.as_millisecond()))
     })?;
     let shared = session.clone();
     super::add_tolerant(connection, session.clone(), "iso_time", 1..=2, move |arguments| {
-        warn_of_seconds(&shared, &arguments[0])?;
+        warn_of_other_unit(&shared, &arguments[0])?;
         let zone = zone(arguments.get(1))?;
         let time = time(&arguments[0], &zone)?;
         Ok(Value::Text(match arguments.len() {
@@ -66,19 +69,27 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
     })?;
     let shared = session.clone();
     super::add_tolerant(connection, session.clone(), "time_bucket", 2..=3, move |arguments| {
-        warn_of_seconds(&shared, &arguments[1])?;
+        warn_of_other_unit(&shared, &arguments[1])?;
         warn_of_local_text(&shared, "time_bucket", &arguments[1], arguments.get(2))?;
         time_bucket(arguments)
     })?;
     let shared = session.clone();
     super::add_tolerant(connection, session.clone(), "date_trunc", 2..=3, move |arguments| {
-        warn_of_seconds(&shared, &arguments[1])?;
+        warn_of_other_unit(&shared, &arguments[1])?;
         warn_of_local_text(&shared, "date_trunc", &arguments[1], arguments.get(2))?;
         date_trunc(arguments)
     })?;
 
     // A replaced function can be reached only on another connection.
     let plain = Arc::new(Mutex::new(Connection::open_in_memory()?));
+    // SQLite calls these for the keywords, and its own would read the clock in a step of the past.
+    for (keyword, name) in [("current_date", "date"), ("current_time", "time"), ("current_timestamp", "datetime")] {
+        let plain = plain.clone();
+        let session = session.clone();
+        super::add(connection, keyword, 0..=0, move |_| {
+            built_in(&plain.lock(), name, 0, in_zone(&session, name, 0, &[Value::Text("now".to_owned())])?)
+        })?;
+    }
     for (name, position) in BUILT_IN {
         let plain = plain.clone();
         let counts = position as i32 + 1..=position as i32 + 6;
@@ -104,17 +115,15 @@ pub(crate) fn nanos_of(text: &str) -> Option<i128> {
     starts_with_date.then(|| WrittenTime::parse(text, &[])).flatten().map(|time| time.nanos)
 }
 
-fn warn_of_seconds(session: &Session, value: &Value) -> Result<(), String> {
-    let is_like_seconds = match value {
-        Value::Integer(number) => LIKELY_SECONDS.contains(number),
-        Value::Real(number) => LIKELY_SECONDS.contains(&(*number as i64)),
-        _ => false,
+fn warn_of_other_unit(session: &Session, value: &Value) -> Result<(), String> {
+    let remedy = match value {
+        Value::Integer(number) if LIKELY_DAYS.contains(number) => "days by 86400000",
+        Value::Integer(number) if LIKELY_SECONDS.contains(number) => "seconds by 1000",
+        Value::Real(number) if LIKELY_SECONDS.contains(&(*number as i64)) => "seconds by 1000",
+        _ => return Ok(()),
     };
-    if !is_like_seconds {
-        return Ok(());
-    }
-    let warning = "a time is in early 1970, because numbers are milliseconds; multiply seconds by 1000";
-    session.warn(warning.to_owned()).map_err(|error| error.to_string())
+    let warning = format!("a time is in early 1970, because numbers are milliseconds; multiply {remedy}");
+    session.warn(warning).map_err(|error| error.to_string())
 }
 
 /// Text without an offset is often UTC, and then the zone was meant to convert it.
@@ -146,7 +155,7 @@ fn in_zone(session: &Session, name: &str, position: usize, arguments: &[Value]) 
     match (&arguments[position], arguments.get(position + 1)) {
         _ if is_instant => {}
         (value, Some(Value::Text(text))) if is_zone(text) => {
-            warn_of_seconds(session, value)?;
+            warn_of_other_unit(session, value)?;
             warn_of_local_text(session, name, value, arguments.get(position + 1))?;
             let zone = zone(arguments.get(position + 1))?;
             let time = time(value, &zone)?;
@@ -173,7 +182,8 @@ fn is_before_calendar(time_and_modifiers: &[Value]) -> bool {
 
 /// Whether a text ends in an offset other than that of UTC.
 fn has_offset(text: &str) -> bool {
-    matches!(text.as_bytes(), [.., b'+' | b'-', _, _, b':', _, _]) && !text.ends_with("00:00")
+    let offset = text.split_once(':').and_then(|(_, rest)| rest.rsplit_once(['+', '-']));
+    offset.is_some_and(|(_, digits)| digits.contains(|digit: char| matches!(digit, '1'..='9')))
 }
 
 /// SQLite's function, which returns null for milliseconds and for anything else that it does not understand.
@@ -189,19 +199,45 @@ fn built_in(plain: &Connection, name: &str, position: usize, mut arguments: Vec<
         arguments[position] = Value::Text(time(&arguments[position], &TimeZone::UTC)?.to_string());
     }
 
+    end_months_at_their_last_day(&mut arguments, position + 1);
+
     let call = format!("SELECT {name}({})", vec!["?"; arguments.len()].join(","));
-    let result =
-        plain.query_row(&call, rusqlite::params_from_iter(&arguments), |row| row.get_ref(0).map(Value::of_sql));
-    match result.map_err(|error| error.to_string())? {
+    let run = |arguments: &[Value]| {
+        let result =
+            plain.query_row(&call, rusqlite::params_from_iter(arguments), |row| row.get_ref(0).map(Value::of_sql));
+        result.map_err(|error| error.to_string())
+    };
+    let mut result = run(&arguments)?;
+    // SQLite lacks some forms of ISO 8601, such as `+0100` and a comma before the fraction.
+    if result == Value::Null && matches!(&arguments[position], Value::Text(text) if nanos_of(text).is_some()) {
+        arguments[position] = Value::Text(time(&arguments[position], &TimeZone::UTC)?.to_string());
+        result = run(&arguments)?;
+    }
+    match result {
         Value::Null => Err(format!("a format or a modifier is invalid, or {NOT_A_TIME}")),
         value => Ok(value),
+    }
+}
+
+/// Without the modifier `floor`, SQLite takes a month before March 31 to be March 3.
+fn end_months_at_their_last_day(arguments: &mut Vec<Value>, first_modifier: usize) {
+    let modifier = |value: Option<&Value>| value.and_then(Value::text).unwrap_or_default().to_ascii_lowercase();
+    for position in (first_modifier..arguments.len()).rev() {
+        let own = modifier(arguments.get(position));
+        let unit = own.strip_suffix('s').unwrap_or(&own);
+        let is_shift = !own.starts_with("start") && (unit.ends_with(" month") || unit.ends_with(" year"));
+        if is_shift && !["floor", "ceiling"].contains(&modifier(arguments.get(position + 1)).as_str()) {
+            arguments.insert(position + 1, Value::Text("floor".to_owned()));
+        }
     }
 }
 
 /// A length in milliseconds. One from a record, such as Protobuf's `-0.000250s`, may be negative or have a fraction.
 fn duration(value: &Value) -> Outcome {
     let measure = if let Value::Text(text) = value { Measure::of(text) } else { None };
-    let Some(Measure::Duration(nanos)) = measure else { return duration_ms(value).map(Value::Integer) };
+    let Some(Measure::Duration(nanos)) = measure else {
+        return duration_ms(value).map(Value::Integer).map_err(|_| NOT_A_DURATION.to_owned());
+    };
     Ok(match i64::try_from(nanos / 1_000_000) {
         Ok(ms) if nanos % 1_000_000 == 0 => Value::Integer(ms),
         _ => Value::Real(nanos as f64 / 1e6),
