@@ -17,6 +17,7 @@ use super::local::STATUS;
 use super::rejoin::{self, FormerCopy};
 use super::source::{EARLIEST, Source, SourceTopics};
 use super::topics::Plan;
+use super::uncopied::conflict;
 use super::view::{LocalTopic, View, entry, offset_entries};
 use super::{Key, Mirrors, Result};
 
@@ -164,10 +165,9 @@ impl Mirrors {
         status: &Gathered,
         truncates: bool,
     ) -> std::result::Result<i64, String> {
-        const REMEDY: &str = "delete it, or add it to topics.exclude";
         let count = view.image.topic(&update.name).map_or(0, |it| it.partitions.len());
         if count as i32 > update.partition_count {
-            return Err(format!("it exists here with more partitions than at the source: {REMEDY}"));
+            return Err(conflict(view, &update.name, "it exists here with more partitions than at the source"));
         }
         let common_end = |number| {
             origin
@@ -197,7 +197,7 @@ impl Mirrors {
         }
         let removes = match excess {
             0 => "nothing",
-            _ if origin.is_none() => return Err(format!("it exists here with other records: {REMEDY}")),
+            _ if origin.is_none() => return Err(conflict(view, &update.name, "it exists here with other records")),
             _ if !truncates && former.is_none_or(|it| it.written > 0) => {
                 let count = former.map_or(excess, |it| it.written);
                 let is_rehearsal = former.is_some_and(|it| rejoin::is_rehearsal(&it.topic.stored));

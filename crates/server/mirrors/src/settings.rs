@@ -14,6 +14,8 @@ use vltava_client::{AdminConfig, ClientConfig, KeyWarning};
 use super::patterns::Patterns;
 use super::{Result, invalid};
 
+pub(super) const DEFAULT_SCHEMAS_TOPIC: &str = "_schemas";
+
 pub(super) const ALLOWED_LOCATIONS: &str = "vltava.mirror.allowed.locations";
 /// The principals whose ACLs may differ from the source's on the way back.
 pub(super) const LOCAL_PRINCIPALS: &str = "local.principals";
@@ -27,7 +29,7 @@ const KEYS: &[(&str, &str)] = &[
     ("groups.include", ".*"),
     ("groups.exclude", ""),
     ("topic.properties.exclude", ""),
-    ("schemas.topic", "_schemas"),
+    ("schemas.topic", DEFAULT_SCHEMAS_TOPIC),
     ("acls.sync", "false"),
     (LOCAL_PRINCIPALS, ""),
     ("replication.factor", "-1"),

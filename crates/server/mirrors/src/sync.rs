@@ -359,7 +359,7 @@ impl Mirrors {
             let mut leaders = status.leaders.range((name.clone(), 0)..=(name.clone(), i32::MAX));
             let problem = match leaders.all(|(_, it)| it.log_end_offset == 0) {
                 true => format!("{}: run `vltava mirrors resume {}`", uncopied::EXISTS_EMPTY, view.name),
-                false => "it already exists here with other records: delete it, or add it to topics.exclude".to_owned(),
+                false => uncopied::conflict(view, &name, "it already exists here with other records"),
             };
             plan.add_problem(&name, &problem);
         }

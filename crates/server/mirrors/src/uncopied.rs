@@ -4,11 +4,14 @@
 
 use std::collections::BTreeMap;
 
+use metadata::ConfigResource;
 use metadata::image::Configs;
+use metadata::state::StateTopic;
 use types::Str;
 use wire::MirrorUpdate;
 
 use super::patterns;
+use super::settings::DEFAULT_SCHEMAS_TOPIC;
 use super::source::SourceTopics;
 use super::view::{View, setting};
 use super::watch::{About, Problem};
@@ -26,6 +29,26 @@ const MAX_CAUSE_BYTES: usize = 500;
 const MAX_NAMED: usize = 20;
 
 pub(super) const EXISTS_EMPTY: &str = "an empty topic with its name exists here";
+
+/// The cause for a topic that is in the way here, with its remedy. `obstacle` says how it differs from the source's.
+pub(super) fn conflict(view: &View, name: &str, obstacle: &str) -> String {
+    let configs = view.image.configs_of(&ConfigResource::topic(name)).cloned().unwrap_or_default();
+    describe_conflict(&view.stored, name, &configs, obstacle)
+}
+
+/// Deleting a service's topic would destroy its state, so only the exclusion is offered for it.
+fn describe_conflict(settings: &Configs, name: &str, configs: &Configs, obstacle: &str) -> String {
+    let schemas_topic = settings.get("schemas.topic").map_or(DEFAULT_SCHEMAS_TOPIC, Str::as_str);
+    let kind = if name == schemas_topic { Some(StateTopic::Schemas) } else { StateTopic::of(name, configs) };
+    let state = match kind {
+        Some(StateTopic::Schemas) => "the schemas of this cluster's Schema Registry",
+        Some(StateTopic::ConnectConfigs) => "this cluster's connectors",
+        Some(StateTopic::ConnectOffsets) => "the offsets of this cluster's connectors",
+        None if name == "connect-status" => "the statuses of this cluster's connectors",
+        _ => return format!("{obstacle}: delete it, or add it to topics.exclude"),
+    };
+    format!("{obstacle}, and {name} holds {state}: add it to topics.exclude")
+}
 
 /// The topics with their causes.
 pub(super) fn topics(view: &View) -> impl Iterator<Item = (&str, &Str)> {
@@ -115,5 +138,29 @@ impl Mirrors {
             return Ok(());
         }
         self.update(view, MirrorUpdate { settings, ..MirrorUpdate::default() }).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn configs(key: &str, value: &str) -> Configs {
+        [(Str::from(key), Str::from(value))].into_iter().collect()
+    }
+
+    #[test]
+    fn only_the_exclusion_is_offered_for_the_topic_of_a_service() {
+        let compacted = configs("cleanup.policy", "compact");
+        let cause = |settings: &Configs, name: &str| describe_conflict(settings, name, &compacted, "it exists");
+        let defaults = Configs::new();
+        let renamed = configs("schemas.topic", "types");
+
+        for name in ["_schemas", "types", "connect-configs", "connect-offsets", "connect-status"] {
+            let cause = cause(&renamed, name);
+            assert!(cause.contains(name) && cause.ends_with(": add it to topics.exclude"), "{cause}");
+        }
+        assert!(!describe_conflict(&defaults, "_schemas", &Configs::new(), "it exists").contains("delete"));
+        assert_eq!(cause(&defaults, "types"), "it exists: delete it, or add it to topics.exclude");
     }
 }
