@@ -1,7 +1,7 @@
 //! Finds the partition whose leader a task cannot use.
 //!
 //! Clients retry such a leader without an error, and continue with the other partitions. So the worker asks each leader
-//! itself, with the task's own client.
+//! itself, with the settings of the task's own client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -3,11 +3,13 @@
 //! A consumer gets an error for a named topic that it may not read. A pattern just matches nothing, because brokers hide
 //! the topics that a client may not describe. So this module finds out whether they could be hiding any.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use conditions::table::services::{TASK_DEGRADED, TASK_STALLED};
 use conditions::{Condition, Raiser};
 use config::shell_word;
+use connect_api::Pattern;
 use tokio::time::Instant;
 use vltava_client::{Admin, ErrorCode};
 
@@ -43,11 +45,6 @@ impl<'a> MissingTopics<'a> {
 
     /// `missing` has the names of the topics that were not found, or the pattern if it matches none.
     pub async fn update(&mut self, missing: &[&str]) {
-        if missing.is_empty() && self.since.is_some() {
-            // The consumer would notice the topics only after `metadata.max.age.ms`. This call refreshes the
-            // metadata that both share, and the client repeats a refresh that fails.
-            let _ = self.admin.nodes().await;
-        }
         if missing.is_empty() || self.control.target() != Target::Run {
             self.since = None;
             return self.raiser.clear();
@@ -69,27 +66,55 @@ impl<'a> MissingTopics<'a> {
             );
             return Some(monitor.condition(&TASK_STALLED, &cause));
         }
-        let cause = format!("no topic exists for {}; create it, or correct the name", missing.join(", "));
+        let missing = missing.join(", ");
+        let cause = match self.is_pattern {
+            true => format!(
+                "either no topic exists for {missing}, or the sink may not describe it; create it, correct the \
+                 pattern, or grant Read on it"
+            ),
+            false => format!("no topic exists for {missing}; create it, or correct the name"),
+        };
         (waited >= MISSING_AFTER).then(|| monitor.condition(&TASK_DEGRADED, &cause).key("find its topics"))
     }
 }
 
-/// The command that lets the client read all topics of a pattern, unless it may describe them already.
+/// The command that lets the client read the topics of a pattern, if it is denied a name that the pattern matches.
 async fn missing_grant(admin: &Admin, pattern: &str) -> Option<String> {
-    let prefixes = literal_prefixes(pattern);
-    let described = admin.describe_topics(prefixes.iter().map(|prefix| format!("{prefix}{PROBE_SUFFIX}"))).await;
-    let mut errors = described.into_values().filter_map(Result::err);
-    errors.find(|error| error.code() == Some(ErrorCode::TopicAuthorizationFailed))?;
+    let probes = probes(pattern);
+    if probes.is_empty() {
+        return None;
+    }
+    let described = admin.describe_topics(probes.keys().cloned()).await;
+    let mut prefixes = BTreeSet::new();
+    for (name, topic) in &described {
+        if topic.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::TopicAuthorizationFailed)) {
+            prefixes.extend(probes.get(name));
+        }
+    }
+    if prefixes.is_empty() {
+        return None;
+    }
 
-    let topics = if prefixes.iter().any(String::is_empty) {
-        "--topic '*'".to_owned()
-    } else {
-        // A prefix needs no quotes, but it may start with a hyphen.
-        prefixes.iter().map(|prefix| format!("--topic={prefix} ")).collect::<String>() + "--prefixed"
-    };
+    // A prefix needs no quotes, but it may start with a hyphen.
+    let topics = prefixes.iter().map(|prefix| format!("--topic={prefix} ")).collect::<String>() + "--prefixed";
     let principal = activity::principal(admin).await;
     let principal = shell_word(principal.as_deref().unwrap_or("PRINCIPAL"));
     Some(format!("vltava acls add --principal {principal} --operation read {topics}"))
+}
+
+/// The names whose denial shows that the sink lacks a grant, each with the prefix to grant.
+fn probes(source: &str) -> BTreeMap<String, String> {
+    let Ok(pattern) = Pattern::new(source) else { return BTreeMap::new() };
+    let mut probes = BTreeMap::new();
+    // Without a prefix, only a grant on all topics would pass, and the sink rarely needs that.
+    for prefix in literal_prefixes(source).into_iter().filter(|prefix| !prefix.is_empty()) {
+        // The denial of a name that the sink would not read shows nothing.
+        let names = [format!("{prefix}{PROBE_SUFFIX}"), prefix.clone()];
+        if let Some(name) = names.into_iter().find(|name| pattern.matches(name) == Ok(true)) {
+            probes.insert(name, prefix);
+        }
+    }
+    probes
 }
 
 /// Each name that the pattern matches starts with one of these. The empty prefix stands for any name.
@@ -139,7 +164,6 @@ fn literal_prefix(alternative: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use connect_api::Pattern;
     use runtime::Random;
 
     use super::*;
@@ -149,6 +173,15 @@ mod tests {
         assert_eq!(literal_prefixes(r"^db\.public\..*"), ["db.public."]);
         assert_eq!(literal_prefixes("orders?|pay-(eu|us)"), ["order", "pay-"]);
         assert_eq!(literal_prefixes(".*-events"), [""]);
+    }
+
+    #[test]
+    fn only_matching_names_with_a_prefix_are_probed() {
+        let names = |pattern: &str| Vec::from_iter(probes(pattern).into_keys());
+        assert_eq!(names("orders-.*|audit"), ["audit", "orders-vltava-probe"]);
+        for pattern in [r"(db|db2)\.shop\.refunds", ".*", ".*-events", "db.shop.refunds"] {
+            assert!(names(pattern).is_empty(), "{pattern}");
+        }
     }
 
     #[test]

@@ -42,6 +42,9 @@ const RECREATED: &str = "the topic was deleted and created again, so it lacks th
 pub(super) struct OutputTopics {
     /// That of the task's producer.
     admin: Admin,
+    /// It has the producer's settings, but its own connections, on which no request waits behind a slow Produce. It
+    /// connects at the first stall.
+    prober: Admin,
     control: Arc<Control>,
     /// How long an acknowledgement may take before the task is stalled.
     stall_timeout: Duration,
@@ -53,9 +56,17 @@ pub(super) struct OutputTopics {
 }
 
 impl OutputTopics {
-    pub fn new(admin: Admin, control: Arc<Control>, stall_timeout: Duration) -> OutputTopics {
+    pub fn new(admin: Admin, prober: Admin, control: Arc<Control>, stall_timeout: Duration) -> OutputTopics {
         let needs_check = Notify::new();
-        OutputTopics { admin, control, stall_timeout, used: Mutex::default(), needs_check, recreated: Mutex::default() }
+        OutputTopics {
+            admin,
+            prober,
+            control,
+            stall_timeout,
+            used: Mutex::default(),
+            needs_check,
+            recreated: Mutex::default(),
+        }
     }
 
     /// Notes the topic of a record that is about to be sent.
@@ -99,7 +110,7 @@ impl OutputTopics {
     async fn diagnose(&self) -> Option<Condition> {
         let monitor = &self.control.monitor;
         let names = Vec::from_iter(self.used.lock().keys().cloned());
-        let described = self.admin.describe_topics(names).await;
+        let described = self.prober.describe_topics(names).await;
         for (name, topic) in &described {
             if topic.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
                 // A broker renders a service's remedies from its own table, so the command travels in the cause.
@@ -109,7 +120,7 @@ impl OutputTopics {
             }
         }
         let topics = Vec::from_iter(described.values().flatten());
-        leaders::find_obstacle(&self.admin, monitor, &topics, |_| true).await
+        leaders::find_obstacle(&self.prober, monitor, &topics, |_| true).await
     }
 
     /// See [`TaskHost::take_recreated_topics`](connect_api::TaskHost::take_recreated_topics).

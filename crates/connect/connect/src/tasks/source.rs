@@ -8,7 +8,7 @@ use connect_api::{Delivered, Error, ErrorKind, Result, SourceBatch, SourceTask, 
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
-use vltava_client::{Producer, RecordMetadata};
+use vltava_client::{Admin, AdminConfig, Producer, RecordMetadata};
 
 use super::at_least_once::AtLeastOnce;
 use super::control::{Control, until};
@@ -108,6 +108,7 @@ impl Source {
         let config = environment.settings.producer_config(spec, "connector-producer")?;
         let max_bytes_in_flight = max_bytes_in_flight(&config);
         let stall_timeout = KAFKA_STALL_TIMEOUT + config.linger;
+        let prober = Admin::new(AdminConfig::new(config.client.clone())).map_err(Error::fatal)?;
         let producer = match environment.settings.exactly_once {
             true => exactly_once::producer(&start, config).await?,
             false => Producer::new(config).map_err(Error::fatal)?,
@@ -121,7 +122,7 @@ impl Source {
         let loss_id = Box::pin(start.review_loss(&offsets)).await?;
         let offsets = Arc::new(StoredOffsets::new(offsets));
         let errors = ErrorHandler::start(&start, Some(&producer)).await?;
-        let outputs = Arc::new(OutputTopics::new(producer.admin(), control.clone(), stall_timeout));
+        let outputs = Arc::new(OutputTopics::new(producer.admin(), prober, control.clone(), stall_timeout));
         let sender = Sender::new(&start, producer.clone(), errors.clone(), outputs.clone())?;
         let (notifier, notices) = mpsc::unbounded_channel();
         let shared = Shared {

@@ -37,11 +37,20 @@ impl Watch {
         };
         let started = Instant::now();
         let mut reported = None;
+        let mut known = Vec::new();
         let mut missing_topics = MissingTopics::new(&self.admin, &self.control, pattern.is_some());
         loop {
             let mut is_complete = false;
             if let Ok(mut listed) = self.admin.list_topics().await {
                 listed.retain(|topic| is_subscribed(&topic.name));
+                let current = Vec::from_iter(listed.iter().map(|topic| (topic.name.clone(), topic.id)));
+                if current != known {
+                    // The consumer would notice the change only after `metadata.max.age.ms`. This call refreshes the
+                    // metadata that both share, and the client repeats a refresh that fails.
+                    let _ = self.admin.nodes().await;
+                    known = current;
+                }
+
                 let mut missing = names.clone();
                 missing.retain(|name| listed.iter().all(|topic| topic.name != *name));
                 if pattern.is_some() && listed.is_empty() {

@@ -222,3 +222,32 @@ async fn tasks_name_the_leader_that_they_cannot_reach_and_the_partition_without_
     eventually_eq("both name the topic", async || tasks_with(cause).await, vec![1, 2]).await;
     assert!(conditions(&rig).iter().all(|active| active.values["input"] == "lines"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn source_does_not_blame_the_network_for_a_leader_that_waits_for_its_follower() {
+    testkit::simulate();
+    let cluster = TestCluster::combined(3).proxied().set("replica.lag.time.max.ms", "600000").start().await;
+    let servers = cluster.address(1).to_string();
+    let topic = NewTopic::assigned("lines", [(0, vec![2, 3])].into()).config("min.insync.replicas", "2");
+    let admin = Admin::new(AdminConfig::new(servers.as_str())).unwrap();
+    assert!(admin.create_topics([topic], Execution::Apply).await["lines"].is_ok());
+
+    let rig = Rig::new(&[]).await;
+    let source = [("connector.class", "source"), ("producer.override.bootstrap.servers", &servers)];
+    let _task = rig.spawn(0, &properties(&source));
+    rig.world.append(&["first"]);
+    sleep(Duration::from_secs(5)).await;
+
+    for id in cluster.brokers() {
+        cluster.replication_proxy(id).pause();
+    }
+    rig.world.append(&["second"]);
+    let mut causes = std::collections::BTreeSet::new();
+    for _ in 0..60 {
+        sleep(Duration::from_secs(1)).await;
+        causes.extend(conditions(&rig).into_iter().map(|active| active.cause.to_string()));
+    }
+    assert_eq!(rig.world.delivered.lock().len(), 1, "only the first record is acknowledged");
+    assert!(!causes.is_empty());
+    assert!(causes.iter().all(|cause| cause.starts_with("Kafka has not acknowledged")), "{causes:?}");
+}

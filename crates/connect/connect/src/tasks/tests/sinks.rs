@@ -351,3 +351,17 @@ async fn sink_without_its_topics_is_degraded_after_a_minute_and_reads_them_once_
     assert_eq!(rig.world.has_output(1).await, ["a"]);
     eventually("the condition ends", async || names().is_empty()).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn sink_with_a_pattern_reads_a_further_topic_before_its_metadata_expires() {
+    testkit::simulate();
+    let rig = Rig::new(&[("consumer.metadata.max.age.ms", "86400000"), ("consumer.fetch.max.wait.ms", "2000")]).await;
+    let first = vltava_client::NewTopic::new("it", 1, 1);
+    assert!(rig.admin().create_topics([first], vltava_client::Execution::Apply).await["it"].is_ok());
+    let _task = rig.spawn(0, &sink(&[("topics", ""), ("topics.regex", "i.")]));
+    tokio::time::sleep(std::time::Duration::from_secs(20)).await;
+
+    rig.produce(1, &["a"]).await;
+    tokio::time::sleep(std::time::Duration::from_secs(60)).await;
+    assert_eq!(*rig.world.output.lock(), ["a"]);
+}
