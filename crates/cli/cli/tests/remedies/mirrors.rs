@@ -63,6 +63,8 @@ impl Pair {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn writes_of_a_mirror_count_as_a_use_after_its_failover() {
     let pair = Pair::start().await;
+    // A new node first looks at its topics for a report or a sample. It cannot date a mirror that has ended before.
+    pair.target.run("vltava topics create own && vltava topics describe own --long");
     pair.create("--topics a.b");
     pair.until_copied("a.b", "1\n").await;
     pair.target.run("vltava mirrors failover dr");
