@@ -142,8 +142,8 @@ def test_the_values_of_a_log_need_no_cleaning(sql):
     ("SELECT time('2026-01-01T10:00:00.123+0100'), time('2026-01-01 10:00:00,123')", [("09:00:00", "10:00:00")]),
     ("SELECT date('2026-03-31', '-1 month'), date('2026-03-31', '-1 month', 'ceiling')",
      [("2026-02-28", "2026-03-03")]),
-    ("SELECT time_bucket('1h', column1, 'Europe/Prague') FROM (VALUES ('2026-10-25T01:30Z'), ('2026-10-25T00:30Z')) "
-     "ORDER BY 1", [("2026-10-25T02:00:00+02:00",), ("2026-10-25T02:00:00+01:00",)]),
+    (("SELECT time_bucket('1h', column1, 'Europe/Prague') FROM (VALUES ('2026-10-25T01:30Z'), ('2026-10-25T00:30Z')) "
+      "ORDER BY 1"), [("2026-10-25T02:00:00+02:00",), ("2026-10-25T02:00:00+01:00",)]),
 ])
 def test_times_follow_the_calendar(sql, text, expected):
     assert sql.rows(text) == expected

@@ -522,7 +522,7 @@ impl Check<'_> {
         if !is_allowed {
             let (side, value) = if text.0.places.is_empty() { number } else { text };
             let message = || match objection(number, operator, text) {
-                Some(message) if !is_duration(&text_of(text.1)) => message,
+                Some(message) if !is_duration(text_of(text.1)) => message,
                 _ => not_a_number(&text.0.written, &Need::Number, text.1),
             };
             match converted {

@@ -17,6 +17,9 @@ struct Database {
     columns: Vec<Column>,
 }
 
+/// The rows and the guards' warnings, or the failure with the offset of its record.
+type Outcome = Result<(Vec<Vec<Value>>, Vec<String>), (String, Option<i64>)>;
+
 impl Database {
     /// Each row has the values of `n, x, name, price, at, maybe, data`. The sample of `maybe` had only nulls.
     fn new(rows: &[String]) -> Database {
@@ -87,8 +90,7 @@ impl Database {
         statement.query_map([], values)?.collect()
     }
 
-    /// The rows and the guards' warnings, or the failure with the offset of its record.
-    fn run(&self, text: &str, is_tolerant: bool) -> Result<(Vec<Vec<Value>>, Vec<String>), (String, Option<i64>)> {
+    fn run(&self, text: &str, is_tolerant: bool) -> Outcome {
         let analysis = self.analyze(text);
         assert!(!analysis.is_incomplete, "{text}");
         let guards = Guards::register(&self.connection, analysis.guards, is_tolerant).unwrap();
