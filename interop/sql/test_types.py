@@ -1,9 +1,12 @@
 """A schema gives each value its type at any depth, in each format and through each version of the schema."""
 
+import copy
+import http.server
 import itertools
 import json
 import random
 import subprocess
+import threading
 import urllib.request
 import uuid
 from decimal import Decimal
@@ -182,6 +185,30 @@ def test_the_latest_version_renames_a_field_whatever_its_id_is(sql, folder):
     assert sql.rows("SELECT sum(amount) FROM renamed") == [(3,)]
     assert sql.run("SELECT sum(amount) FROM renamed").stderr == ""
     assert sql.rows("SELECT sum(amt) FROM renamed") == [(3,)]
+
+
+def test_a_hidden_subject_gets_a_warning(sql, folder):
+    class HidesSubjects(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            if self.path.startswith("/subjects"):
+                status, body = 403, b'{"error_code": 40301, "message": "denied"}'
+            else:
+                with urllib.request.urlopen(sql.registry + self.path) as response:
+                    status, body = 200, response.read()
+            self.send_response(status)
+            self.end_headers()
+            self.wfile.write(body)
+
+    produce(sql, folder / "old.avsc", "hidden", payment({"name": "fee"}), [{"fee": 1}])
+    produce(sql, folder / "new.avsc", "hidden", payment({"name": "charge", "aliases": ["fee"]}), [{"charge": 2}])
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), HidesSubjects) as relay:
+        threading.Thread(target=relay.serve_forever, daemon=True).start()
+        restricted = copy.copy(sql)
+        restricted.registry = f"http://127.0.0.1:{relay.server_port}"
+        result = restricted.run("SELECT sum(charge) FROM hidden")
+        relay.shutdown()
+    assert result.returncode == 0
+    assert "the latest schema of hidden is unknown" in result.stderr
 
 
 def test_the_old_name_of_a_protobuf_field_gets_a_warning(sql, folder):

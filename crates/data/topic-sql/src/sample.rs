@@ -97,7 +97,13 @@ impl Sample {
         }
         let has_several_ids = sample.schemas.lock().has_several_ids();
         if has_several_ids {
-            latest_ids(session, topic)?.into_iter().for_each(|id| sample.schemas.lock().prefer(id));
+            match latest_ids(session, topic)? {
+                Ok(ids) => ids.into_iter().for_each(|id| sample.schemas.lock().prefer(id)),
+                Err(error) => session.warn(format!(
+                    "the latest schema of {} is unknown, so the query may miss its defaults and renamed fields: {error}",
+                    topic.name
+                ))?,
+            }
         }
         sample.column_ids = ColumnIds::newest(&records);
         let newest = sample.schemas.lock().end_sample();
@@ -252,7 +258,8 @@ impl Sample {
 
     /// A topic without records may have a schema already. Any failure only means that its fields are not known yet.
     fn add_subject(&mut self, session: &Session, topic: &Topic, decoder: Option<&Decoder>) -> Result<()> {
-        let Some((id, decoder)) = latest_ids(session, topic)?.first().copied().zip(decoder) else { return Ok(()) };
+        let ids = latest_ids(session, topic)?.unwrap_or_default();
+        let Some((id, decoder)) = ids.first().copied().zip(decoder) else { return Ok(()) };
         let latest = async { Some(Written { id, codec: Codec::new(&decoder.fetch(id).await.ok()?, None).ok()? }) };
         if let Some(written) = session.wait(async { Ok(latest.await) })? {
             let schema = self.schemas.lock().of_registered(&written);
@@ -310,15 +317,21 @@ impl SampledField {
     }
 }
 
-/// The id and the GUID of the latest schema of the topic's usual subject. The topic may have none, or the user may not
-/// be allowed to see it.
-fn latest_ids(session: &Session, topic: &Topic) -> Result<Vec<SchemaId>> {
-    let Some(registry) = &session.cluster.registry else { return Ok(Vec::new()) };
+/// The id and the GUID of the latest schema of the topic's usual subject, or the registry's error. A topic without that
+/// subject has no ids.
+fn latest_ids(session: &Session, topic: &Topic) -> Result<std::result::Result<Vec<SchemaId>, formats::Error>> {
+    let Some(registry) = &session.cluster.registry else { return Ok(Ok(Vec::new())) };
     let subject = format!("{}-value", topic.name);
-    let latest = session.wait(async { Ok(registry.version(&subject, None, false).await.ok()) })?;
-    let Some(latest) = latest else { return Ok(Vec::new()) };
-    let guid = latest.guid.as_deref().and_then(Guid::parse).map(SchemaId::Guid);
-    Ok([SchemaId::Id(latest.id)].into_iter().chain(guid).collect())
+    let response = session.wait(async { Ok(registry.version(&subject, None, false).await) })?;
+
+    Ok(match response {
+        Ok(latest) => {
+            let guid = latest.guid.as_deref().and_then(Guid::parse).map(SchemaId::Guid);
+            Ok([SchemaId::Id(latest.id)].into_iter().chain(guid).collect())
+        }
+        Err(formats::Error::Registry { status: 404, .. }) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    })
 }
 
 /// Appends the records in the ranges, up to a limit on their size. Returns false if it has stopped at that limit.
