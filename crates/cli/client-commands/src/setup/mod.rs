@@ -5,7 +5,7 @@
 //! | The directory on the workstation | `site.rs`, `host.rs`, `files.rs` |
 //! | Generating it | `init.rs`, `add.rs`, `properties.rs`, `certificates.rs` |
 //! | What happens to each node, without I/O | `plan.rs` |
-//! | Running that plan | `deploy.rs`, with `ssh.rs`, `cluster.rs`, `listeners.rs` and `profile.rs` |
+//! | Running that plan | `deploy/`, with `ssh.rs`, `cluster.rs`, `listeners.rs` and `profile.rs` |
 //! | Noticing an older copy of the directory | `history.rs` |
 //! | The part that runs on a host | `install/` |
 //! | `vltava certs renew` and `revoke` | `renewal.rs` |

@@ -318,7 +318,7 @@ fn older_copy_learns_later_certificates_and_revoked_hosts_but_another_cluster_do
     let copies = Copies::new();
     copies.copy("prod", "old");
     run(&copies.path("prod"), "add d").unwrap();
-    run(&copies.path("stranger"), "init a").unwrap();
+    run(&copies.path("other-cluster"), "init a").unwrap();
     let prod = copies.open("prod");
     let signer = Signer::open(&prod).unwrap();
     let hosts = prod.hosts().unwrap();
@@ -337,9 +337,9 @@ fn older_copy_learns_later_certificates_and_revoked_hosts_but_another_cluster_do
     let message = stamps.require_none_revoked(&old, &[&hosts[2]]).unwrap_err().to_string();
     assert!(message.starts_with("another copy has revoked c"), "{message}");
 
-    let stranger = copies.open("stranger");
-    stamps.learn_certificates(&stranger).unwrap();
-    assert!(Signer::open(&stranger).unwrap().issued_to("b").unwrap().is_empty());
+    let other_cluster = copies.open("other-cluster");
+    stamps.learn_certificates(&other_cluster).unwrap();
+    assert!(Signer::open(&other_cluster).unwrap().issued_to("b").unwrap().is_empty());
 }
 
 #[test]
