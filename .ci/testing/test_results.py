@@ -118,8 +118,8 @@ class Selection(unittest.TestCase):
     def test_area_compiles_its_packages_and_what_its_suites_run(self):
         self.assertEqual(rust.compiled(Options(all=True)), ["--locked", "--workspace"])
         self.assertEqual(sorted(rust.compiled(Options(areas=("data",)))),
-                         ["--locked", "--package=iceberg", "--package=record-filter", "--package=topic-sql",
-                          "--package=vltava-data", "--package=vltava-formats"])
+                         ["--locked", "--package=iceberg", "--package=record-filter", "--package=record-types",
+                          "--package=topic-sql", "--package=vltava-data", "--package=vltava-formats"])
         server = rust.compiled(Options(areas=("server",)))
         self.assertLessEqual({"--package=vltava", "--package=vltava-streams", "--package=storage"}, set(server))
         self.assertNotIn("--package=vltava-connectors", server)

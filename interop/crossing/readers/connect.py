@@ -14,7 +14,8 @@ class FileSink(Reader):
     def prepare(self, chance: random.Random) -> Server:
         self.tail = Tail(self.servers.folder / f"{self.name}.txt")
         nodes = self.servers.main
-        worker = Worker(self.servers.folder, nodes.brokers[0], "workers", {
+        # The worker's topics are named after its group. With this name, the cluster backs them up by itself.
+        worker = Worker(self.servers.folder, nodes.brokers[0], "connect", {
             "bootstrap.servers": nodes.bootstrap,
             "consumer.isolation.level": "read_committed",
             "consumer.metadata.max.age.ms": 2000,
