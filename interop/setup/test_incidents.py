@@ -140,6 +140,14 @@ def test_company_ca_with_configuration_management(machines, checks):
         machines.run("vltava setup deploy prod --no-ssh", f"no host has changed; {HEALTHY}")
         machines.run(f"{FIRST_RECORD} && vltava connect list && vltava schemas list")
         machines.run("vltava setup deploy prod", f"no host has changed; {HEALTHY}")
+    with checks.step("install needs consent for a lower retention"):
+        lower = "cp -r files lower && echo log.retention.hours=1 >> lower/node/server.properties"
+        machines.fail(f"ssh root@node-2.example '{lower} && vltava setup install lower'",
+                      "error: the new properties lower log.retention.ms …--accept-lower-retention")
+        machines.fail("ssh root@node-2.example grep retention /etc/vltava/server.properties", "")
+        machines.run("ssh root@node-2.example vltava setup install lower --accept-lower-retention",
+                     "…the new files of the node change log.retention.hours")
+        machines.run("ssh root@node-2.example vltava setup install files")
     with checks.step("a secret of --set arrives, and is in no properties file"):
         machines.run("vltava tokens create >/dev/null")
         machines.fail("grep hunter2 prod/*/*/*.properties", "")

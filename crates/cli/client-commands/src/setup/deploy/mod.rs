@@ -397,15 +397,12 @@ fn check_hosts<'a>(
 
 /// Fails if the host's new properties would delete records, unless the options accept that.
 fn require_consent(site: &Site, host: &Host, states: &BTreeMap<Part, State>, options: &Options) -> Result<(), Failure> {
-    let Some(node) = states.get(&Part::Node).filter(|node| node.has_run) else { return Ok(()) };
-    if node.difference.lower_retention.is_empty() || options.accept_lower_retention {
-        return Ok(());
-    }
+    let deletion = states.get(&Part::Node).and_then(State::deletion);
+    let Some(deletion) = deletion.filter(|_| !options.accept_lower_retention) else { return Ok(()) };
     Err(Failure::new(terminal::visible(&format!(
-        "{}: the new properties lower {}, which deletes records; if they are the newest ones and that is meant, run \
-         `vltava setup deploy {}` with --accept-lower-retention",
+        "{}: {deletion}; if they are the newest ones and that is meant, run `vltava setup deploy {}` with \
+         --accept-lower-retention",
         host.name,
-        node.difference.lower_retention.join(" and "),
         site.argument()
     ))))
 }

@@ -1,5 +1,5 @@
 //! How the wanted properties differ from the installed ones. Properties from an older checkout look like an edit, so
-//! `deploy` shows this, and asks for consent where records would be deleted.
+//! `deploy` and `install` show this, and ask for consent where records would be deleted.
 
 use std::collections::BTreeSet;
 

@@ -72,6 +72,9 @@ pub(super) struct Install {
     /// Restart a process that runs with earlier properties. This does not wait until that is safe.
     #[arg(long)]
     restart: bool,
+    /// Install properties that lower the node's retention, which deletes records.
+    #[arg(long)]
+    accept_lower_retention: bool,
     /// Install nothing. Report the host's last deployment, or record the next one. Only `deploy` uses this.
     #[arg(long, hide = true, conflicts_with_all = ["check", "format", "replace", "no_start", "restart"])]
     stamp: bool,
@@ -115,6 +118,15 @@ pub(super) struct State {
     pub(super) difference: Difference,
 }
 
+impl State {
+    /// How the wanted properties would delete records of this node, if they would.
+    pub(super) fn deletion(&self) -> Option<String> {
+        let lowered = &self.difference.lower_retention;
+        let is_deletion = self.has_run && !lowered.is_empty();
+        is_deletion.then(|| format!("the new properties lower {}, which deletes records", lowered.join(" and ")))
+    }
+}
+
 impl Install {
     pub(super) fn run(self) -> Result<Report, Failure> {
         if self.stamp {
@@ -125,6 +137,10 @@ impl Install {
         // An edited file of one part keeps the other unchanged too.
         let mut targets: Vec<Target> =
             bundle.into_iter().map(|(part, files)| Target::examine(part, files)).collect::<Result<_, _>>()?;
+        // `deploy` does this itself, for all hosts before it changes the first.
+        if !self.is_from_deploy() {
+            self.review_changes(&targets)?;
+        }
 
         let mut report = Report::new();
         let mut states = BTreeMap::new();
@@ -152,12 +168,34 @@ impl Install {
         Ok(report)
     }
 
+    fn is_from_deploy(&self) -> bool {
+        self.directory == Path::new("-")
+    }
+
+    /// Prints the keys that change, and fails if that would delete records without consent. The files of an older
+    /// copy look like an edit.
+    fn review_changes(&self, targets: &[Target]) -> Result<(), Failure> {
+        for target in targets {
+            let state = target.state()?;
+            if let Some(deletion) = state.deletion().filter(|_| !self.accept_lower_retention) {
+                return Err(Failure::new(format!(
+                    "{deletion}; if they are the newest ones and that is meant, add --accept-lower-retention"
+                )));
+            }
+            if !state.difference.keys.is_empty() {
+                let keys = Vec::from_iter(state.difference.keys).join(", ");
+                terminal::note(&terminal::visible(&format!(
+                    "the new files of the {} change {keys}",
+                    target.part.noun()
+                )));
+            }
+        }
+        Ok(())
+    }
+
     fn read_bundle(&self) -> Result<Bundle, Failure> {
-        let bundle: Bundle = if self.directory == Path::new("-") {
-            read_input()?
-        } else {
-            Host::read(&self.directory, "")?.bundle(&Part::ALL)?
-        };
+        let bundle: Bundle =
+            if self.is_from_deploy() { read_input()? } else { Host::read(&self.directory, "")?.bundle(&Part::ALL)? };
 
         if bundle.is_empty() {
             return Err(Failure::usage(format!("{} has neither node/ nor connect/", self.directory.display())));
