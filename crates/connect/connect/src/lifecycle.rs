@@ -75,10 +75,9 @@ async fn run_herder(setup: &Setup, probe: &mut Probe) -> Result<(), WorkerError>
 
 /// Publishes the conditions and watches the cluster. Returns `None` at `setup.stop`.
 async fn until_interrupted(setup: &Setup, probe: &mut Probe, herder: &Herder) -> Option<Replaced> {
-    let known = herder.environment.loss_signal.lock().clone();
     tokio::select! {
         () = setup.stop.cancelled() => None,
-        replaced = probe.until_replaced(&setup.conditions, known) => Some(replaced),
+        replaced = probe.until_replaced(&setup.conditions, &herder.environment.loss_signal) => Some(replaced),
         never = herder.keep_conditions_published() => match never {},
     }
 }

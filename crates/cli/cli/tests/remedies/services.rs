@@ -169,7 +169,7 @@ async fn worker_on_a_standby_starts_its_connectors_after_the_switch_and_stops_th
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn running_worker_reports_its_source_after_a_failover_until_a_dismissal() {
+async fn failover_of_another_topic_is_a_loss_only_for_a_source_that_is_new_in_the_cluster() {
     const NAME: &str = "copy-unverified";
     let mut other = BrokerProcess::prepare(Path::new(VLTAVA), &[]);
     let node = start_node(&QUICK_GROUPS).await;
@@ -184,19 +184,40 @@ async fn running_worker_reports_its_source_after_a_failover_until_a_dismissal() 
     let worker = Worker::start(&node, &directory, "--set offset.flush.interval.ms=100");
     worker.create("lines", "FileStreamSource", &["topic=t", &format!("file={}", input.display())]).await;
     wait_until("the offset is stored", async || worker.run("offsets lines").await, |it| it.contains("position")).await;
+    operator.wait_for_output("vltava consume connect-offsets", "topic_id").await;
 
     let source = directory.path().join("source.properties");
     std::fs::write(&source, format!("bootstrap.servers={}\n", other.address())).unwrap();
     operator.run(&format!("vltava mirrors create other --source {} --topics mirrored", source.display()));
     operator.wait_for_output("vltava mirrors describe other", "mirroring").await;
+
+    // This source continues at an offset that it had in the other cluster.
+    let moved = directory.path().join("moved");
+    std::fs::write(&moved, "").unwrap();
+    let offsets = serde_json::json!({"offsets": [{"partition": {"filename": moved}, "offset": {"position": 0}}]});
+    std::fs::write(directory.path().join("offsets.json"), offsets.to_string()).unwrap();
+    worker.create("moved", "FileStreamSource", &["topic=mirrored", &format!("file={}", moved.display())]).await;
+    worker.run("stop moved").await;
+    worker.run(&format!("offsets moved --alter {}", directory.path().join("offsets.json").display())).await;
     operator.run("vltava mirrors failover other");
+    worker.run("resume moved").await;
+    // The worker checks for a loss only at intervals.
+    let restart = async || {
+        worker.run("restart moved --task 0").await;
+        worker.run("status moved").await
+    };
+    wait_until("the new source reports the loss", restart, |it| it.contains("cluster (loss)")).await;
+
+    worker.run("restart lines --task 0").await;
+    std::fs::write(&input, "a\nb\n").unwrap();
+    operator.wait_for_output("vltava consume t", "a\nb\n").await;
+    assert!(!worker.run("status lines").await.contains("(loss)"));
 
     let condition = operator.wait_for(NAME).await;
+    assert_eq!(condition["subject"]["connector"], "moved");
     assert_eq!(condition["subject"]["key"], "cluster (loss)");
     operator.wait_until_check_passes(&condition).await;
     operator.wait_until_cleared(NAME).await;
-    std::fs::write(&input, "a\nb\n").unwrap();
-    operator.wait_for_output("vltava consume t", "a\nb\n").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

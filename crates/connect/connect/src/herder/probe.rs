@@ -8,6 +8,7 @@ use std::time::Duration;
 use conditions::table::services::{WORKER_ON_STANDBY, WORKER_STALLED};
 use conditions::{Condition, Conditions};
 use connect_api::{Error, Result};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use vltava_client::{Admin, AdminConfig, ClusterDescription, ConfigResource, DescribeConfigs, ErrorCode};
 use wire::MirrorRequest;
@@ -19,6 +20,11 @@ use crate::offsets::losses::LossSignal;
 
 /// The read-only config of a topic that changes with each restore and failover.
 const LOSS_ID: &str = "vltava.loss.id";
+/// The same without the failovers of unrelated topics, or `NO_LOSS`. Earlier brokers lack it.
+const OWN_LOSS_ID: &str = "vltava.own.loss.id";
+const NO_LOSS: &str = "none";
+/// The read-only config of a topic that was mirrored from another cluster.
+const FORMER_IDS: &str = "vltava.former.topic.ids";
 const TIMEOUT: Duration = Duration::from_secs(2);
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How often the check is repeated for a cluster that does not report the mirrors of topics, or denies DescribeConfigs.
@@ -110,8 +116,18 @@ impl Probe {
         let described = self.admin.describe_configs([ConfigResource::topic(topic)], DescribeConfigs::default()).await;
         let cause = match described.into_values().next() {
             Some(Ok(entries)) => {
-                let entry = entries.into_iter().find(|entry| entry.name == LOSS_ID);
-                return Ok(LossSignal::LossId(entry.and_then(|entry| entry.value)));
+                let value =
+                    |name| entries.iter().find(|entry| entry.name == name).and_then(|entry| entry.value.clone());
+                let (Some(loss_id), Some(own)) = (value(LOSS_ID), value(OWN_LOSS_ID)) else {
+                    return Ok(LossSignal::LossId(value(LOSS_ID)));
+                };
+                // The config topic says nothing about offsets that were mirrored without it.
+                if own == loss_id || (value(FORMER_IDS).is_none() && self.may_have_mirrored_state().await?) {
+                    return Ok(LossSignal::LossId(Some(loss_id)));
+                } else if own == NO_LOSS {
+                    return Ok(LossSignal::OtherTopics { loss_id, cluster_id: cluster.cluster_id.clone() });
+                }
+                return Ok(LossSignal::LossId(Some(own)));
             }
             Some(Err(error)) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
                 self.denied = Some((cluster.cluster_id.clone(), Instant::now() + UNSUPPORTED_INTERVAL));
@@ -123,9 +139,26 @@ impl Probe {
         Err(Error::retriable(cause).context(format!("cannot read the configs of the topic {topic}")))
     }
 
+    /// Whether the other internal topics may have come from another cluster.
+    async fn may_have_mirrored_state(&self) -> Result<bool> {
+        let resources = Vec::from_iter(self.topics.iter().skip(1).map(ConfigResource::topic));
+        for described in self.admin.describe_configs(resources, DescribeConfigs::default()).await.into_values() {
+            match described {
+                Ok(entries) if entries.iter().any(|entry| entry.name == FORMER_IDS) => return Ok(true),
+                Ok(_) => {}
+                Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => return Ok(true),
+                Err(error) => {
+                    return Err(Error::retriable(error).context("cannot read the configs of the internal topics"));
+                }
+            }
+        }
+        Ok(false)
+    }
+
     /// Reports a cluster or an internal topic that is gone, which an idle worker would not notice.
-    /// The tasks have started with the signal `known`.
-    pub async fn until_replaced(&mut self, conditions: &Conditions, known: LossSignal) -> Replaced {
+    /// Tasks start with `signal`, which is kept up to date as long as the running ones may continue.
+    pub async fn until_replaced(&mut self, conditions: &Conditions, signal: &Mutex<LossSignal>) -> Replaced {
+        let known = signal.lock().clone();
         let raiser = conditions.raiser();
         loop {
             sleep(INTERVAL).await;
@@ -137,10 +170,15 @@ impl Probe {
                 }
             };
             // After a failure, the next round tries again.
-            if let Ok(current) = self.loss_signal(&cluster).await
-                && current.follows(&known)
-            {
-                return Replaced::Loss(current);
+            match self.loss_signal(&cluster).await {
+                Ok(current) if current.follows(&known) => return Replaced::Loss(current),
+                // An earlier loss of the worker's own topics must still reach a source that has not started since.
+                Ok(current @ LossSignal::OtherTopics { .. })
+                    if matches!(known, LossSignal::LossId(None) | LossSignal::OtherTopics { .. }) =>
+                {
+                    *signal.lock() = current;
+                }
+                _ => {}
             }
             let Some(config_topic) = self.topics.first().cloned() else {
                 raiser.clear();

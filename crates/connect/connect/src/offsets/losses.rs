@@ -5,6 +5,7 @@
 
 use connect_api::{Result, SourceOffset, SourcePartition};
 
+use super::topic_ids::TopicIds;
 use super::{ConnectorOffsets, OffsetStore};
 
 const NAME_PREFIX: &str = "__vltava.losses.";
@@ -13,8 +14,11 @@ const LAST_CLUSTER: &str = "__vltava.last-cluster";
 /// How a worker recognizes a loss.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LossSignal {
-    /// The config topic's `vltava.loss.id`. It has none before the first loss, and in Apache Kafka.
+    /// The id of the last loss that concerns the worker's topics. There is none before the first loss, and in Apache Kafka.
     LossId(Option<String>),
+    /// Only other topics have failed over. They were read-only until then, so a source that has been writing to this cluster
+    /// has lost nothing. A source that is new here may continue what it wrote to them in the other cluster.
+    OtherTopics { loss_id: String, cluster_id: String },
     /// The cluster's id, for a worker that has no config topic or may not describe it. Each change of it counts as a loss,
     /// also a return to an earlier cluster.
     ClusterId(String),
@@ -24,15 +28,27 @@ impl LossSignal {
     /// Whether there has been a loss since the `earlier` signal. A change of the worker's ACLs alone is none.
     pub fn follows(&self, earlier: &LossSignal) -> bool {
         match (self, earlier) {
-            (LossSignal::LossId(None), _) | (LossSignal::ClusterId(_), LossSignal::LossId(_)) => false,
+            (LossSignal::LossId(None) | LossSignal::OtherTopics { .. }, _)
+            | (LossSignal::ClusterId(_), LossSignal::LossId(_) | LossSignal::OtherTopics { .. }) => false,
             _ => self != earlier,
         }
     }
 
-    /// The id of the last loss, if there was one.
-    pub async fn loss_id(&self, store: &OffsetStore) -> Result<Option<String>> {
+    /// The id of the last loss, if there was one that concerns the source `connector` with these `offsets`.
+    pub async fn loss_id(
+        &self,
+        store: &OffsetStore,
+        connector: &str,
+        offsets: &ConnectorOffsets,
+    ) -> Result<Option<String>> {
         let current = match self {
             LossSignal::LossId(id) => return Ok(id.clone()),
+            LossSignal::OtherTopics { loss_id, cluster_id } => {
+                offsets.refresh().await?;
+                let written = TopicIds::of(store, connector).all();
+                let is_at_home = !written.is_empty() && written.values().all(|id| id.cluster == *cluster_id);
+                return Ok((!is_at_home || offsets.all().is_empty()).then(|| loss_id.clone()));
+            }
             LossSignal::ClusterId(id) => id,
         };
         let stored = ConnectorOffsets::new(LAST_CLUSTER, None, store.clone());

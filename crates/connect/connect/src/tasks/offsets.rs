@@ -17,7 +17,7 @@ impl Start {
     pub(super) async fn review_loss(&self, offsets: &ConnectorOffsets) -> Result<Option<String>> {
         let store = &self.environment.offsets;
         let signal = self.environment.loss_signal.lock().clone();
-        let Some(loss_id) = signal.loss_id(store).await? else { return Ok(None) };
+        let Some(loss_id) = signal.loss_id(store, &self.spec.connector, offsets).await? else { return Ok(None) };
         if self.connector.handles_lost_records(&self.context.config) {
             return Ok(Some(loss_id));
         }

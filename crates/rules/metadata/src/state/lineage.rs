@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 
 use types::Uuid;
 
+use crate::image::mirror::MirroredTopic;
 use crate::{ClusterImage, ConfigResource};
 
 /// The topic's ids in the clusters from which it was mirrored, separated by commas. Dead letters refer to them.
@@ -12,7 +13,12 @@ pub const FORMER_IDS: &str = "vltava.former.topic.ids";
 /// Changes with each restore and failover, which may have lost acknowledged records. A Schema Registry then skips ids.
 /// Only the internal topics of Streams and topics that could be a registry's have it.
 pub const LOSS_ID: &str = "vltava.loss.id";
-/// The entries, which are also the keys of the source's values in a mirrored topic's state.
+/// Accompanies [`LOSS_ID`], but ignores the failover of a topic that cannot have had a part in this topic's history. It is
+/// [`NO_LOSS`] if nothing else has happened. Connect reads it from its config topic.
+pub const OWN_LOSS_ID: &str = "vltava.own.loss.id";
+/// See [`OWN_LOSS_ID`].
+pub const NO_LOSS: &str = "none";
+/// The inherited entries, which are also the keys of the source's values in a mirrored topic's state.
 pub const KEYS: [&str; 2] = [FORMER_IDS, LOSS_ID];
 /// The key of the failover's time in a mirrored topic's state.
 pub const FAILED_OVER_MS: &str = "failed.over.ms";
@@ -24,14 +30,56 @@ const MAX_FORMER_IDS: usize = 32;
 /// Describes the topics of one request, and searches for the last failover only once.
 #[derive(Debug, Default)]
 pub struct Lineage {
-    failed_over_ms: OnceLock<i64>,
+    failovers: OnceLock<Failovers>,
+}
+
+/// The times of a cluster's last failovers; -1 if there was none.
+#[derive(Clone, Copy, Debug)]
+struct Failovers {
+    any_ms: i64,
+    /// Of a topic whose source had copied it from here. Only such a topic can have lost records that were written here.
+    returned_ms: i64,
+}
+
+impl Failovers {
+    fn of(image: &ClusterImage) -> Failovers {
+        let mut last = Failovers { any_ms: -1, returned_ms: -1 };
+        for (topic, stored) in image.mirrored_topics() {
+            let time_ms = stored.number(FAILED_OVER_MS);
+            last.any_ms = last.any_ms.max(time_ms);
+            if stored.text(FORMER_IDS).split(',').any(|id| id.parse::<Uuid>().ok() == Some(topic.id)) {
+                last.returned_ms = last.returned_ms.max(time_ms);
+            }
+        }
+        last
+    }
+
+    /// The last one that concerns a topic. `stored` is its state if it is or was mirrored.
+    fn concerning(self, stored: Option<&MirroredTopic>) -> i64 {
+        match stored.map(|it| it.number(FAILED_OVER_MS)) {
+            // A promoted topic is complete, so it may be ahead of any topic that fails over, also later.
+            Some(..0) => self.any_ms,
+            Some(own_ms) => own_ms.max(self.returned_ms),
+            None => self.returned_ms,
+        }
+    }
 }
 
 impl Lineage {
     /// The entries that have a value.
     pub fn entries(&self, image: &ClusterImage, cluster_id: &str, topic: &str) -> Vec<(&'static str, String)> {
-        let loss_id = loss_id(image, cluster_id, topic, &self.failed_over_ms);
-        let mut entries = vec![(FORMER_IDS, former_ids(image, topic)), (LOSS_ID, loss_id)];
+        let mut entries = vec![(FORMER_IDS, former_ids(image, topic))];
+        if has_loss_id(image, topic) {
+            let failovers = *self.failovers.get_or_init(|| Failovers::of(image));
+            let stored = image.mirrored_topic(topic);
+            let inherited = stored.as_ref().map_or("", |it| it.text(LOSS_ID));
+            // Any topic's failover counts, because this topic may have been too new for the mirror.
+            let any = loss_id(image, cluster_id, inherited, failovers.any_ms);
+            let own = loss_id(image, cluster_id, inherited, failovers.concerning(stored.as_ref()));
+            if !any.is_empty() {
+                entries.extend([(LOSS_ID, any), (OWN_LOSS_ID, if own.is_empty() { NO_LOSS.to_owned() } else { own })]);
+            }
+        }
         entries.retain(|(_, value)| !value.is_empty());
         entries
     }
@@ -49,20 +97,18 @@ fn former_ids(image: &ClusterImage, topic: &str) -> String {
     ids.iter().map(Uuid::to_string).collect::<Vec<_>>().join(",")
 }
 
-fn loss_id(image: &ClusterImage, cluster_id: &str, topic: &str, failed_over_ms: &OnceLock<i64>) -> String {
+fn has_loss_id(image: &ClusterImage, topic: &str) -> bool {
     let policy = image.config(&ConfigResource::topic(topic), "cleanup.policy");
     let may_hold_schemas = image.topic(topic).is_some_and(|it| it.partitions.len() == 1)
         && policy.is_some_and(|it| it.contains("compact"));
-    if !may_hold_schemas && !super::StateTopic::named(topic).is_some_and(super::StateTopic::is_of_streams) {
-        return String::new();
-    }
-    let inherited = image.mirrored_topic(topic).unwrap_or_default().text(LOSS_ID).to_owned();
+    may_hold_schemas || super::StateTopic::named(topic).is_some_and(super::StateTopic::is_of_streams)
+}
+
+/// `failed_over_ms` is the time of the last failover that counts.
+fn loss_id(image: &ClusterImage, cluster_id: &str, inherited: &str, failed_over_ms: i64) -> String {
     let restored_as = if image.next_producer_id() >= RESTORED_PRODUCER_IDS { cluster_id } else { "" };
-    // Any topic's failover counts, because this topic may have been too new for the mirror.
-    let latest = || image.mirrored_topics().map(|(_, it)| it.number(FAILED_OVER_MS)).fold(-1, i64::max);
-    let failed_over_ms = *failed_over_ms.get_or_init(latest);
     if restored_as.is_empty() && failed_over_ms < 0 {
-        return inherited;
+        return inherited.to_owned();
     }
     // FNV-1a. Registries store the result, so the function must not change.
     let text = format!("{inherited} {restored_as} {failed_over_ms}");
