@@ -106,8 +106,10 @@ impl Add {
             }
             if *part == Part::Node {
                 properties::make_broker(own, highest_id.saturating_add(1));
-                if pairs::value(own, CONSOLE_CONNECT_URL) == Some(properties::worker_url(&model.name).as_str()) {
-                    properties::set(own, CONSOLE_CONNECT_URL, &properties::worker_url(&self.host));
+                let workers = host::list(own, CONSOLE_CONNECT_URL);
+                if workers.contains(&properties::worker_url(&model.name).as_str()) {
+                    let urls = format!("{},{}", properties::worker_url(&self.host), workers.join(","));
+                    properties::set(own, CONSOLE_CONNECT_URL, &urls);
                 }
                 // A copied rack would put replicas into one zone without anybody noticing.
                 if pairs::value(own, RACK).is_some() && pairs::value(settings, RACK).is_none() {

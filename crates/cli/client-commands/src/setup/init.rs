@@ -145,7 +145,7 @@ impl Init {
         let mut secrets = Files::new();
         let mut warnings = BTreeSet::new();
         for (index, name) in self.hosts.iter().enumerate() {
-            let mut node = properties::node(&self.hosts, index, &workers[index % workers.len()], has_store);
+            let mut node = properties::node(&self.hosts, index, workers, has_store);
             secrets = properties::apply(&mut node, settings)?;
             warnings.extend(properties::validate(&node, settings)?);
             hosts.push(Host { parts: [(Part::Node, node)].into(), ..empty_host(name) });

@@ -54,7 +54,7 @@ pub(super) fn worker_url(host: &str) -> String {
 }
 
 /// The properties of the node `hosts[index]` of a new cluster.
-pub(super) fn node(hosts: &[String], index: usize, worker: &str, has_store: bool) -> Pairs {
+pub(super) fn node(hosts: &[String], index: usize, workers: &[String], has_store: bool) -> Pairs {
     let host = &hosts[index];
     let id = index + 1;
     let voters = &hosts[..voter_count(hosts.len())];
@@ -63,7 +63,9 @@ pub(super) fn node(hosts: &[String], index: usize, worker: &str, has_store: bool
     let factor = hosts.len().min(REPLICATION_FACTOR);
     let min_isr = factor.saturating_sub(1).max(1);
     let directory = Part::Node.installed_directory();
-    let worker = worker_url(worker);
+    // The console tries the workers in this order, so each starts with another one.
+    let order = workers.iter().cycle().skip(index).take(workers.len());
+    let workers = Vec::from_iter(order.map(|worker| worker_url(worker))).join(",");
 
     let mut properties = parse(&format!(
         "node.id={id}
@@ -94,7 +96,7 @@ pub(super) fn node(hosts: &[String], index: usize, worker: &str, has_store: bool
          vltava.registry.listener=https://{host}:8081
          vltava.proxy.listener=https://{host}:8082
          vltava.console.listener=https://{host}:9080
-         {CONSOLE_CONNECT_URL}={worker}"
+         {CONSOLE_CONNECT_URL}={workers}"
     ));
     // The table service does not start without a store.
     if has_store {

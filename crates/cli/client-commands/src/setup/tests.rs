@@ -113,6 +113,19 @@ fn cloud_role_is_lent_only_to_a_worker_beside_a_node_without_keys() {
 }
 
 #[test]
+fn each_console_knows_the_other_workers_and_starts_with_its_own() {
+    let temporary = tempfile::tempdir().unwrap();
+    let prod = temporary.path().join("prod");
+    run(&prod, "init a b c").unwrap();
+    run(&prod, "add d").unwrap();
+    for (name, workers) in [("a", "a b c"), ("c", "c a b"), ("d", "d a b c")] {
+        let host = host::Host::read(&prod.join(name), name).unwrap();
+        let listed = host::list(&host.parts[&Part::Node], super::properties::CONSOLE_CONNECT_URL);
+        assert_eq!(listed, Vec::from_iter(workers.split(' ').map(super::properties::worker_url)));
+    }
+}
+
+#[test]
 fn revoked_host_leaves_the_profile_also_without_its_directory_and_as_the_last_entry() {
     let pairs = |pairs: &[(&str, &str)]| -> pairs::Pairs {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()

@@ -149,7 +149,7 @@ impl Connector {
 
     /// Links it below the list of its own Connect cluster.
     pub(super) fn listed_at(self, path: &str, worker: &Connect) -> Connector {
-        Connector { link: format!("{path}/{}", url::segment(&self.name)), worker_url: worker.url.clone(), ..self }
+        Connector { link: format!("{path}/{}", url::segment(&self.name)), worker_url: worker.url().to_owned(), ..self }
     }
 
     pub(crate) fn link(&self) -> String {

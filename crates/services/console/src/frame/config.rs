@@ -32,6 +32,7 @@ pub struct ConsoleConfig {
     pub(crate) idle_timeout: Duration,
     /// The time limit of one call that reads from the cluster.
     pub(crate) timeout: Duration,
+    /// The workers of one cluster, separated by commas.
     pub(crate) connect_url: Option<String>,
     /// Where the console looks for a worker if it has no `connect_url`.
     pub(crate) default_connect_url: Option<String>,
@@ -194,14 +195,23 @@ pub(crate) fn list<'a>(keys: &'a Properties, key: &str) -> Vec<&'a str> {
 
 fn service_url(keys: &Properties, key: &str) -> Result<Option<String>, ConfigError> {
     let Some(text) = get(keys, key) else { return Ok(None) };
-    let is_host_of_worker = key.starts_with("connect.") && !text.contains([':', '/']);
-    let text = &if is_host_of_worker { format!("http://{text}:{CONNECT_PORT}") } else { text.to_owned() };
-    let is_valid = reqwest::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
-    match is_valid && !text.contains(['@', ',']) {
-        true => Ok(Some(text.trim_end_matches('/').to_owned())),
-        // The value may hold a password.
-        false => Err(ConfigError(format!("`{key}` must be one http or https URL without a user name and password"))),
+    // The value may hold a password, so the errors do not show it.
+    if !key.starts_with("connect.") {
+        let wrong = || ConfigError(format!("`{key}` must be one http or https URL without a user name and password"));
+        return plain_url(text).map(Some).ok_or_else(wrong);
     }
+
+    let workers = text.split(',').map(str::trim).map(|worker| match worker.contains([':', '/']) {
+        true => plain_url(worker),
+        false => plain_url(&format!("http://{worker}:{CONNECT_PORT}")),
+    });
+    let wrong = || ConfigError(format!("`{key}` must list http or https URLs without a user name and password"));
+    Ok(Some(workers.collect::<Option<Vec<_>>>().ok_or_else(wrong)?.join(",")))
+}
+
+fn plain_url(text: &str) -> Option<String> {
+    let is_valid = reqwest::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
+    (is_valid && !text.contains(['@', ','])).then(|| text.trim_end_matches('/').to_owned())
 }
 
 fn duration(keys: &Properties, key: &str) -> Result<Duration, ConfigError> {

@@ -1,6 +1,9 @@
 //! The clients of Connect, the Schema Registry and the table service. Their URLs come from the configuration, never
 //! from a request.
 
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use formats::client::{Client, ClientOptions, Credentials};
@@ -17,6 +20,8 @@ use crate::findings::capitalized;
 /// Connect holds a change until its workers have rebalanced.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a worker may take to accept a connection if there are others to try.
+const WORKER_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// How long a page waits for the worker at the default URL, and how long it is trusted to stay.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -36,13 +41,19 @@ pub(super) fn registry(config: &ConsoleConfig, session: &Session) -> Result<Opti
 /// Connect's REST API.
 pub(crate) type Connect = RestClient;
 
+/// For each configured list of URLs, the index of the one to try first.
+#[derive(Default)]
+struct Preferred(Mutex<HashMap<String, Arc<AtomicUsize>>>);
+
 /// A service's JSON API, called with the credentials of a session.
 #[derive(Clone)]
 pub(crate) struct RestClient {
     /// The service, as it is called inside a sentence.
     name: &'static str,
     http: reqwest::Client,
-    pub(crate) url: String,
+    /// At least one. Each serves the same API.
+    urls: Vec<String>,
+    preferred: Arc<AtomicUsize>,
     credentials: Option<Credentials>,
     /// How long a reading request may take.
     pub(crate) timeout: Duration,
@@ -61,13 +72,20 @@ impl RestClient {
     ) -> Result<RestClient, Error> {
         let http = shared.http.get_or_init(|| connect_client(&shared.config)).clone();
         let http = http.map_err(|cause| Error::unavailable(format!("Cannot create the client for {name}: {cause}")))?;
+        let preferred = shared.state.get::<Preferred>().0.lock().entry(url.to_owned()).or_default().clone();
         Ok(RestClient {
             name,
             http,
-            url: url.to_owned(),
+            urls: url.split(',').map(str::to_owned).collect(),
+            preferred,
             credentials: session.credentials.clone(),
             timeout: shared.config.timeout,
         })
+    }
+
+    /// The URL that gets the next request.
+    pub(crate) fn url(&self) -> &str {
+        &self.urls[self.preferred.load(Ordering::Relaxed)]
     }
 
     /// Sends a request. `segments` are not encoded yet, and `query` is encoded or empty. An empty response is `Null`.
@@ -84,7 +102,31 @@ impl RestClient {
             return Err(Error::invalid(format!("{name}'s REST API cannot address a name that is empty, `.` or `..`.")));
         }
         let path: String = segments.iter().map(|it| format!("/{}", http_server::encode_segment(it))).collect();
-        let url = format!("{}{path}{}{query}", self.url, if query.is_empty() { "" } else { "?" });
+        let target = format!("{path}{}{query}", if query.is_empty() { "" } else { "?" });
+
+        let first = self.preferred.load(Ordering::Relaxed);
+        let mut failures = Vec::new();
+        for index in (first..self.urls.len()).chain(0..first) {
+            let url = &self.urls[index];
+            let error = match self.request(method.clone(), format!("{url}{target}"), body).send().await {
+                Ok(response) => {
+                    self.preferred.store(index, Ordering::Relaxed);
+                    return self.read(url, response).await;
+                }
+                Err(error) => error,
+            };
+            self.preferred.store((index + 1) % self.urls.len(), Ordering::Relaxed);
+            // A change that has reached a worker may have been applied.
+            let may_repeat = error.is_connect() || method == Method::GET;
+            failures.push(format!("{url}: {}", http_client::Error::from(error)));
+            if !may_repeat {
+                break;
+            }
+        }
+        Err(Error::unavailable(format!("Cannot reach {} at {}", self.name, failures.join("; nor at "))))
+    }
+
+    fn request(&self, method: Method, url: String, body: Option<&Value>) -> reqwest::RequestBuilder {
         let timeout = if method == Method::GET { self.timeout } else { CHANGE_TIMEOUT };
         let mut request = self.http.request(method, url).timeout(timeout);
         request = match &self.credentials {
@@ -95,11 +137,12 @@ impl RestClient {
         if let Some(body) = body {
             request = request.header(header::CONTENT_TYPE, "application/json").body(body.to_string());
         }
-        self.read(request.send().await.map_err(|error| self.failed(&error.into()))?).await
+        request
     }
 
-    async fn read(&self, mut response: reqwest::Response) -> Result<Value, Error> {
-        let bytes = http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(|it| self.failed(&it))?;
+    async fn read(&self, url: &str, mut response: reqwest::Response) -> Result<Value, Error> {
+        let bytes =
+            http_client::read_body(&mut response, MAX_RESPONSE_BYTES).await.map_err(|it| self.failed(url, &it))?;
         let (status, value) = (response.status(), serde_json::from_slice::<Value>(&bytes));
         let name = capitalized(self.name);
         if !status.is_success() {
@@ -112,12 +155,12 @@ impl RestClient {
         }
     }
 
-    fn failed(&self, error: &http_client::Error) -> Error {
+    fn failed(&self, url: &str, error: &http_client::Error) -> Error {
         match error {
             http_client::Error::TooLarge(max) => {
                 Error::of_service(502, format!("{}'s response exceeds {max} bytes.", capitalized(self.name)))
             }
-            _ => Error::unavailable(format!("Cannot reach {} at {}: {error}", self.name, self.url)),
+            _ => Error::unavailable(format!("Cannot reach {} at {url}: {error}", self.name)),
         }
     }
 }
@@ -146,9 +189,14 @@ pub(super) async fn discover_connect(shared: &Shared, session: &Session) -> Opti
 
 fn connect_client(config: &ConsoleConfig) -> Result<reqwest::Client, String> {
     let further = config.connect_clusters.iter().map(|(_, url)| url);
-    let mut urls = config.connect_url.iter().chain(further).chain(&config.tables_url);
+    let lists = Vec::from_iter(config.connect_url.iter().chain(further).chain(&config.tables_url));
+    let mut urls = lists.iter().flat_map(|list| list.split(','));
     let tls = urls
         .any(|url| url.starts_with("https:"))
         .then(|| http_server::peer_tls(&config.trust, http_client::system_roots));
-    http_client::Builder::new(tls.transpose().map_err(|error| error.0)?).build().map_err(|error| error.to_string())
+    let mut builder = http_client::Builder::new(tls.transpose().map_err(|error| error.0)?);
+    if lists.iter().any(|list| list.contains(',')) {
+        builder = builder.connect_timeout(WORKER_CONNECT_TIMEOUT);
+    }
+    builder.build().map_err(|error| error.to_string())
 }

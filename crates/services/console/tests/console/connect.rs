@@ -40,6 +40,26 @@ pub async fn start(directory: &Path) -> (TestBroker, Worker, Browser) {
     (broker, worker, browser)
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pages_pass_over_a_worker_that_is_down() {
+    let broker = TestBroker::in_memory_with(&QUICK).await;
+    let servers = broker.address().to_string();
+    let worker = worker(&servers, &[]).await;
+    let closed = ClosedPort::bind();
+    let down = format!("http://{closed}");
+    let urls = format!("{down}, {}", worker.url());
+
+    let browser = support::start(&servers, &[("connect.url", &urls)]).await;
+    eventually_eq("the list is served", async || browser.get("/connect").await.status == 200, true).await;
+    // The first request of this console is a change, which the worker rejects.
+    let browser = support::start(&servers, &[("connect.url", &urls)]).await;
+    assert_eq!(browser.post("/connect/missing/pause", &[]).await.status, 404);
+
+    let browser = support::start(&servers, &[("connect.url", &format!("{down}/a,{down}/b"))]).await;
+    let page = browser.get("/connect").await;
+    assert!(page.status == 503 && page.text.contains("nor at"), "{}", page.text);
+}
+
 async fn until_task(browser: &Browser, path: &str, state: &str) {
     eventually_eq(state, async || browser.json(path).await["connector"]["tasks"][0]["state"].clone(), state).await;
 }
