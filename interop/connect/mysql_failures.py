@@ -155,6 +155,36 @@ def purged(it: Pipeline) -> None:
     it.shows("binlog (gap)")
 
 
+def purged_in_pause(it: Pipeline) -> None:
+    """A paused task reports its lost binlog. Neither it nor the failed task lets a snapshot's request hang."""
+    def advises(name: str) -> bool:
+        conditions = it.task().get("conditions", [])
+        return any(name in text and "snapshot.mode=when_needed" in text for text in map(str, conditions))
+
+    def rejects_snapshot(remedy: str) -> None:
+        result = it.snapshot(f"{it.name}.p", "--wait")
+        expect(result.returncode != 0 and remedy in result.stdout + result.stderr, str(result))
+
+    it.sql("CREATE TABLE p (id int PRIMARY KEY)")
+    it.stream()
+    it.catch_up()
+    it.worker.call("PUT", f"/connectors/{it.name}/pause")
+    it.worker.wait_for_states(it.name, "PAUSED", "PAUSED")
+    rejects_snapshot(f"vltava connect resume {it.name}")
+    it.server.stop()
+    it.server.start()
+    it.sql("INSERT INTO p VALUES (1)")
+    purge(it)
+    wait_for("the condition of the paused task", lambda: advises("task-stalled"))
+
+    it.worker.call("PUT", f"/connectors/{it.name}/resume")
+    wait_for("the condition of the failed task", lambda: advises("task-failed"))
+    rejects_snapshot(f"vltava connect status {it.name}")
+    it.stop()
+    it.stream({"snapshot.mode": "when_needed"})
+    it.check_copy("p")
+
+
 def positions(it: Pipeline) -> None:
     """The rules hold for MySQL without GTIDs, and an offset without GTIDs gets them."""
     if it.server.is_mariadb:
@@ -295,4 +325,5 @@ def dropped_helper(it: Pipeline) -> None:
 
 
 SCENARIOS: list[Callable[[Pipeline], None]] = [
-    kills, kills_once, incremental, invisible, waiting, positions, split, failover, reset, dropped_helper]
+    kills, kills_once, incremental, invisible, waiting, positions, split, failover, reset, dropped_helper,
+    purged_in_pause]

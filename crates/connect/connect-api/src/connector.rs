@@ -312,6 +312,11 @@ pub trait Connector: Send + Sync {
         Err(Error::data("this connector does not support signals or incremental snapshots"))
     }
 
+    /// Whether [`signal`](Connector::signal) waits for the task. The worker then rejects a signal while that cannot take it.
+    fn signals_need_running_task(&self, _config: &Config) -> bool {
+        false
+    }
+
     /// Starts a task. It must be of the connector's type.
     async fn start(&self, context: TaskContext) -> Result<Task>;
 }

@@ -37,11 +37,19 @@ const REASONS: &[(&str, &str)] = &[
     ("are not a binary", "the data has the wrong size for the converter"),
     ("not known to have the same records", "the target has other records at these offsets, as after a restore"),
     ("was invalidated", "the database has removed changes that the task still needs"),
+    ("the stored offset is lost", "the database has removed changes that the task still needs"),
+    (NEW_SNAPSHOT, "the database has removed changes that the task still needs"),
     ("uses the replication slot", "another process uses the slot"),
     ("ahead of the stored offset", "the slot is ahead of the stored offset"),
     ("no response within", "the other system does not respond"),
     ("cannot write to the dead letter queue", "the dead letter queue cannot be written"),
 ];
+
+/// How a capture's error introduces the ways to continue without the changes that the database has removed.
+const NEW_SNAPSHOT: &str = "to start again with a new snapshot";
+/// A broker renders a service's remedies from its own table, so this one travels in the cause.
+const NEW_SNAPSHOT_REMEDY: &str = "a restart alone does not bring them back: set snapshot.mode=when_needed in the \
+    connector's config, so that it takes a new snapshot";
 
 /// A clause that starts with one of these words is advice.
 #[rustfmt::skip]
@@ -81,7 +89,8 @@ pub(crate) fn summary(what: &str, error: &str) -> String {
         error.split(|it: char| !it.is_ascii_uppercase() && it != '_').filter(|word| !word.is_empty()).collect();
     let codes = ErrorCode::ALL.iter().filter(|code| !code.is_none()).map(|code| code.name());
     found.extend(codes.filter(|code| words.contains(code)));
-    if found.is_empty() { what.to_owned() } else { format!("{what} ({})", found.join(", ")) }
+    let summary = if found.is_empty() { what.to_owned() } else { format!("{what} ({})", found.join(", ")) };
+    if mentions(&symptoms, NEW_SNAPSHOT) { format!("{summary}; {NEW_SNAPSHOT_REMEDY}") } else { summary }
 }
 
 #[cfg(test)]

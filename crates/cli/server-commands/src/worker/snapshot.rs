@@ -109,6 +109,10 @@ async fn wait(rest: &Rest, name: &str, signal: &Value) -> Result<(u64, Vec<Strin
         let progress = &task["details"]["incremental_snapshot"];
         let [table, state, rows] = ["table", "state", "table_rows_read"].map(|field| cell(&progress[field]));
         let line = match progress["table_rows_estimated"].as_i64().filter(|_| task["state"] == "RUNNING") {
+            None if matches!(status["connector"]["state"].as_str(), Some("PAUSED" | "STOPPED")) => {
+                let state = cell(&status["connector"]["state"]);
+                format!("waiting for the connector, which is {state}; run `vltava connect resume {name}`")
+            }
             None => format!("waiting for the task, which is {}", cell(&task["state"])),
             Some(0) => format!("{table}: {state}, {rows} rows"),
             Some(estimate) => format!("{table}: {state}, {rows} of about {estimate} rows"),

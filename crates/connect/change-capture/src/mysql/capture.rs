@@ -31,7 +31,7 @@ use crate::incremental::{self, Cause, Gap, Queue, Repairs};
 
 /// The tables whose definitions are remembered, and the columns of each.
 pub(super) const MAX_CACHED: usize = 8192;
-const NEW_SNAPSHOT: &str = "To start again with a new snapshot, reset the connector's offsets or set \
+pub(super) const NEW_SNAPSHOT: &str = "To start again with a new snapshot, reset the connector's offsets or set \
     `snapshot.mode=when_needed`. Keep the binlog longer with binlog_expire_logs_seconds";
 
 pub(super) struct Capture {
@@ -153,7 +153,7 @@ impl Capture {
                 return Err(gap);
             }
             let lost = Gap { subject: "binlog", message: gap.message.clone(), starts_again: true };
-            if !matches!(mode, "when_needed" | "always") {
+            if !settings.starts_again_after_gap() {
                 // A reset of the offsets removes all other evidence of the gap.
                 lost.raise(&settings.config, None);
                 return Err(Error { message: format!("{gap}. {NEW_SNAPSHOT}"), ..gap });

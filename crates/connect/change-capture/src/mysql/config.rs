@@ -245,6 +245,11 @@ impl Settings {
         self.snapshot_mode() != "initial_only"
     }
 
+    /// Whether a task takes a new snapshot if the server cannot send the changes after its offset.
+    pub(super) fn starts_again_after_gap(&self) -> bool {
+        matches!(self.snapshot_mode(), "when_needed" | "always")
+    }
+
     pub(super) fn captures_database(&self, name: &Name) -> Result<bool> {
         Ok(!is_system(name) && self.selection.schemas.allows(&name.database)?)
     }

@@ -26,6 +26,7 @@ mod history;
 mod input;
 mod json;
 mod offset;
+mod retention;
 mod rows;
 mod schema_changes;
 mod select;
@@ -52,7 +53,7 @@ use connect_api::{
     SourcePartition, Task, TaskContext, async_trait,
 };
 
-use crate::incremental::{Queue, Signal};
+use crate::incremental::{Queue, Signal, signal_table};
 use catalog::Catalog;
 use config::Settings;
 use connection::INITIAL_STATEMENTS;
@@ -120,6 +121,10 @@ impl Connector for MySqlConnector {
     async fn signal(&self, context: &ConnectorContext, id: &str, kind: &str, data: &serde_json::Value) -> Result<()> {
         let signal = Signal { id: id.to_owned(), kind: kind.to_owned(), data: data.clone() };
         signals::send(&Server::inspect(Settings::load(*self, context).await?).await?, &signal).await
+    }
+
+    fn signals_need_running_task(&self, config: &Config) -> bool {
+        signal_table(config).is_none()
     }
 
     fn exclusive_resource(&self, config: &Config) -> Option<(&'static str, String)> {

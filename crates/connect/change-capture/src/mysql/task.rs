@@ -1,6 +1,7 @@
 //! The task as the worker sees it. The capture runs beside it, and is at most two batches ahead.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use connect_api::{Error, Result, SourceBatch, SourceTask, TaskContext, TaskHost, async_trait};
 use tokio::sync::{mpsc, watch};
@@ -8,13 +9,14 @@ use tokio::task::JoinSet;
 
 use super::capture::Capture;
 use super::offset::Offset;
-use super::partition;
 use super::server::Server;
+use super::{partition, retention};
 use crate::incremental::{Queue, topic};
 
 pub(super) struct MySqlTask {
     host: Arc<dyn TaskHost>,
     batches: mpsc::Receiver<Result<SourceBatch>>,
+    was_polled: Arc<AtomicBool>,
     stored: watch::Sender<u64>,
     /// Dropping them closes the connections.
     background: JoinSet<()>,
@@ -34,8 +36,13 @@ impl MySqlTask {
             background.spawn(topic::read(connector, host.clone(), position, sender));
         }
         previous.as_ref().map(Offset::read).transpose()?;
+        let was_polled = Arc::new(AtomicBool::new(false));
+        if capture.settings.streams() && !is_trial {
+            let waiting = capture.batches.downgrade();
+            background.spawn(retention::watch(capture.server.clone(), host.clone(), waiting, was_polled.clone()));
+        }
         background.spawn(capture.run(previous, is_trial));
-        Ok(MySqlTask { host, batches, stored, background })
+        Ok(MySqlTask { host, batches, was_polled, stored, background })
     }
 }
 
@@ -44,7 +51,10 @@ impl SourceTask for MySqlTask {
     async fn poll(&mut self) -> Result<SourceBatch> {
         tokio::select! {
             biased;
-            batch = self.batches.recv() => batch.unwrap_or_else(|| Err(Error::failed("change capture has ended"))),
+            batch = self.batches.recv() => {
+                self.was_polled.store(true, Ordering::Relaxed);
+                batch.unwrap_or_else(|| Err(Error::failed("change capture has ended")))
+            }
             () = self.host.interrupted() => Ok(SourceBatch::default()),
         }
     }

@@ -123,7 +123,12 @@ pub(super) async fn signal(call: &Call, name: &str) -> Reply {
     let stored = herder.connector(name)?;
     let mut secrets = herder.catalog.masker(&stored.config).secrets(&stored.config);
     let sent = match herder.catalog.prepare(name, &stored.config, &mut secrets).await {
-        Ok((connector, context)) => connector.signal(&context, &id, kind, &data).await,
+        Ok((connector, context)) => {
+            if connector.signals_need_running_task(&context.config) {
+                status::require_running(&herder, name).await?;
+            }
+            connector.signal(&context, &id, kind, &data).await
+        }
         Err(error) => Err(error),
     };
     match sent {

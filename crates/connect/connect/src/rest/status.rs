@@ -1,9 +1,12 @@
 //! The handlers for statuses, restarts, dismissals and active topics.
 
+use std::time::Duration;
+
 use axum::http::StatusCode;
 use conditions::Active;
 use http_server::json_response;
 use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
 
 use super::{Call, Reply, empty, ok};
 use crate::error::{ApiError, ApiResult};
@@ -11,6 +14,10 @@ use crate::herder::Herder;
 use crate::job::Job;
 use crate::stores::config_state::Restart;
 use crate::stores::status::{CONDITIONS, state};
+
+/// How long a status may lag behind a request that has resumed or restarted its job.
+const STATUS_DELAY: Duration = Duration::from_secs(3);
+const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A job that no worker has reported yet is UNASSIGNED.
 fn of_job(herder: &Herder, job: &Job) -> Value {
@@ -48,6 +55,27 @@ pub(super) fn of_connector(herder: &Herder, name: &str, of_worker: &[Active]) ->
         connector[CONDITIONS] = conditions.into();
     }
     Ok(json!({"name": name, "connector": connector, "tasks": tasks, "type": kind}))
+}
+
+/// Fails with the remedy if a connector's first task waits for an operator, and so cannot take a signal.
+pub(super) async fn require_running(herder: &Herder, name: &str) -> ApiResult<()> {
+    let deadline = Instant::now() + STATUS_DELAY;
+    loop {
+        let states = [Job::connector(name), Job::task(name, 0)].map(|job| of_job(herder, &job)["state"].clone());
+        let is = |wanted: &str| states.iter().any(|state| state == wanted);
+        let obstacle = match () {
+            () if is(state::STOPPED) => format!("is stopped; run `vltava connect resume {name}`"),
+            () if is(state::PAUSED) => format!("is paused; run `vltava connect resume {name}`"),
+            () if is(state::FAILED) => {
+                format!("has failed; remove the cause that `vltava connect status {name}` shows")
+            }
+            () => return Ok(()),
+        };
+        if Instant::now() >= deadline {
+            return Err(ApiError::conflict(format!("Connector {name} {obstacle}, and repeat the request")));
+        }
+        sleep(STATUS_POLL_INTERVAL).await;
+    }
 }
 
 pub(super) async fn get(call: &Call, name: &str) -> Reply {

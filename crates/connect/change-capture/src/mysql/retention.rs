@@ -1,0 +1,56 @@
+//! Checks that the server keeps the binlog of a task that does not read it, as while its connector is paused.
+//!
+//! Such a task would find the gap only when it is resumed, and its status would show no backlog until then.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use connect_api::{Error, ErrorKind, Result, SourceBatch, TaskHost};
+use serde_json::json;
+use tokio::sync::mpsc;
+
+use super::capture::NEW_SNAPSHOT;
+use super::offset::Offset;
+use super::partition;
+use super::server::Server;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Never returns. The task sets `was_polled` whenever the worker has taken one of the `batches`.
+pub(super) async fn watch(
+    server: Arc<Server>,
+    host: Arc<dyn TaskHost>,
+    batches: mpsc::WeakSender<Result<SourceBatch>>,
+    was_polled: Arc<AtomicBool>,
+) {
+    let settings = &server.settings;
+    let mut keeping = settings.config.warnings().retrying("keep its position in the binlog");
+    let remedy = if settings.starts_again_after_gap() { "The task will take a new snapshot" } else { NEW_SNAPSHOT };
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        // A capture that has ended has left its error in the channel.
+        let is_waiting = batches.upgrade().is_none_or(|sender| sender.capacity() == 0);
+        if was_polled.swap(false, Ordering::Relaxed) || !is_waiting {
+            keeping.succeeded();
+            continue;
+        }
+
+        match Box::pin(find_gap(&server, &*host)).await {
+            Ok(Some(gap)) => keeping.failed(format_args!("the stored offset is lost: {gap}. {remedy}")),
+            Ok(None) => keeping.succeeded(),
+            // The database may be down for the maintenance that the connector is paused for. The last result stays.
+            Err(_) => {}
+        }
+    }
+}
+
+/// Why a restarted task could not continue, however long it waited. It also updates the backlog in the status.
+async fn find_gap(server: &Server, host: &dyn TaskHost) -> Result<Option<Error>> {
+    let Some(stored) = host.offset(&partition(&server.settings.config)).await? else { return Ok(None) };
+    let mut offset = Offset::read(&stored)?;
+    let mut wire = server.connect().await?;
+    let end = server.end(&mut wire).await?;
+    host.set_detail("binlog", json!({"position": offset.position.to_string(), "end": end.to_string()}));
+    Ok(server.gap(&mut wire, &mut offset).await?.filter(|gap| gap.kind == ErrorKind::Fatal))
+}
