@@ -169,6 +169,9 @@ def test_paths_placeholders_and_truncates(sql, worker, postgres, variant):
     assert sql.rows(f"SELECT op, total FROM {table} WHERE id = 1") == [("u", 11)]
     assert "REPLICA IDENTITY FULL" in sql.error(f"SELECT max(length(note)) FROM {table}")
 
+    # A compacted topic rejects a record without a key.
+    subprocess.run([VLTAVA, "configs", "alter", "--topic", topic, "--set", "cleanup.policy=compact", "-b",
+                    sql.node.address], check=True, timeout=TIMEOUT_SECONDS)
     postgres.sql("TRUNCATE orders; INSERT INTO orders VALUES (5)", database)
     await_row(sql, topic, 5)
     done = sql.run(f"SELECT id FROM {table}", "--json")

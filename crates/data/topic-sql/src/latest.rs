@@ -270,7 +270,7 @@ impl Latest {
         }
         let record = detached(record);
         let topic = record.partition.topic.clone();
-        let Some(written_key) = record.key.clone() else {
+        let Some(written_key) = record.key.clone().filter(|_| !reads::has_filler_key(&record)) else {
             if self.is_captured && decoding.map_or(Ok(false), |decoding| is_truncate(session, decoding, &record))? {
                 self.truncate(session, &record);
                 return Ok(());

@@ -7,6 +7,11 @@ pub(crate) fn header<'a>(record: &'a ConsumerRecord, name: &str) -> Option<&'a [
     record.headers.iter().rfind(|header| header.key == name)?.value.as_deref()
 }
 
+/// Whether the record has a key only because its topic is compacted, as a truncate event has there.
+pub(crate) fn has_filler_key(record: &ConsumerRecord) -> bool {
+    header(record, "__vltava.filler.key").is_some()
+}
+
 /// The end of a read, if the record is one. Such a record is no row.
 pub(crate) fn end_of(record: &ConsumerRecord) -> Option<End> {
     End::parse(header(record, END_HEADER)?)

@@ -201,6 +201,7 @@ impl<'a> Scan<'a> {
             };
             let Some(mut chunk) = chunk else { return Ok(None) };
             chunk.retain(|record| self.selection.contains(record) && reads::end_of(record).is_none());
+            chunk.iter_mut().filter(|record| reads::has_filler_key(record)).for_each(|record| record.key = None);
             self.decoding.mask(session, &mut chunk)?;
             self.chunk = chunk.into_iter();
         }

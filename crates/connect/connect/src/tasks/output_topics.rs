@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 use vltava_client::environment::clock;
-use vltava_client::{Admin, ErrorCode};
+use vltava_client::{Admin, ConfigResource, ErrorCode};
 
 use super::control::Control;
 use super::leaders;
@@ -77,6 +77,21 @@ impl OutputTopics {
         } else if used.len() < MAX_TOPICS {
             used.insert(topic.to_owned(), Instant::now());
             self.needs_check.notify_one();
+        }
+    }
+
+    /// Whether the topic is compacted. Without the permission DescribeConfigs, it is taken not to be.
+    pub async fn is_compacted(&self, topic: &str) -> Result<bool> {
+        let described = self.admin.describe_configs([ConfigResource::topic(topic)], Default::default()).await;
+        match described.into_values().next() {
+            Some(Ok(entries)) => {
+                let policy = entries.into_iter().find(|entry| entry.name == "cleanup.policy");
+                Ok(policy.and_then(|entry| entry.value).is_some_and(|policy| policy.contains("compact")))
+            }
+            Some(Err(error)) if error.code() != Some(ErrorCode::TopicAuthorizationFailed) => {
+                Err(Error::failed(format!("cannot read cleanup.policy of the topic {topic}: {error}")))
+            }
+            _ => Ok(false),
         }
     }
 

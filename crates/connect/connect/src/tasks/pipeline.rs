@@ -166,18 +166,20 @@ impl Codec {
         }
     }
 
-    /// The end of a read is not a row, so its schemas must not be registered under the topic's subjects. If the
-    /// converter cannot write a string, the text is written unconverted: a compacted topic rejects a null key, and
-    /// removes a null value.
+    /// The end of a read and a filler key are no rows, so their schemas must not be registered under the topic's
+    /// subjects. If the converter cannot write a string, the text is written unconverted: a compacted topic rejects a
+    /// null key, and removes a null value.
     #[cold]
-    async fn encode_read_end<'a>(
+    async fn encode_marker<'a>(
         &mut self,
         data: &'a Data,
         headers: &mut Vec<RawHeader>,
     ) -> Result<Encoded<'a>, Failure> {
         match self.encode(read::END_KEY, data, headers).await {
             Err(failure) if failure.error.kind == ErrorKind::Retriable => Err(failure),
-            Err(_) | Ok(Encoded::Null) => Ok(Encoded::Borrowed(read::END_KEY.as_bytes())),
+            Err(_) | Ok(Encoded::Null) => {
+                Ok(Encoded::Borrowed(data.value.as_str().unwrap_or(read::END_KEY).as_bytes()))
+            }
             encoded => encoded,
         }
     }
@@ -326,11 +328,15 @@ impl Pipeline {
             self.headers.push(RawHeader { key: key.clone().into_bytes(), value });
         }
         if ends_read(record) {
-            let key = Box::pin(self.key.encode_read_end(&record.key, &mut self.headers)).await?;
-            let value = Box::pin(self.value.encode_read_end(&record.value, &mut self.headers)).await?;
+            let key = Box::pin(self.key.encode_marker(&record.key, &mut self.headers)).await?;
+            let value = Box::pin(self.value.encode_marker(&record.value, &mut self.headers)).await?;
             return Ok(EncodedRecord(key, value));
         }
-        let key = self.key.encode(&record.topic, &record.key, &mut self.headers).await?;
+        let key = if record.headers.iter().any(|header| *header.key == *FILLER_KEY_HEADER) {
+            Box::pin(self.key.encode_marker(&record.key, &mut self.headers)).await?
+        } else {
+            self.key.encode(&record.topic, &record.key, &mut self.headers).await?
+        };
         let value = self.value.encode(&record.topic, &record.value, &mut self.headers).await?;
         Ok(EncodedRecord(key, value))
     }
@@ -344,7 +350,8 @@ impl Pipeline {
         if *self.topic != *origin.partition.topic {
             self.topic = Text::from(&*origin.partition.topic);
         }
-        let key = self.key.decode(origin, origin.key.as_ref()).await?;
+        let has_filler_key = origin.headers.iter().any(|header| header.key == FILLER_KEY_HEADER);
+        let key = self.key.decode(origin, origin.key.as_ref().filter(|_| !has_filler_key)).await?;
         let value = self.value.decode(origin, origin.value.as_ref()).await?;
         let mut headers = Vec::with_capacity(origin.headers.len());
         for RawHeader { key, value } in &origin.headers {
@@ -361,6 +368,17 @@ impl Pipeline {
             headers,
         })
     }
+}
+
+/// Marks a record whose key is only there because its topic is compacted. Readers take it as a record without a key.
+const FILLER_KEY_HEADER: &str = "__vltava.filler.key";
+
+/// Gives a broadcast without a key, such as a truncate event, one that a compacted topic accepts. Each has its own,
+/// because compaction must not replace one table's truncate with another's.
+pub(crate) fn add_filler_key(record: &mut Record, broadcast_id: i64) {
+    let text = |text: String| Data::new(connect_api::Schema::of(connect_api::Type::String), text);
+    record.key = text(format!("__vltava.broadcast.{broadcast_id}"));
+    record.headers.push(Header { key: FILLER_KEY_HEADER.into(), data: text("true".to_owned()) });
 }
 
 /// Whether a record ends a new read of a captured table.

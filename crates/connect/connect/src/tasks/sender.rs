@@ -11,7 +11,7 @@ use super::errors::{Attempts, BadRecord, ErrorHandler, Remedy};
 use super::host::Start;
 use super::keys::check_topic;
 use super::output_topics::OutputTopics;
-use super::pipeline::{Failure, Pipeline, Stage, ends_read};
+use super::pipeline::{Failure, Pipeline, Stage, add_filler_key, ends_read};
 use super::topics::{ActiveTopics, TopicCreator};
 use crate::offsets::Change;
 use crate::stores::log::send_error;
@@ -166,8 +166,11 @@ impl Sender {
         }
         let count = self.producer.partitions_for(&record.topic).await.map_err(|error| send_failure(&error))?;
         let mut copy = record.clone();
+        self.broadcast_id = now_ms.max(self.broadcast_id + 1);
+        if record.key.value.is_null() && self.outputs.is_compacted(&record.topic).await.map_err(produce_failure)? {
+            add_filler_key(&mut copy, self.broadcast_id);
+        }
         if count > 1 {
-            self.broadcast_id = now_ms.max(self.broadcast_id + 1);
             let numbers = [(Record::BROADCAST_ID, self.broadcast_id), (Record::BROADCAST_PARTITIONS, count as i64)];
             copy.headers.extend(numbers.map(|(key, number)| connect_api::Header {
                 key: key.into(),
@@ -278,7 +281,8 @@ pub(super) fn send_failure(error: &SendError) -> Failure {
         )),
         Some(InvalidRecord) => Error::data(format!(
             "{error}; if the topic is compacted, add a key with ValueToKey, or run \
-             `vltava configs alter --topic TOPIC --set cleanup.policy=delete` and restart the task"
+             `vltava configs alter --topic TOPIC --set cleanup.policy=delete` and restart the task; a truncate event \
+             gets a key if the connector has the permission DescribeConfigs on the topic"
         )),
         Some(ErrorCode::UnknownTopicOrPartition) => Error::failed(format!(
             "{error}; create the topic, or set `topic.creation.default.partitions` and \

@@ -67,6 +67,8 @@ const KEYLESS_REMEDY: &str =
     "give the source table a primary key or set the connector's `message.key.columns`, and take a new snapshot";
 /// The header with which Vltava's Connect marks a record that it writes to every partition.
 const BROADCAST_HEADER: &str = "__vltava.broadcast.id";
+/// Marks a truncate event that has a key only because its topic is compacted.
+const FILLER_KEY_HEADER: &str = "__vltava.filler.key";
 
 /// What must happen before a record can be appended.
 #[derive(Clone, Copy, Debug)]
@@ -262,6 +264,9 @@ impl Writer {
         if self.topic.is_matched && self.topic.tombstone_retention_ms.is_some() && service_topics::has_state(record) {
             return Err(Need::Exclusion);
         }
+        let has_filler_key = record.headers.iter().any(|header| header.key == FILLER_KEY_HEADER);
+        let keyless = has_filler_key.then(|| ConsumerRecord { key: None, ..record.clone() });
+        let record = keyless.as_ref().unwrap_or(record);
         self.check_proven(record)?;
         if self.target.as_ref().is_some_and(|it| it.needs_id_search) && debezium::ids_header(record).is_some() {
             return Err(Need::IdSearch);
