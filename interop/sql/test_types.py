@@ -211,11 +211,34 @@ def test_a_hidden_subject_gets_a_warning(sql, folder):
     assert "the latest schema of hidden is unknown" in result.stderr
 
 
-def test_the_old_name_of_a_protobuf_field_gets_a_warning(sql, folder):
-    for name in ("amt", "amount"):
-        schema = f'syntax = "proto3"; message Payment {{ int32 {name} = 1; }}'
-        produce(sql, folder / "payment.proto", "numbered", schema, [{name: 1}])
-    assert "has renamed amt, so it is null in newer records; amount has" in sql.run("SELECT amt FROM numbered").stderr
+def test_the_old_name_of_a_field_has_all_values_at_any_depth(sql, folder):
+    for number, name in enumerate(("amt", "amount"), 1):
+        value = {name: number, "line": {name: number}, "lines": [{name: number}]}
+        proto = f"""syntax = "proto3"; message Payment {{ int32 {name} = 1; Line line = 2; repeated Line lines = 3;
+                    message Line {{ int32 {name} = 1; }} }}"""
+        produce(sql, folder / "payment.proto", "numbered", proto, [value])
+        field = {"name": name, "type": "int", "aliases": ["amt"] if number == 2 else []}
+        fields = [field, {"name": "line", "type": {"type": "record", "name": "Line", "fields": [field]}},
+                  {"name": "lines", "type": {"type": "array", "items": "Line"}}]
+        avro = json.dumps({"type": "record", "name": "Payment", "fields": fields})
+        produce(sql, folder / "payment.avsc", "aliased", avro, [value])
+
+    for topic in ("numbered", "aliased"):
+        for name in ("amt", "amount"):
+            sums = f"sum({name}), sum(line ->> '{name}'), sum(value ->> '{name}')"
+            assert sql.rows(f"SELECT {sums} FROM {topic}, json_each(lines)") == [(3, 3, 3)]
+        assert sql.rows(f"SELECT line FROM {topic} WHERE amount = 2") == [({"amount": 2},)]
+
+
+def test_a_number_of_json_schema_is_a_double_at_any_depth(sql, folder):
+    number = {"type": "number"}
+    line = {"type": "object", "properties": {"price": number, "id": number}}
+    schema = {"type": "object", "properties": {"price": number, "id": number, "line": line}}
+    rows = [{"price": 5, "id": 1}, {"price": 0.5, "id": 2**60 + 1}]
+    produce(sql, folder / "priced.json", "priced", json.dumps(schema), [row | {"line": row} for row in rows])
+
+    text = "SELECT sum(price / 2), sum((line ->> 'price') / 2), max(id), max(line ->> 'id') FROM priced"
+    assert sql.rows(text) == [(Decimal("2.75"), Decimal("2.75"), 2**60 + 1, 2**60 + 1)]
 
 
 def test_each_name_in_a_chain_of_renames_has_all_values(sql, folder):

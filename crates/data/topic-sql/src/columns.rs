@@ -122,8 +122,6 @@ pub struct Column {
     pub(crate) layer: Layer,
     /// What the newest schema with its field says.
     pub(crate) declared: Option<Declared>,
-    /// The field's name in the newest schema, if that has renamed it.
-    pub(crate) new_name: Option<String>,
 }
 
 impl Column {
@@ -138,7 +136,6 @@ impl Column {
             texts: None,
             layer,
             declared: None,
-            new_name: None,
         }
     }
 

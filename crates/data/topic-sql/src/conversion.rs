@@ -41,6 +41,8 @@ pub(crate) enum Conversion {
     /// A number of days, or else of units with this many nanoseconds. Protobuf has objects for dates and times of day.
     Time(Kind, i64),
     Microseconds,
+    /// A double that may be written as an integer.
+    Real,
     WithoutZone,
     BytesToText(ByteText),
     TextToBytes(ByteText),
@@ -73,7 +75,7 @@ pub(crate) struct Member {
     pub(crate) conversion: Conversion,
     /// Its name in the newest schema, if that differs. The value is available under both names.
     pub(crate) new_name: Option<String>,
-    /// Its Avro aliases that no field has as its name. A column with such a name has the value too.
+    /// Its earlier names that no field has now. The value is available under these too.
     pub(crate) former_names: Vec<String>,
 }
 
@@ -105,6 +107,9 @@ impl Conversion {
             },
             (Some(Kind::Binary), Some(Kind::String)) if is_plain(newest) => Conversion::BytesToText(bytes),
             (Some(Kind::String), Some(Kind::Binary)) => Conversion::TextToBytes(bytes),
+            // Avro's decoder always writes a fraction.
+            (Some(Kind::Float | Kind::Double), _) if bytes == ByteText::Base64 => Conversion::Real,
+            (Some(Kind::Int | Kind::Long), Some(Kind::Float | Kind::Double)) => Conversion::Real,
             // A later schema has said what the number counts.
             (Some(Kind::Int | Kind::Long), _) => match Conversion::of_logical_type(newest, bytes) {
                 Some(conversion @ (Conversion::Time(..) | Conversion::Microseconds)) => conversion,
@@ -134,6 +139,24 @@ impl Conversion {
         let Conversion::Struct(mut members) = self else { return Conversion::Unchanged };
         members.changed.values_mut().for_each(|member| member.conversion = Conversion::Unchanged);
         Conversion::Struct(members)
+    }
+
+    /// Keeps only the former names that a statement uses. Others would repeat members in each object that it selects.
+    pub(crate) fn retain_former_names(&mut self, is_used: &impl Fn(&str) -> bool) {
+        match self {
+            Conversion::Struct(members) => {
+                for member in members.changed.values_mut() {
+                    member.former_names.retain(|name| is_used(name));
+                    member.conversion.retain_former_names(is_used);
+                }
+            }
+            Conversion::List(element) => element.retain_former_names(is_used),
+            Conversion::Map(parts) => parts.iter_mut().for_each(|part| part.retain_former_names(is_used)),
+            Conversion::Union(branches) => {
+                branches.iter_mut().for_each(|branch| branch.conversion.retain_former_names(is_used));
+            }
+            _ => {}
+        }
     }
 
     pub(crate) fn members(&self) -> Option<&Members> {
@@ -201,6 +224,8 @@ impl Conversion {
                 time_of(json, *kind, *unit_nanos).map(|text| write_utf8_string(out, &text))
             }
             (Conversion::Microseconds, _) => json.parse().ok().map(|micros| write_duration(micros, out)),
+            // JSON Schema's `number` also serves for long ids, which a double would round.
+            (Conversion::Real, _) if row::is_exact_integer(json) => write!(out, "{json}.0").ok(),
             (Conversion::WithoutZone, _) => json.strip_suffix("Z\"").and_then(|start| write!(out, "{start}\"").ok()),
             (Conversion::BytesToText(bytes), _) => match bytes.decode(json).map(String::from_utf8) {
                 Some(Err(_)) => return Err("its bytes are not text, as the newest schema says".to_owned()),
@@ -243,12 +268,13 @@ pub(crate) fn branch_named<'a>(union: &'a Shape, name: &str) -> Option<&'a Shape
     union.children.iter().find(|branch| is_union(union) && branch.name == name).map(|branch| &**branch)
 }
 
-/// Gives each field of `newer`, at any depth, the aliases that it had in `older`. That links a chain of renames.
+/// Gives each field of `newer`, at any depth, the names that it had in `older`. That links a chain of renames.
 pub(crate) fn inherit_aliases(newer: &mut Shape, older: &Shape) {
+    let names: Vec<String> = newer.children.iter().map(|child| child.name.clone()).collect();
     for (index, child) in newer.children.iter_mut().enumerate() {
         let before = match older.kind {
             Some(Kind::Struct) => {
-                let renamed = || older.children.iter().find(|it| child.aliases.contains(&it.name));
+                let renamed = || older.children.iter().find(|it| !names.contains(&it.name) && is_renamed(it, child));
                 older.children.iter().find(|it| it.name == child.name).or_else(renamed)
             }
             _ => older.children.get(index),
@@ -256,8 +282,8 @@ pub(crate) fn inherit_aliases(newer: &mut Shape, older: &Shape) {
         let Some(before) = before else { continue };
 
         let child = Arc::make_mut(child);
-        for alias in &before.aliases {
-            if !child.aliases.contains(alias) {
+        for alias in before.aliases.iter().chain([&before.name]) {
+            if *alias != child.name && !child.aliases.contains(alias) {
                 child.aliases.push(alias.clone());
             }
         }
@@ -293,7 +319,9 @@ impl Members {
         for field in added {
             let Some(default) = field.default.as_deref().filter(|json| *json != "null") else { continue };
             // Its column rejects a default that cannot be converted.
-            let converted = Conversion::between(field, field, bytes).apply(default).unwrap_or(Cow::Borrowed(default));
+            let is_real = matches!(field.kind, Some(Kind::Float | Kind::Double));
+            let conversion = if is_real { Conversion::Real } else { Conversion::between(field, field, bytes) };
+            let converted = conversion.apply(default).unwrap_or(Cow::Borrowed(default));
             members.defaults.push((field.name.clone(), converted.into_owned()));
         }
         let is_same = members.changed.is_empty() && members.defaults.is_empty();
@@ -310,8 +338,8 @@ impl Members {
             let member = self.get(&name);
             let conversion = member.map_or(&Conversion::Unchanged, |member| &member.conversion);
             write_member(&name, value, conversion, out)?;
-            if let Some(new_name) = member.and_then(|member| member.new_name.as_ref()) {
-                write_member(new_name, value, conversion, out)?;
+            for other_name in member.iter().flat_map(|member| member.new_name.iter().chain(&member.former_names)) {
+                write_member(other_name, value, conversion, out)?;
             }
         }
         for (name, default) in &self.defaults {

@@ -55,6 +55,8 @@ impl Engine {
     pub(crate) fn new(session: &Arc<Session>, text: String) -> Result<Engine> {
         advice::check_text(&text)?;
         session.divides.store(text.contains('/'), Relaxed);
+        let words = text.split(|character: char| !character.is_alphanumeric() && character != '_');
+        *session.words.lock() = words.map(str::to_ascii_lowercase).collect();
 
         let open = || {
             let mut connection = sandbox::open(&session.options.limits)?;

@@ -63,6 +63,10 @@ impl<'a> Field<'a> {
     /// Its JSON in the form of its type.
     #[inline]
     pub(crate) fn typed(&self) -> Result<Cow<'a, str>, String> {
+        // A column has its own rule for integers among doubles.
+        if matches!(self.conversion, Conversion::Real) {
+            return Ok(Cow::Borrowed(self.json));
+        }
         self.conversion.apply(self.json)
     }
 }
@@ -189,15 +193,14 @@ impl<'a> Opened<'a> {
     }
 }
 
-/// Passes each field that a schema declares to `take`. Those are the fields of its values. The last argument is the field's
-/// name in the newest schema, if that differs.
-pub(crate) fn for_each_declared(schema: &Schema, mut take: impl FnMut(Place<'_>, &Shape, Option<&str>)) {
+/// Passes each field that a schema declares to `take`. Those are the fields of its values.
+pub(crate) fn for_each_declared(schema: &Schema, mut take: impl FnMut(Place<'_>, &Shape)) {
     let mut take_all = |shape: &Shape, conversion: &Conversion, layer: fn(&str) -> Layer, is_shown: bool| {
         for field in conversion::fields(shape) {
             let member = conversion.members().and_then(|members| members.get(&field.name));
             let new_name = member.and_then(|member| member.new_name.as_deref());
             let is_shown = is_shown && new_name.is_none();
-            take(Place { layer: layer(&field.name), name: &field.name, is_shown }, field, new_name);
+            take(Place { layer: layer(&field.name), name: &field.name, is_shown }, field);
         }
     };
     let row = row_shape(&schema.shape);
@@ -213,7 +216,7 @@ pub(crate) fn for_each_declared(schema: &Schema, mut take: impl FnMut(Place<'_>,
     }
 
     if schema.has_envelope {
-        take(Place { layer: Layer::Outer, name: PAYLOAD, is_shown: false }, &schema.shape, None);
+        take(Place { layer: Layer::Outer, name: PAYLOAD, is_shown: false }, &schema.shape);
     }
 }
 

@@ -16,42 +16,65 @@ pub(crate) fn objection<'a>(
     uses: impl Iterator<Item = &'a Expr<'a>>,
     scope: &Scope<'_>,
 ) -> Option<String> {
-    let mut selected = Vec::new();
-    for result in results {
-        if let ResultColumn::Expr(expression, alias) = result {
-            selected.push((expression, alias.as_ref().map(alias_name)));
-        }
-    }
+    let selected = selected(results);
     let has_star = selected.len() < results.len();
 
-    let mut search = Search::new(scope);
-    for group in group_by.unwrap_or_default() {
-        // SQLite prefers a column to an alias.
-        let name = tree::column_name(group).filter(|name| !scope.has_own_column(name));
-        let by_alias = selected.iter().find(|(_, alias)| alias.is_some() && *alias == name);
-        let by_number = column_number(group).and_then(|position| selected.get(position));
-        search.add_group(group);
-        if let Some((expression, _)) = by_alias.or(by_number) {
-            search.add_group(expression);
-        }
-    }
+    let mut search = Search::of_groups(&selected, group_by, scope);
     for (expression, _) in &selected {
         search.visit(expression);
     }
+    let selected_column = search.column.take();
+    search.groups.extend(selected.iter().map(|(expression, _)| tree::canonical_of(expression)));
     windows.for_each(|window| search.visit_window(window));
     // These may use the aliases of the result.
     search.groups.extend(selected.iter().filter_map(|(_, alias)| alias.clone()));
     uses.for_each(|expression| search.visit(expression));
 
-    // With one `min` or `max`, SQLite takes the other columns from the row that has that value.
-    if (group_by.is_none() && search.aggregates == 0) || search.extremes.len() == 1 {
+    if group_by.is_none() && search.aggregates == 0 {
         return None;
     }
-    let name = if has_star { scope.reads_topic().then(|| "a column of *".to_owned())? } else { search.column? };
+    let name = match (search.extremes.len(), has_star) {
+        // With one `min` or `max`, SQLite takes the other columns of the result from the row that has that value.
+        (1, true) => return None,
+        (1, false) => search.column?,
+        (_, true) => scope.reads_topic().then(|| "a column of *".to_owned())?,
+        (_, false) => selected_column.or(search.column)?,
+    };
     Some(format!(
         "{name} is neither grouped nor aggregated, so it comes from any row of its group; add it to GROUP BY, or \
          use min or max"
     ))
+}
+
+/// The error for a column in HAVING that is neither grouped nor aggregated. One row would decide for its whole group.
+pub(crate) fn ungrouped_condition(
+    results: &[ResultColumn<'_>],
+    group_by: Option<&[Expr<'_>]>,
+    having: &Expr<'_>,
+    scope: &Scope<'_>,
+) -> Option<String> {
+    let selected = selected(results);
+    let mut search = Search::of_groups(&selected, group_by, scope);
+    // `hidden_alias` judges an alias that has a column's name.
+    search.groups.extend(selected.into_iter().filter_map(|(_, alias)| alias));
+    search.visit(having);
+
+    let name = search.column?;
+    Some(format!(
+        "{name} in HAVING is neither grouped nor aggregated, so one row would decide for its whole group; test it in \
+         WHERE, or write an aggregate such as max({name})"
+    ))
+}
+
+/// An expression of the result, with its alias.
+type Selected<'a> = (&'a Expr<'a>, Option<String>);
+
+fn selected<'a>(results: &'a [ResultColumn<'a>]) -> Vec<Selected<'a>> {
+    let expression = |result: &'a ResultColumn<'a>| match result {
+        ResultColumn::Expr(expression, alias) => Some((expression, alias.as_ref().map(alias_name))),
+        _ => None,
+    };
+    results.iter().filter_map(expression).collect()
 }
 
 /// The error for an aggregate's alias that is also the name of a column. In HAVING and within the expressions of
@@ -135,6 +158,21 @@ impl<'a> Search<'a> {
             column: None,
             unqualified: BTreeSet::new(),
         }
+    }
+
+    fn of_groups(selected: &[Selected<'_>], group_by: Option<&[Expr<'_>]>, scope: &'a Scope<'a>) -> Search<'a> {
+        let mut search = Search::new(scope);
+        for group in group_by.unwrap_or_default() {
+            // SQLite prefers a column to an alias.
+            let name = tree::column_name(group).filter(|name| !scope.has_own_column(name));
+            let by_alias = selected.iter().find(|(_, alias)| alias.is_some() && *alias == name);
+            let by_number = column_number(group).and_then(|position| selected.get(position));
+            search.add_group(group);
+            if let Some((expression, _)) = by_alias.or(by_number) {
+                search.add_group(expression);
+            }
+        }
+        search
     }
 
     fn add_group(&mut self, group: &Expr<'_>) {

@@ -85,7 +85,7 @@ impl Unit {
         }
     }
 
-    fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Unit::Seconds => "seconds",
             Unit::Milliseconds => "milliseconds",
@@ -109,12 +109,17 @@ impl Unit {
         (RECENT_SECONDS.contains(&seconds) && seconds % ROUND_SECONDS != 0 && !is_size).then_some(unit)
     }
 
-    /// The objection to comparing `name`, in this unit, with a time in another.
-    pub(crate) fn mismatch(self, name: &str, other: Unit, other_name: &str) -> String {
-        let remedy = match other.per_second() / self.per_second() {
+    /// The expression that gives `name`, which has this unit, in another.
+    pub(crate) fn converted(self, name: &str, other: Unit) -> String {
+        match other.per_second() / self.per_second() {
             factor if factor > 1.0 => format!("{factor} * ({name})"),
             _ => format!("({name}) / {}.0", self.per_second() / other.per_second()),
-        };
+        }
+    }
+
+    /// The objection to comparing `name`, in this unit, with a time in another.
+    pub(crate) fn mismatch(self, name: &str, other: Unit, other_name: &str) -> String {
+        let remedy = self.converted(name, other);
         let message = format!("{name} looks like {}, and {other_name} like {}", self.name(), other.name());
         match (self, other) {
             // A date of birth can be that early.

@@ -13,6 +13,11 @@ use crate::{Column, Type, Value};
 /// The integers that a double holds exactly.
 pub(crate) const MAX_EXACT_INTEGER: u64 = 1 << f64::MANTISSA_DIGITS;
 
+/// Whether the JSON is an integer that a double holds exactly.
+pub(crate) fn is_exact_integer(json: &str) -> bool {
+    json.parse::<i64>().is_ok_and(|integer| integer.unsigned_abs() <= MAX_EXACT_INTEGER)
+}
+
 /// Passes the name and the JSON text of each member to `take`. Fails unless all of `json` is a valid object.
 pub(crate) fn members<'a>(json: &'a str, take: &mut dyn FnMut(Cow<'a, str>, &'a str)) -> Result<(), String> {
     let mut scanner = Scanner::new(json.trim_start_matches('\u{feff}'), Syntax::Strict, MAX_DEPTH);
@@ -73,7 +78,7 @@ pub(crate) fn of_field(json: &str, column: &Column, kind: &mut Type) -> Result<V
             *kind = found;
             of_json(json)
         }
-        (Type::Real, Type::Integer) if !json.parse::<i64>().is_ok_and(|it| it.unsigned_abs() <= MAX_EXACT_INTEGER) => {
+        (Type::Real, Type::Integer) if !is_exact_integer(json) => {
             Err("it is an integer that a double would round, among numbers with fractions".to_owned())
         }
         (Type::Real, Type::Integer) | (Type::Integer, Type::Real) => real(json).map(Value::Real),

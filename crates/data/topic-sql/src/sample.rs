@@ -90,7 +90,8 @@ impl Sample {
 
         // The fields of a record depend on the newest schema of its type, so those come first.
         let is_untyped = session.options.has_untyped_json;
-        let mut sample = Sample { is_untyped, schemas: Mutex::new(Schemas::new(is_untyped)), ..Sample::default() };
+        let schemas = Mutex::new(Schemas::new(is_untyped, session.words.lock().clone()));
+        let mut sample = Sample { is_untyped, schemas, ..Sample::default() };
         for record in &records {
             let value = decoding.decode(session, record, 1)?;
             sample.note_schema(record, &value, decoding.schema_of(record, &value));
@@ -142,6 +143,9 @@ impl Sample {
 
     fn add_parts(&mut self, record: &ConsumerRecord, parts: &[Part; 2]) {
         for (index, raw) in [&record.key, &record.value].into_iter().enumerate() {
+            if index == 0 && reads::has_filler_key(record) {
+                continue;
+            }
             let kind = match row::of_part(&parts[index], raw.as_deref(), Type::Text, index == 0) {
                 Ok(Value::Null) | Err(_) => continue,
                 Ok(Value::Boolean(_)) => Type::Boolean,
@@ -207,13 +211,9 @@ impl Sample {
             }
         }
         let is_typed = !self.is_untyped;
-        fields::for_each_declared(schema, |place: Place<'_>, shape: &Shape, new_name: Option<&str>| {
+        fields::for_each_declared(schema, |place: Place<'_>, shape: &Shape| {
             // The newest schemas have not been resolved, so they do not know which of their names are former ones.
             let Some(field) = self.field(Place { is_shown: place.is_shown && !is_newest, ..place }) else { return };
-            // Only Protobuf's fields have numbers, and those have no aliases that would keep the old name filled.
-            if let Some(new_name) = new_name.filter(|_| !is_newest && shape.number.is_some()) {
-                field.column.new_name = Some(new_name.to_owned());
-            }
             if is_typed && (is_newest || field.column.declared.is_none()) {
                 field.column.declared = Declared::of(shape);
             }
@@ -289,8 +289,7 @@ impl SampledField {
         if kind != Type::Unknown {
             *self.counts.entry(kind).or_default() += 1;
         }
-        let is_exact = || json.parse::<i64>().is_ok_and(|integer| integer.unsigned_abs() <= row::MAX_EXACT_INTEGER);
-        self.has_large_integer |= kind == Type::Integer && !is_exact();
+        self.has_large_integer |= kind == Type::Integer && !row::is_exact_integer(json);
         // A column of numbers can be forced to text.
         if matches!(kind, Type::Text | Type::Integer | Type::Real) {
             Sort::add_text(&mut self.column.texts, json.trim_matches('"'));

@@ -1,6 +1,6 @@
 //! The schemas of one topic's values, each with its conversion to the newest schema of its own type.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use formats::Codec;
@@ -56,17 +56,19 @@ enum Key {
 pub(crate) struct Schemas {
     /// The newest schema of each type in the sample.
     newest: Vec<(Age, Arc<Schema>)>,
-    /// The sample's Avro schemas, until its end.
+    /// The sample's Avro and Protobuf schemas, until its end.
     versions: Vec<(Age, Arc<Schema>)>,
     /// The last added is first. `None` stands for JSON that only looks like an envelope.
     cache: VecDeque<(Key, Option<Arc<Schema>>)>,
     /// See [`crate::Options::has_untyped_json`].
     is_untyped: bool,
+    /// See [`crate::session::Session::words`].
+    words: BTreeSet<String>,
 }
 
 impl Schemas {
-    pub(crate) fn new(is_untyped: bool) -> Schemas {
-        Schemas { is_untyped, ..Schemas::default() }
+    pub(crate) fn new(is_untyped: bool, words: BTreeSet<String>) -> Schemas {
+        Schemas { is_untyped, words, ..Schemas::default() }
     }
 
     pub(crate) fn of_registered(&mut self, written: &Written) -> Arc<Schema> {
@@ -144,7 +146,8 @@ impl Schemas {
         let is_branch = |newest: &Shape| !newest.name.is_empty() && format == Some(SchemaType::Avro);
         let of_type = of_type.filter(|(_, newest)| !(self.is_untyped && is_branch(newest)));
         let newest = of_type.max_by_key(|(age, _)| **age).map_or(&shape, |(_, newest)| newest);
-        let conversion = Conversion::between(&shape, newest, bytes);
+        let mut conversion = Conversion::between(&shape, newest, bytes);
+        conversion.retain_former_names(&|name: &str| self.words.contains(&name.to_ascii_lowercase()));
         let conversion = if self.is_untyped { conversion.without_changed_values() } else { conversion };
         Arc::new(Schema { shape, has_envelope: format.is_none(), conversion, type_name, aliases })
     }
@@ -162,7 +165,7 @@ impl Schemas {
         let id = if let Some(SchemaId::Id(id)) = id { id } else { 0 };
         let age = (id, record.timestamp_ms, record.offset);
         let is_new = !self.versions.iter().any(|(_, known)| Arc::ptr_eq(known, schema));
-        if is_new && schema.is_avro() && self.versions.len() < MAX_CACHED {
+        if is_new && schema.has_renames() && self.versions.len() < MAX_CACHED {
             self.versions.push((age, schema.clone()));
         }
 
@@ -200,7 +203,7 @@ impl Schemas {
 
         let mut versions = std::mem::take(&mut self.versions);
         versions.sort_by_key(|(age, _)| *age);
-        for (_, schema) in self.newest.iter_mut().filter(|(_, schema)| schema.is_avro()) {
+        for (_, schema) in self.newest.iter_mut().filter(|(_, schema)| schema.has_renames()) {
             *schema = Arc::new(schema.with_aliases_of(&versions));
         }
         newest
@@ -210,6 +213,11 @@ impl Schemas {
 impl Schema {
     fn is_avro(&self) -> bool {
         matches!(self.type_name, Some((Some(SchemaType::Avro), _)))
+    }
+
+    /// Whether its format identifies a field across a rename.
+    fn has_renames(&self) -> bool {
+        matches!(self.type_name, Some((Some(SchemaType::Avro | SchemaType::Protobuf), _)))
     }
 
     /// A copy to resolve other schemas against. Its fields also have the aliases from `versions`, the oldest first.

@@ -297,6 +297,8 @@ impl Walk<'_> {
         let computed_order = order.iter().map(|sorted| &sorted.expr).filter(|term| tree::column_name(term).is_none());
         let uses = having.into_iter().chain(computed_order);
         self.found.errors.extend(grouping::hidden_alias(results, group_by, uses, &scope));
+        let ungrouped = having.and_then(|having| grouping::ungrouped_condition(results, group_by, having, &scope));
+        self.found.errors.extend(ungrouped);
         scope.aliases = aliases;
 
         if let Some(from) = from {

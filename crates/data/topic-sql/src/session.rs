@@ -40,6 +40,8 @@ pub(crate) struct Session {
     pub(crate) max_age_ms: AtomicI64,
     /// Whether the statement may have a division.
     pub(crate) divides: AtomicBool,
+    /// The statement's words in lower case, also those in its strings. Any of them may name a field.
+    pub(crate) words: Mutex<BTreeSet<String>>,
     /// The records that this run has read, and the offsets that its scans cover.
     pub(crate) records: AtomicU64,
     pub(crate) offsets: AtomicU64,
@@ -74,6 +76,7 @@ impl Session {
             first_ms: AtomicI64::default(),
             max_age_ms: i64::MAX.into(),
             divides: AtomicBool::default(),
+            words: Mutex::default(),
             records: AtomicU64::default(),
             offsets: AtomicU64::default(),
             paths: Mutex::default(),

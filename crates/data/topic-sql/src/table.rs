@@ -156,14 +156,6 @@ impl Table {
             return Err(Error::invalid(format!("{} has current values, so it has no _new", self.name)));
         }
         for column in plan.used.iter().map(|position| &self.columns[*position]) {
-            if let Some(new_name) = &column.new_name {
-                let name = &column.name;
-                self.session.warn(format!(
-                    "the schema of {} has renamed {name}, so it is null in newer records; {new_name} has all values",
-                    self.name
-                ))?;
-            }
-
             let is_twin = |other: &&Column| {
                 other.name != column.name
                     && other.field.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(&column.name))

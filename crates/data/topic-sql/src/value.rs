@@ -6,6 +6,7 @@ use rusqlite::types::{Assign, ToSql, ValueRef};
 
 use crate::Error;
 use crate::functions::nanos_of;
+use crate::operand::Unit;
 
 /// A value in a row.
 #[derive(Clone, Debug, PartialEq)]
@@ -159,19 +160,27 @@ pub struct Output {
 impl Output {
     /// Like [`Output::of`], but a time as text in `_timestamp` also becomes the timestamp, and no member of the value.
     pub fn of_typed(columns: &[String], mut values: Vec<Value>, end_ms: i64) -> Result<Output, Error> {
-        for (name, value) in columns.iter().zip(&mut values) {
-            if name == "_timestamp"
-                && let Value::Text(text) = value
-                && let Some(Ok(time_ms @ 0..)) = nanos_of(text).map(|nanos| i64::try_from(nanos.div_euclid(1_000_000)))
-            {
+        check_timestamp_unit(columns, &values)?;
+        for (_, value) in columns.iter().zip(&mut values).filter(|(name, _)| *name == "_timestamp") {
+            let time_ms = match &*value {
+                Value::Text(text) => nanos_of(text).and_then(|nanos| i64::try_from(nanos.div_euclid(1_000_000)).ok()),
+                Value::Real(real) => Unit::of_number(*real).map(|_| *real as i64),
+                _ => None,
+            };
+            if let Some(time_ms @ 0..) = time_ms {
                 *value = Value::Integer(time_ms);
             }
         }
-        Output::of(columns, &values, end_ms)
+        Output::of_checked(columns, &values, end_ms)
     }
 
     /// `end_ms` is the end of the row's window.
     pub fn of(columns: &[String], values: &[Value], end_ms: i64) -> Result<Output, Error> {
+        check_timestamp_unit(columns, values)?;
+        Output::of_checked(columns, values, end_ms)
+    }
+
+    fn of_checked(columns: &[String], values: &[Value], end_ms: i64) -> Result<Output, Error> {
         let mut key = None;
         let mut timestamp_ms = end_ms - 1;
         let mut members = Vec::new();
@@ -191,9 +200,43 @@ impl Output {
     }
 }
 
+/// Seconds would date a record in January 1970, so that retention deletes it at once.
+fn check_timestamp_unit(columns: &[String], values: &[Value]) -> Result<(), Error> {
+    let unit = match columns.iter().zip(values).find(|(name, _)| *name == "_timestamp") {
+        Some((_, Value::Integer(integer))) => Unit::of_number(*integer as f64),
+        Some((_, Value::Real(real))) => Unit::of_number(*real),
+        _ => None,
+    };
+    let Some(unit) = unit.filter(|unit| *unit != Unit::Milliseconds) else { return Ok(()) };
+    Err(Error::invalid(format!(
+        "the result's _timestamp looks like {}, and a record's timestamp is in milliseconds; select {} AS _timestamp, \
+         or a time as text",
+        unit.name(),
+        unit.converted("TIME", Unit::Milliseconds)
+    )))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_timestamp_must_be_in_milliseconds() {
+        let columns = ["_timestamp".to_owned()];
+        for (value, remedy) in [
+            (Value::Integer(1_800_000_000), "1000 * (TIME)"),
+            (Value::Real(1_800_000_000.5), "1000 * (TIME)"),
+            (Value::Integer(1_800_000_000_000_000), "(TIME) / 1000.0"),
+        ] {
+            let values = vec![value];
+            assert!(Output::of(&columns, &values, 9_000).unwrap_err().message.contains(remedy));
+            assert!(Output::of_typed(&columns, values, 9_000).unwrap_err().message.contains(remedy));
+        }
+
+        let time_ms = |value| Output::of_typed(&columns, vec![value], 9_000).unwrap().timestamp_ms;
+        assert_eq!(time_ms(Value::Real(1_800_000_000_000.5)), 1_800_000_000_000);
+        assert_eq!(time_ms(Value::Text("1970-01-21".to_owned())), 1_728_000_000);
+    }
 
     #[test]
     fn a_time_as_text_becomes_the_timestamp_only_of_typed_output() {

@@ -172,6 +172,9 @@ fn misleading_usages_are_found_in_every_clause() {
         ("SELECT 1 FROM t WHERE 10 < n < 100", "a < x AND x < b"),
         ("SELECT 1 FROM t a NATURAL JOIN t b", "with USING"),
         ("SELECT 1 + 1 || '0'", "add parentheses"),
+        ("SELECT name, min(x), avg(x) FROM t GROUP BY 1 HAVING x > 100", "x in HAVING is neither"),
+        ("SELECT name FROM t GROUP BY 1 HAVING max(n) > 1 AND x > 100", "x in HAVING is neither"),
+        ("SELECT name, min(x), avg(x) FROM t GROUP BY 1 ORDER BY x", "x is neither"),
         ("SELECT name, min(n), max(n) FROM t", "name is neither"),
         ("SELECT * FROM t GROUP BY name", "a column of * is neither"),
     ] {
@@ -199,6 +202,7 @@ fn sound_statements_get_no_objection() {
         "SELECT T.name, n % 3 + 1 AS r, upper(name), sum(x) AS s FROM t GROUP BY \"name\", n%3 HAVING s > 1",
         "SELECT name, n + 1 AS m, count(*) FROM t GROUP BY 1, m",
         "SELECT name, max(x), count(*) FROM t",
+        "SELECT n, name AS last, x, max(at) FROM t GROUP BY 1 HAVING last = 'a' AND n > 1 ORDER BY x",
         "SELECT t.name, sum(x) AS x, rank() OVER (ORDER BY sum(n)) FROM t GROUP BY name ORDER BY x, t.name, avg(n)",
         "SELECT name, sum(n) OVER (), max(n, 1), (SELECT count(*) + t.n FROM t u) FROM t",
     ] {
