@@ -71,15 +71,20 @@ pub(super) struct Choice {
     pub(super) cleanable: Cleanable,
 }
 
-/// Visits all compacted logs, and replaces the queue.
-pub(super) fn scan(compaction: &Compaction) {
+/// Visits all compacted logs, and replaces the queue. Returns the idle ones that wait for a silent replica.
+pub(super) fn scan(compaction: &Compaction) -> Vec<Arc<Partition>> {
     let mut due = Vec::new();
+    let mut with_silent_replicas = Vec::new();
     let mut compacted = HashSet::new();
     let mut dirtiest = 0.0f64;
     let mut longest_delay_ms = 0;
     for partition in compaction.logs.partitions.all().iter().filter(|it| it.log().options().compact) {
         let name = partition.log().partition();
         compacted.insert(name.clone());
+        let is_waiting = partition.awaited().iter().any(|awaited| awaited.is_silent);
+        if is_waiting && !compaction.taken.lock().running.contains(name) {
+            with_silent_replicas.push(partition.clone());
+        }
         let Some(choice) = examine(compaction, partition) else { continue };
         let ratio = choice.cleanable.dirty_ratio();
         dirtiest = dirtiest.max(ratio);
@@ -97,6 +102,7 @@ pub(super) fn scan(compaction: &Compaction) {
     taken.queue = due.into_iter().map(|(_, name)| name).collect();
     // Another topic of the same name deserves a new try.
     taken.uncleanable.retain(|name, _| compacted.contains(name));
+    with_silent_replicas
 }
 
 /// The first queued log that is still due. No other thread gets it until it is released.

@@ -81,7 +81,8 @@ pub async fn run(compaction: Arc<Compaction>, group: TaskGroup) {
         if scanned_at.is_none_or(|at| tasks::now() - at >= interval) {
             let scanning = compaction.clone();
             // An error means that the work panicked, which was reported when it happened.
-            let _ = group.blocking(move || scan(&scanning)).await;
+            let with_silent_replicas = group.blocking(move || scan(&scanning)).await.unwrap_or_default();
+            other_replicas::query_silent_again(&compaction, &with_silent_replicas).await;
             scanned_at = Some(tasks::now());
         }
 
@@ -100,15 +101,16 @@ pub async fn run(compaction: Arc<Compaction>, group: TaskGroup) {
     }
 }
 
-/// Stores the progress since the last scan, and queues the logs that are due.
-fn scan(compaction: &Compaction) {
+/// Stores the progress since the last scan, and queues the logs that are due. Returns the partitions whose last
+/// run has missed the response of a replica.
+fn scan(compaction: &Compaction) -> Vec<Arc<Partition>> {
     let directories = (0..).map_while(|index| compaction.logs.directories.at(index));
     for directory in directories.filter(|it| it.failure().is_none()) {
         if let Err(error) = directory.write_cleaned_offsets() {
             tracing::error!(directory = %directory.path().display(), %error, "cannot write cleaner-offset-checkpoint");
         }
     }
-    choose::scan(compaction);
+    choose::scan(compaction)
 }
 
 async fn run_one(

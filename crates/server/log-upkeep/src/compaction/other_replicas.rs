@@ -1,6 +1,8 @@
 //! Before each run, a replica queries all others for how much of the log they have. Tombstones and transaction markers
 //! stay from the lowest offset on. Nothing is remembered, so elections, restarts and reassignments need no handling.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use replica_manager::partition::{Awaited, Partition};
@@ -39,6 +41,25 @@ pub(super) async fn query(compaction: &Compaction, partition: &Partition) -> Rep
         }
     }
     replicated
+}
+
+/// Stops reporting the replicas that were silent at a log's last run, and respond now. The next run may be days away.
+pub(super) async fn query_silent_again(compaction: &Compaction, partitions: &[Arc<Partition>]) {
+    // One failure is enough for a broker, so that this waits at most once for each.
+    let mut still_silent = BTreeSet::new();
+    for partition in partitions {
+        let mut remaining = Vec::new();
+        for awaited in partition.awaited() {
+            if awaited.is_silent && !still_silent.contains(&awaited.node) {
+                if progress_of(compaction, partition, awaited.node, true).await.is_some() {
+                    continue;
+                }
+                still_silent.insert(awaited.node);
+            }
+            remaining.push(awaited);
+        }
+        partition.set_awaited(remaining);
+    }
 }
 
 async fn progress_of(compaction: &Compaction, partition: &Partition, node: NodeId, is_in_isr: bool) -> Option<Offset> {

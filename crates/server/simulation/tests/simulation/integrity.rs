@@ -262,6 +262,22 @@ fn tombstone_stays_for_an_absent_replica_across_elections_and_restarts() {
 }
 
 #[test]
+fn replica_that_responds_again_is_not_reported_until_the_next_compaction() {
+    let mut world = cluster(&busy_shape(), &[A, B, C], COMPACTED);
+    // Both followers stay in the ISR.
+    world.network.cut(B, C, std::time::Duration::from_secs(3_600));
+    put(&mut world, "doomed", None);
+    for _ in 0..3 {
+        churn(&mut world);
+    }
+    world.run_for(20_000);
+    assert_eq!(awaited(&world, B), [C]);
+
+    world.network.heal();
+    world.wait_for("broker B still waits for C", WAIT_MS, |world| awaited(world, B).is_empty());
+}
+
+#[test]
 fn transaction_marker_stays_for_an_absent_replica() {
     let append = |world: &mut World, builder: BatchBuilder| {
         let (origin, node) =
