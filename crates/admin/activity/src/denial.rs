@@ -56,6 +56,21 @@ impl Denial {
         })
     }
 
+    /// The principal and its denial in the error of an HTTP service, such as `User:shop lacks the permission READ on
+    /// Topic 'orders'`. Other text may surround that.
+    pub fn in_service_error(error: &str) -> Option<(String, Denial)> {
+        let (before, permission) = error.split_once(" lacks the permission ")?;
+        let principal = &before[before.rfind("User:")?..];
+        let (operation, resource) = permission.split_once(" on ")?;
+        let (kind, rest) = resource.split_once(" '")?;
+        // A group's name may contain a quote.
+        let name = rest.split_once("' ").map(|(name, _)| name).or_else(|| Some(rest.rsplit_once('\'')?.0))?;
+
+        let operation = AclOperation::ALL.into_iter().find(|known| known.name() == operation)?;
+        let kind = AclResourceType::ALL.into_iter().find(|known| known.name() == kind)?;
+        Some((principal.to_owned(), Denial::new(operation, kind, name)))
+    }
+
     /// The value of `--operation`, such as `read,describe-configs`.
     pub fn operation_flag(&self) -> String {
         let names = self.operations.iter().map(|operation| operation.name().to_lowercase().replace('_', "-"));
@@ -104,6 +119,18 @@ mod tests {
     use vltava_client::{ConsumerError, SendError};
 
     use super::*;
+
+    #[test]
+    fn error_of_a_service_names_the_principal_and_the_resource() {
+        let denied = "error 40301: User:CN=connectors,O=vltava-system lacks the permission WRITE on Topic 'db.items'";
+        for ending in ["", " (its batch ends at [{\"table\":\"o'clock\"}])", "; it is retried"] {
+            let (principal, denial) = Denial::in_service_error(&format!("{denied}{ending}")).unwrap();
+            assert_eq!(principal, "User:CN=connectors,O=vltava-system");
+            assert_eq!(denial.to_string(), "Write on the topic db.items");
+        }
+        let (_, denial) = Denial::in_service_error("User:ann lacks the permission READ on Group 'ann's'").unwrap();
+        assert_eq!(denial.name, "ann's");
+    }
 
     #[test]
     fn errors_of_the_clients_name_their_topic_or_group() {

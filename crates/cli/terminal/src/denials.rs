@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use activity::denial::Denial;
-use security::Operation;
 use security::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
 use types::ErrorCode;
 
@@ -70,21 +69,9 @@ pub(crate) fn notice(error: &str) {
     if noticed.of_services.len() + noticed.others.len() >= MAX_ERRORS {
         return;
     }
-    if let Some(denial) = of_service(error) {
+    if let Some(denial) = Denial::in_service_error(error) {
         noticed.of_services.insert(denial);
     } else if let Some((_, kind)) = CODES.iter().find(|(code, _)| error.contains(code.name())) {
         noticed.others.push((*kind, error.to_owned()));
     }
-}
-
-/// Reads a service's message such as `User:shop lacks the permission READ on Topic 'orders'`.
-fn of_service(error: &str) -> Option<(String, Denial)> {
-    let (before, permission) = error.split_once(" lacks the permission ")?;
-    let principal = &before[before.rfind("User:")?..];
-    let (operation, resource) = permission.split_once(" on ")?;
-    let (kind, name) = resource.strip_suffix('\'')?.split_once(" '")?;
-
-    let operation = Operation::ALL.into_iter().find(|known| known.name() == operation)?;
-    let kind = ResourceType::ALL.into_iter().find(|known| known.name() == kind)?;
-    Some((principal.to_owned(), Denial::new(operation, kind, name)))
 }

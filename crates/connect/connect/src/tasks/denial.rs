@@ -45,9 +45,22 @@ pub(super) async fn explain_transactions(error: Error, id: &str, admin: &Admin, 
     with_grant(error, &denial, "producer", admin, monitor).await
 }
 
+/// Adds the grant to an error in which the Schema Registry has denied a converter. The registry names the principal.
+pub(super) fn explain_registry(mut error: Error, monitor: &Monitor) -> Error {
+    let Some((principal, denial)) = Denial::in_service_error(&error.message) else { return error };
+    let grant = grant(&denial, Some(&principal));
+    error.message = format!("{}; {grant}", error.message);
+    *monitor.missing_grant.lock() = Some(grant);
+    error
+}
+
+fn grant(denial: &Denial, principal: Option<&str>) -> String {
+    format!("grant {denial} with `{}`", denial.grant(principal))
+}
+
 async fn with_grant(mut error: Error, denial: &Denial, client: &str, admin: &Admin, monitor: &Monitor) -> Error {
     let principal = Box::pin(activity::principal(admin)).await;
-    let grant = format!("grant {denial} with `{}`", denial.grant(principal.as_deref()));
+    let grant = grant(denial, principal.as_deref());
     // A source's dead letter queue and the source itself both explain the errors of their shared producer.
     if !error.message.contains(&grant) {
         error.message =

@@ -114,7 +114,8 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
             never = clear_after_recovery(control, &failure, needs_progress, worked), if is_restart => match never {},
             outcome = catch_panic(Box::pin(run_once(environment, spec, control, caution))) => outcome,
         };
-        let Err(mut error) = outcome else { return };
+        let Err(error) = outcome else { return };
+        let mut error = super::denial::explain_registry(error, &control.monitor);
         let stalled_since = control.monitor.recently_stalled_since();
         worked = stalled_since.unwrap_or_else(Instant::now).saturating_duration_since(started);
         if worked >= HEALTHY_AFTER {
