@@ -1,5 +1,6 @@
 """With --long: killed commands, lost hosts and disks, a new CA, a company's CA, and configuration management."""
 
+import json
 import random
 
 from harness.pages import steps
@@ -99,6 +100,23 @@ def test_certificates_and_the_ca_change_while_clients_run(machines, checks):
         with checks.step(section):
             clients.await_progress()
             machines.follow(*steps(f"{RUNBOOK}#{section}"))
+
+    with checks.step("a converter that the registry denies prints its grant"):
+        source = json.dumps({"name": "lines", "connector.class": "file-source", "file": "in.txt", "topic": "lines",
+                             "value.converter": "io.confluent.connect.avro.AvroConverter"})
+        machines.run(f"for h in {HOSTS}; do ssh root@$h 'echo line > /var/lib/vltava-connect/in.txt'; done")
+        machines.run(f"vltava topics create lines && echo '{source}' | vltava connect create -")
+        machines.run("until vltava connect status lines --json | grep -o 'vltava acls add [^`]*' > grant; do\n"
+                     "  sleep 1\ndone")
+        machines.run("sh grant && until vltava consume lines --json | grep line; do sleep 1; done")
+        machines.run("vltava connect delete lines")
+
+    with checks.step("a renewal goes on without a machine that does not respond"):
+        machines.run("ssh root@node-3.example 'mount --bind /bin/false /usr/bin/vltava'")
+        machines.fail("vltava certs renew prod --deploy", "error: to go on without node-3.example, move …")
+        machines.run("mv prod/node-3.example . && vltava certs renew prod --deploy", "updated the files of 2 hosts; …")
+        machines.run("ssh root@node-3.example umount -l /usr/bin/vltava && mv node-3.example prod")
+        machines.run("vltava setup deploy prod", f"…{HEALTHY}")
 
     with checks.step("replace-the-ca"):
         machines.run("cp prod/private/admin.pem old-admin.pem && rm prod/private/ca.key")
@@ -291,3 +309,10 @@ def test_two_nodes_with_a_public_certificate(machines, checks):
         machines.run("cp certs/server.pem prod/node-2.example/node/public.pem")
         machines.fail("vltava setup deploy prod", "error: node-2.example: node/public.pem was not installed: …")
         machines.fail("ssh root@node-2.example test -e /etc/vltava/public.pem", "")
+    with checks.step("a revocation retires the public certificate, and names what still leads to the host"):
+        machines.run("sed -i /crl.location/d prod/node-1.example/node/server.properties")
+        machines.run("mv prod/node-2.example/node/public.pem . && vltava setup deploy prod --accept-unavoidable")
+        machines.run("mv public.pem prod/node-2.example/node")
+        machines.run("vltava certs revoke prod node-2.example",
+                     "warning: the other hosts' services trust …http.authentication.bootstrap.servers…")
+        machines.run("test ! -e prod/node-2.example/node/public.pem")

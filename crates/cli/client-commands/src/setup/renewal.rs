@@ -1,5 +1,6 @@
 //! `vltava certs renew` and `vltava certs revoke`, for the directory of `vltava setup`.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -14,8 +15,8 @@ use super::deploy::{self, Options};
 use super::history::History;
 use super::host::{self, Host, Part, SERVICES};
 use super::listeners::{self, Probe};
-use super::site::{ADMIN_CERTIFICATE, PRIVATE, Site};
-use super::{profile, ssh};
+use super::site::{ADMIN_CERTIFICATE, PRIVATE, PUBLIC, Site};
+use super::{files, profile, ssh};
 
 /// Issue new keys and certificates for all hosts of `vltava setup`, for one year.
 #[derive(Debug, Args)]
@@ -148,6 +149,55 @@ fn remove_from_profile(site: &Site, name: &str, known: &[Host]) {
     }
 }
 
+/// The cluster's list cannot revoke a certificate of another CA. This moves the lost host's `public.pem` away, so that
+/// its replacement does not get the same key, and names the other hosts' settings that still lead to it.
+fn retire_public_certificate(site: &Site, lost: &Host, others: &[Host]) -> Result<(), Failure> {
+    let mut had_one = false;
+    for part in Part::ALL {
+        let file = lost.path(part, PUBLIC);
+        if files::read_if_present(&file)?.is_some() {
+            files::rename(&file, &site.private(&format!("{}.{}.revoked-{PUBLIC}", lost.name, part.folder())))?;
+            had_one = true;
+        }
+    }
+    if !had_one {
+        return Ok(());
+    }
+
+    terminal::warn(&format!(
+        "only your own CA can revoke the {PUBLIC} of {}, which is now in {}/{PRIVATE}; give a new machine a new one",
+        lost.name,
+        site.argument()
+    ));
+    let mut keys = BTreeSet::new();
+    for properties in others.iter().flat_map(|host| host.parts.values()) {
+        for (key, value) in properties {
+            // These addresses are those of listeners that present `public.pem`.
+            let is_public = key.ends_with("authentication.bootstrap.servers") || key.ends_with(".url");
+            let names_lost = |address: &str| {
+                address
+                    .trim()
+                    .rsplit('/')
+                    .next()
+                    .is_some_and(|rest| rest.rsplit_once(':').is_some_and(|(name, _)| name == lost.name))
+            };
+            if is_public && value.split(',').any(names_lost) {
+                keys.insert(key.as_str());
+            }
+        }
+    }
+    if !keys.is_empty() {
+        terminal::warn(&format!(
+            "the other hosts' services trust that certificate, and send logins to {}; remove it from {} in their \
+             properties, and run `vltava setup deploy {}`",
+            lost.name,
+            Vec::from_iter(keys).join(", "),
+            site.argument()
+        ));
+    }
+    Ok(())
+}
+
 /// Without `ssh`, an older copy shows only in this: a broker presents a certificate that it does not know.
 fn require_known_certificates(site: &Site, signer: &Signer<'_>, hosts: &[Host]) -> Result<(), Failure> {
     let probe = Probe::new(site)?;
@@ -227,6 +277,9 @@ impl Revoke {
         }
         let count = signer.revoke(&serials)?;
         remove_from_profile(&site, &self.host, lost.as_slice());
+        if let Some(host) = &lost {
+            retire_public_certificate(&site, host, &others)?;
+        }
         if had_node {
             // Another copy or configuration management may have installed a node that this one has not started.
             let has_started = site.started_hosts()?.contains(&self.host);

@@ -88,10 +88,9 @@ impl Endpoint {
         let request = http::authorize(client.request(method, url), credential.as_ref());
 
         let unreachable = |error: http_client::Error| {
-            let remedy = match error.to_string().contains("certificate") {
-                true => "list its URL in the profile's `tables.url`, or name its CA with --http-ca-file",
-                false => "name it with --url, or start one with `vltava.tables.listener` or `vltava tables serve`",
-            };
+            let for_certificate = http::certificate_remedy(&error.to_string(), TABLES_URL_KEY);
+            let otherwise = "name it with --url, or start one with `vltava.tables.listener` or `vltava tables serve`";
+            let remedy = for_certificate.as_deref().unwrap_or(otherwise);
             Failure::new(format!("cannot reach the table writer at {base}: {error}; {remedy}"))
         };
         let sent = terminal::waiting::explained("the table writer has not responded", request.send());

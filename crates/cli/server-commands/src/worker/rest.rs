@@ -204,12 +204,11 @@ impl Rest {
     fn failed(base: &Url, error: &http_client::Error) -> Failure {
         let cause = error.to_string();
         let http_client::Error::Request(error) = error else { return Failure::new(cause) };
-        let remedy = match () {
-            () if error.is_timeout() => "raise --timeout-ms, or check the worker's log",
-            () if cause.contains("certificate") => {
-                "list its URL in the profile's `connect.url`, or name its CA with --http-ca-file"
-            }
-            () => "start one with `vltava connect serve`, or name another with --url",
+        let for_certificate = http::certificate_remedy(&cause, CONNECT_URL_KEY);
+        let remedy = if error.is_timeout() {
+            "raise --timeout-ms, or check the worker's log"
+        } else {
+            for_certificate.as_deref().unwrap_or("start one with `vltava connect serve`, or name another with --url")
         };
         Failure::new(format!("no response from the Connect worker at {base}: {cause}; {remedy}"))
     }

@@ -121,11 +121,33 @@ pub fn login_remedy(key: &str) -> String {
     )
 }
 
+/// The remedy if a request to the service at `key` has failed because of a certificate.
+pub fn certificate_remedy(cause: &str, key: &str) -> Option<String> {
+    if !cause.contains("certificate") {
+        None
+    } else if cause.contains("expired") {
+        Some("renew the service's certificate; see docs/how-to/rotate-certificates.md".to_owned())
+    } else {
+        Some(format!("list its URL in the profile's `{key}`, or name its CA with --http-ca-file"))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::TcpListener;
 
     use super::*;
+
+    #[test]
+    fn expired_certificate_needs_no_other_ca() {
+        use tls::rustls::{CertificateError, Error, pki_types::UnixTime};
+
+        let remedy = |error: CertificateError| certificate_remedy(&Error::from(error).to_string(), "x.url").unwrap();
+        let [not_after, time] = [1, 2].map(|seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
+        assert!(remedy(CertificateError::ExpiredContext { time, not_after }).starts_with("renew"));
+        assert!(remedy(CertificateError::UnknownIssuer).contains("--http-ca-file"));
+        assert_eq!(certificate_remedy("connection refused", "x.url"), None);
+    }
 
     #[test]
     fn frozen_instance_is_passed_over() {

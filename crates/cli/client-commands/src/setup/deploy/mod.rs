@@ -228,6 +228,7 @@ pub(super) fn run(site: &Site, options: &Options) -> Result<Outcome, Failure> {
         let cluster = Cluster::connect(site, &hosts)?;
         let probe = Probe::new(site)?;
         let mut rollout = Rollout { site, options, cluster, probe, processes: &processes, outcome: &mut outcome };
+        rollout.wait_for_reload().await;
         rollout.start_formatted_nodes()?;
         rollout.restart_named_nodes().await?;
         rollout.join_empty_nodes().await?;
@@ -268,13 +269,23 @@ fn describe_unreachable(site: &Site, unreachable: &BTreeMap<String, Failure>) ->
     let started = site.started_hosts()?;
     for host in site.hosts()? {
         let is_added = host.has(Part::Node) && !host.has_role("controller") && !started.is_empty();
-        if is_added && unreachable.contains_key(&host.name) && !started.contains(&host.name) {
+        if !unreachable.contains_key(&host.name) {
+            continue;
+        }
+        let directory = config::shell_word(&host.directory.to_string_lossy()).to_string();
+        if is_added && !started.contains(&host.name) {
             problems.push(format!(
                 "this directory has never started {name}; if that name is wrong, run `vltava certs revoke {} {name}` \
-                 and `rm -r {}`",
+                 and `rm -r {directory}`",
                 site.argument(),
-                config::shell_word(&host.directory.to_string_lossy()),
                 name = host.name,
+            ));
+        } else if !started.is_empty() {
+            // A revocation is no way on once the certificates have expired, because it needs the cluster.
+            problems.push(format!(
+                "to go on without {}, move {directory} out of {}, and put it back when that machine is up again",
+                host.name,
+                site.argument()
             ));
         }
     }

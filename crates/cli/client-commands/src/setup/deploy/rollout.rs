@@ -30,6 +30,18 @@ impl<'a> Rollout<'a> {
         self.processes.iter().filter(|process| process.part == part && actions.contains(&process.action)).collect()
     }
 
+    /// Waits until the running processes use their new files. This comes first, because a node does not start while
+    /// its peers present expired certificates, and because a new certificate can change the cluster's health.
+    pub(super) async fn wait_for_reload(&self) {
+        if self.options.revokes {
+            terminal::progress("waiting until the revocation list is in force");
+            tokio::time::sleep(RELOAD_TIME).await;
+        } else if self.processes.iter().any(Process::reloads) {
+            terminal::progress("waiting until the new certificates are loaded");
+            tokio::time::sleep(RELOAD_TIME).await;
+        }
+    }
+
     pub(super) fn start_formatted_nodes(&mut self) -> Result<(), Failure> {
         for node in self.select(Part::Node, &[Action::Keep, Action::Start, Action::Found]) {
             self.site.mark_started(node.host)?;
@@ -198,15 +210,7 @@ impl<'a> Rollout<'a> {
 
     /// Reports the cluster's health. A problem does not fail the deployment, because it may be any team's connector.
     pub(super) async fn check_health(&mut self, hosts: &[Host], is_complete: bool) {
-        // The list closes the connections that were opened with a revoked certificate, so replicas must catch up.
-        if self.options.revokes {
-            terminal::progress("waiting until the revocation list is in force");
-            tokio::time::sleep(RELOAD_TIME).await;
-        } else if self.processes.iter().any(Process::reloads) {
-            terminal::progress("waiting until the new certificates are loaded");
-            tokio::time::sleep(RELOAD_TIME).await;
-        }
-
+        // A revocation list closes the connections that were opened with a revoked certificate, so replicas must catch up.
         let is_recovering = self.options.no_ssh || self.options.revokes || !self.outcome.started.is_empty();
         // A worker that gets valid keys again needs some seconds to join its group.
         let has_changed = !self.outcome.restarted.is_empty() || self.processes.iter().any(Process::reloads);
