@@ -198,8 +198,13 @@ async fn advertised_apis_match_the_compatibility_page() {
     let by_controllers = versions(&mut Client::connect(broker.controller_address()).await).await;
     let served = advertised.iter().chain(&by_controllers).map(|(key, range)| {
         let api = ApiKey::of_request(*key).expect("an API of Kafka");
-        // Produce is advertised from version 0, but supported only from its first stable version.
-        let (first, last) = (*api.stable_versions().start(), *range.end());
+        // The page lists the supported versions, which differ from the advertised ones for two APIs.
+        let first = match api {
+            ApiKey::Produce => *api.stable_versions().start(),
+            ApiKey::Fetch => 0,
+            _ => *range.start(),
+        };
+        let last = *range.end();
         let versions = if first == last { first.to_string() } else { format!("{first}–{last}") };
         let is_in = |list: &[(i16, RangeInclusive<i16>)]| list.iter().any(|(other, _)| other == key);
         let mark = match (is_in(&advertised), is_in(&by_controllers)) {

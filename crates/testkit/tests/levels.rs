@@ -258,7 +258,7 @@ const COORDINATORS: Layers = &[&["coordinator"], &["share_partitions"], &["surve
 const REMOTE_STORAGE: Layers = &[&["catalog_topic", "producer_ids"], &["remote"], &["tier", "topic_rules", "wal"]];
 
 const BROKER_STATE: Layers = &[&["authentication", "authorization", "telemetry"], &["activity"], &["node"], &["load"]];
-const REQUEST_PATH: Layers = &[&["request"], &["api"], &["router"]];
+const REQUEST_PATH: Layers = &[&["layout"], &["removed_versions"], &["request"], &["api"], &["router"]];
 const BROKER: Layers =
     &[&["config_rules", "metric_names", "publish"], &["gauges", "http", "lag", "survey"], &["api"], &["lifecycle"]];
 

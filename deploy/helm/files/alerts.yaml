@@ -444,6 +444,18 @@ groups:
           details: '`vltava cluster conditions --name old-password-in-use` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#old-password-in-use'
 
+      - alert: VltavaIncompatibleClient
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="incompatible-client",problem!=""})
+          or instance:vltava_problem:unexplained{name="incompatible-client",problem=""}
+        for: 7m
+        labels: {condition: incompatible-client, severity: warning}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''incompatible-client''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}incompatible-client on {{ $labels.instance }}{{ end }}'
+          description: 'Within the last five minutes, a node has closed a client''s connection because of an unsupported API version or a malformed request. Upgrade the client''s library or correct its Kafka version setting; `vltava clients` has advice for each client. `vltava cluster conditions --name incompatible-client` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name incompatible-client` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#incompatible-client'
+
       - alert: VltavaReservedUserName
         expr: |
           max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="reserved-user-name",problem!=""})

@@ -76,6 +76,11 @@ pub fn software(client: &Client) -> String {
     text
 }
 
+/// Such as "client 'app' at 10.0.0.1".
+pub fn name(client: &Client) -> String {
+    format!("client '{}' at {}", client.client_id, client.host)
+}
+
 /// The oldest version in which a client has used one API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Version {
@@ -87,6 +92,8 @@ pub struct Version {
     pub behind: i16,
     /// Whether the version shows that the client's library is old.
     pub is_old: bool,
+    /// Whether Apache Kafka 4 has removed the version (KIP-896).
+    pub is_removed: bool,
 }
 
 impl Version {
@@ -108,11 +115,13 @@ pub fn oldest_versions(client: &Client) -> Vec<Version> {
     for (&key, &version) in &client.oldest_versions {
         // Clients try old versions of this one on purpose, before they know what the broker supports.
         let Some(api) = Api::from_code(key).filter(|api| *api != Api::ApiVersions) else { continue };
+        let is_removed = version < *api.versions().start();
         versions.push(Version {
             api: api.name(),
             version,
             behind: api.stable_versions().end().saturating_sub(version),
-            is_old: is_old(api, version),
+            is_old: is_removed || is_old(api, version),
+            is_removed,
         });
     }
     versions.shared_sort_by(|a, b| b.age().cmp(&a.age()));

@@ -1,14 +1,18 @@
 //! What coordinators report about rebalances: the client behind each, and whether a group keeps rebalancing.
 //!
-//! The coordinator finds the likely cause (`coordinators/coordinator/rebalances/repeats.rs`).
+//! The coordinator finds the likely cause (`coordinators/coordinator/rebalances/repeats.rs`). It cannot know that
+//! another broker rejects a member's requests, so [`attribute_to_rejections`] checks that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use activity_reports::{ActivityQuery, ClientQuery};
 use serde_json::{Value, json};
 use types::NodeId;
 use vltava_client::{Admin, GroupDescription};
 use wire::DescribeActivityRequest;
 use wire::describe_activity_response::{Group, Rebalance};
+
+use crate::clients;
 
 /// A group that keeps rebalancing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +25,8 @@ pub struct Repeats {
     pub cause: String,
     /// The cause and its remedy, as a clause. It can contain a client id.
     pub explanation: String,
+    /// The client id and the address of each member that has caused a recent rebalance.
+    clients: BTreeSet<(String, String)>,
 }
 
 impl Repeats {
@@ -33,6 +39,7 @@ impl Repeats {
             within_ms: report["within_ms"].as_i64()?,
             cause: report["cause"].as_str()?.to_owned(),
             explanation: report["explanation"].as_str()?.to_owned(),
+            clients: group.rebalances.iter().filter_map(client).collect(),
         };
         // Short runs of a tool or a job interrupt no other member.
         (group.member_count > 0 || repeats.cause != "restarts").then_some(repeats)
@@ -81,5 +88,31 @@ pub async fn repeating(admin: &Admin, groups: &[&GroupDescription]) -> BTreeMap<
         let groups = responses.values().flatten().flat_map(|response| &response.groups);
         found.extend(groups.filter_map(|group| Some((group.group_id.to_string(), Repeats::of(group)?))));
     }
+    attribute_to_rejections(admin, found.values_mut().collect()).await;
     found
+}
+
+/// Replaces the likely cause if a broker rejects the requests of one of the group's clients. Such a client leaves or
+/// times out again and again, which looks like restarts or slow polling to its coordinator.
+pub async fn attribute_to_rejections(admin: &Admin, groups: Vec<&mut Repeats>) {
+    if groups.is_empty() {
+        return;
+    }
+    let query = ActivityQuery { client_list: Some(ClientQuery { limit: usize::MAX }), ..ActivityQuery::default() };
+    // The admin client records a failed read among its unknowns, which the caller prints.
+    let Ok(mut reports) = crate::ask_all(admin, &query, |report| report.client_list.is_some()).await else { return };
+
+    let mut explanations = BTreeMap::new();
+    for client in clients::combine(&mut reports).all {
+        let Some(latest) = client.rejected.iter().max_by_key(|request| request.at_ms) else { continue };
+        let explanation = format!("{}: {}", clients::name(&client), latest.text());
+        explanations.insert((client.client_id, client.host), explanation);
+    }
+
+    for repeats in groups {
+        if let Some(explanation) = repeats.clients.iter().find_map(|client| explanations.get(client)) {
+            repeats.cause = "incompatible-client".to_owned();
+            repeats.explanation = explanation.clone();
+        }
+    }
 }

@@ -13,7 +13,8 @@ mod series;
 pub mod usage;
 
 pub use query::{
-    ActivityQuery, ActivityReport, Client, ClientQuery, ClientRate, GraphQuery, GroupLag, Selection, Subject,
+    ActivityQuery, ActivityReport, Client, ClientQuery, ClientRate, GraphQuery, GroupLag, RejectedRequest, Selection,
+    Subject,
 };
 pub use series::{Axis, DAY_MS, Key, TimeSeries, Values};
 

@@ -222,6 +222,34 @@ pub struct Client {
     pub writes: BTreeSet<String>,
     /// The same for the topics that it has read.
     pub reads: BTreeSet<String>,
+    /// The kinds of requests for which a broker has recently closed its connection.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rejected: Vec<RejectedRequest>,
+}
+
+/// A client's requests of one API and version that a broker does not support or cannot parse.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RejectedRequest {
+    /// The API's name.
+    pub api: String,
+    /// The requests' version.
+    pub version: i16,
+    /// What is wrong with the latest, as a clause.
+    pub reason: String,
+    /// The client release or setting that helps, as a clause.
+    pub advice: String,
+    /// The number of these requests.
+    pub count: u64,
+    /// When the latest arrived.
+    pub at_ms: TimestampMs,
+}
+
+impl RejectedRequest {
+    /// Such as "Produce v2 is rejected: the version is too old; upgrade …".
+    pub fn text(&self) -> String {
+        format!("{} v{} is rejected: {}; {}", self.api, self.version, self.reason, self.advice)
+    }
 }
 
 impl Client {
@@ -257,6 +285,19 @@ impl Client {
         }
         self.writes.extend(other.writes);
         self.reads.extend(other.reads);
+        for request in other.rejected {
+            self.add_rejected(request);
+        }
+    }
+
+    fn add_rejected(&mut self, request: RejectedRequest) {
+        match self.rejected.iter_mut().find(|known| known.api == request.api && known.version == request.version) {
+            Some(known) => {
+                known.count += request.count;
+                known.at_ms = known.at_ms.max(request.at_ms);
+            }
+            None => self.rejected.push(request),
+        }
     }
 
     fn add_software(&mut self, name: String, version: String) {

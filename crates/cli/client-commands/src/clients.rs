@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-use activity::clients::{Client, Version, is_own_node, oldest_versions, software};
+use activity::clients::{Client, Version, is_own_node, name, oldest_versions, software};
 use activity_reports::changes::is_name;
 use clap::{Args, ValueEnum};
 use serde_json::{Map, Value, json};
@@ -27,7 +27,8 @@ const EXPENDABLE: [&str; 7] = ["OLDEST APIS", "THROTTLED", "CONNS", "TOPICS", "S
 /// List the clients: user, client id, address, software, API versions, rates and topics.
 #[derive(Debug, Args)]
 #[command(after_help = "A row is all connections with one user, client id and address. Rates are bytes per \
-second of the last 10 to 20 seconds. OLDEST APIS are Produce, Fetch and Metadata in the versions of an old library. A terminal \
+second of the last 10 to 20 seconds. OLDEST APIS are Produce, Fetch and Metadata in the versions of an old library, and \
+versions that Apache Kafka 4 has removed. Requests that a broker has rejected as unsupported or malformed follow the table. A terminal \
 gets the columns that fit, and the one by which you sort. Without Describe on the cluster, \
 you see only your own user's clients.
 
@@ -114,6 +115,9 @@ impl Selection {
         let rows: Vec<[String; 10]> = all.iter().map(row).collect();
         let mut report = Report::new();
         report.table(&fitted(&rows, self.needed_columns(), terminal::width()), "no matching clients");
+        for client in &all {
+            add_version_lines(&mut report, client);
+        }
         report.set("clients", all.iter().map(document).collect::<Vec<_>>());
         print_unknown(&mut report, notes);
         Ok(report)
@@ -141,6 +145,19 @@ impl Selection {
             && self.user.as_ref().is_none_or(|user| is_name(user, &client.principal))
             && self.topic.as_ref().is_none_or(|topic| client.writes.contains(topic) || client.reads.contains(topic))
             && self.search.as_ref().is_none_or(has_text)
+    }
+}
+
+/// These are too long for a cell, and must not be among the columns that a narrow terminal loses.
+fn add_version_lines(report: &mut Report, client: &Client) {
+    for request in &client.rejected {
+        report.line(format!("{}: {}", name(client), request.text()));
+    }
+
+    let removed = oldest_versions(client).into_iter().filter(|used| used.is_removed);
+    let removed: Vec<String> = removed.map(|used| format!("{} v{}", used.api, used.version)).collect();
+    if !removed.is_empty() {
+        report.line(format!("{} uses versions that Apache Kafka 4 has removed: {}", name(client), removed.join(", ")));
     }
 }
 
@@ -229,7 +246,7 @@ pub(crate) fn document(client: &Client) -> Value {
         "software": known(&client.software_name), "software_version": known(&client.software_version),
         "other_software": other_software,
         "is_node": client.is_node, "connections": client.connections, "requests": client.requests,
-        "oldest_versions": versions,
+        "oldest_versions": versions, "rejected": client.rejected,
         "bytes_in_per_sec": client.rates[0], "bytes_out_per_sec": client.rates[1], "records_in_per_sec": client.rates[2],
         "throttled_ms": client.throttled_ms, "throttled_at_ms": client.throttled_at_ms,
         "writes": client.writes, "reads": client.reads,

@@ -24,7 +24,7 @@ pub use model::{Field, Kind, Layout, Message, Part, PrivateTag, PrivateType, Sec
 pub use naming::{pascal_case, singular, snake_case};
 pub use parse::{ParseError, parse};
 pub use private_tags::{emit_tags, private_tag_names};
-pub use protocol::{has_api_key, is_in_request_path, protocol, protocol_sections};
+pub use protocol::{has_api_key, is_in_request_path, protocol, protocol_sections, protocol_with_removed_versions};
 
 /// The crate in which the generated code is included.
 #[derive(Clone, Debug)]

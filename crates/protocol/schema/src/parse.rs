@@ -29,6 +29,15 @@ impl std::error::Error for ParseError {}
 
 /// Reads a whole table.
 pub fn parse(text: &str) -> Result<Vec<Section>, ParseError> {
+    let mut sections = parse_unclipped(text)?;
+    for message in sections.iter_mut().flat_map(|section| &mut section.messages) {
+        clip(&mut message.fields, message.versions);
+    }
+    Ok(sections)
+}
+
+/// The same, but each field keeps the versions that its line states, also those that its message does not have.
+pub(crate) fn parse_unclipped(text: &str) -> Result<Vec<Section>, ParseError> {
     let mut sections = vec![Section::default()];
     let mut current: Option<Item> = None;
     let mut comments = Vec::new();
@@ -75,10 +84,7 @@ enum Item {
 
 fn finish(sections: &mut [Section], item: Option<Item>) {
     match (sections.last_mut(), item) {
-        (Some(section), Some(Item::Message(mut message))) => {
-            clip(&mut message.fields, message.versions);
-            section.messages.push(message);
-        }
+        (Some(section), Some(Item::Message(message))) => section.messages.push(message),
         (Some(section), Some(Item::Layout(layout))) => section.layouts.push(layout),
         _ => {}
     }

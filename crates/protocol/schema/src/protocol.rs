@@ -1,7 +1,9 @@
 //! The messages of the wire protocol, from `protocol.txt`. The crates `wire-codec` and `wire` each generate a part of them.
 
 use crate::model::{Message, Section};
-use crate::parse::{ParseError, parse};
+use crate::parse::{ParseError, parse, parse_unclipped};
+
+const TABLE: &str = include_str!("../protocol.txt");
 
 /// The APIs whose handlers are in the broker's crate `request-path`.
 const REQUEST_PATH: [&str; 9] = [
@@ -23,7 +25,12 @@ pub fn protocol() -> Result<Vec<Message>, ParseError> {
 
 /// The whole table, with its `fixed` structs.
 pub fn protocol_sections() -> Result<Vec<Section>, ParseError> {
-    parse(include_str!("../protocol.txt"))
+    parse(TABLE)
+}
+
+/// Every message, with the fields and the field versions from before its first version, which Kafka 4 has removed.
+pub fn protocol_with_removed_versions() -> Result<Vec<Message>, ParseError> {
+    Ok(parse_unclipped(TABLE)?.into_iter().flat_map(|section| section.messages).collect())
 }
 
 /// Whether a steady load sends this message all the time. `wire-codec` generates these, and is optimized for speed.

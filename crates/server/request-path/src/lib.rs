@@ -11,5 +11,7 @@
 #![allow(missing_docs, reason = "the items are public only for the broker's other crates")]
 
 pub mod api;
+mod layout;
+pub mod removed_versions;
 pub mod request;
 pub mod router;

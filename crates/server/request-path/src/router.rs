@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_state::activity::{Connected, shortened};
 use broker_state::authentication::{Authentication, ListenerSecurity};
 use bytes::Bytes;
 use metadata::image::QuotaKey;
@@ -19,6 +20,8 @@ use types::ErrorCode;
 use wire::{Api, ApiVersionsResponse, DecodeError, api_versions_response};
 
 use crate::api::serve::Row;
+use crate::removed_versions;
+use crate::request::incompatible::{Fault, Incompatible};
 use crate::request::{Context, NodeRef, NodeRefs, Outcome, Session};
 
 /// How long a node that closed a connection has to open another before it counts as gone. Vltava dials again at once.
@@ -102,9 +105,10 @@ impl Service for Router {
         }
 
         let bytes = frame.len();
+        let key_and_version = frame.first_chunk().copied();
         let (api, header, body) = match wire::frame::split_request(frame) {
             Ok(decoded) => decoded,
-            Err(error) => return close_invalid(session, &error, started),
+            Err(error) => return self.close_invalid_header(session, key_and_version, error, started),
         };
         if is_first {
             session.usage().set_client_id(header.client_id.as_deref().unwrap_or(""));
@@ -129,7 +133,13 @@ impl Service for Router {
             }
             // A newer client must learn which versions this node supports (KIP-511).
             Some(_) if api == Api::ApiVersions => Box::pin(ready(context.finish().answer(unsupported_api_versions()))),
-            _ => close_unsupported(&context, started),
+            // A controller's Fetch reads the metadata log, which no old client does.
+            Some(row) if removed_versions::is_served(api, version) && !(self.for_controllers && api == Api::Fetch) => {
+                note_removed_version(&context, started);
+                row.call_removed(context, body)
+            }
+            Some(_) => close_unsupported(&context, Fault::Version),
+            None => close_unsupported(&context, Fault::Api),
         }
     }
 
@@ -192,6 +202,33 @@ impl Router {
     }
 
     #[cold]
+    fn close_invalid_header(
+        &self,
+        session: &Session,
+        key_and_version: Option<[u8; 4]>,
+        error: DecodeError,
+        now: Duration,
+    ) -> Reply {
+        // Without a known API key, this is most likely no Kafka client at all.
+        if let Some([key @ .., version_high, version_low]) = key_and_version
+            && let Some(api) = Api::from_code(i16::from_be_bytes(key))
+        {
+            let client_id = session.client().unwrap_or_default().client_id;
+            let version = i16::from_be_bytes([version_high, version_low]);
+            let fault = Fault::Malformed { error, field: Some("the header".to_owned()) };
+            Incompatible { api, version, client_id: &client_id, fault }.report(&self.node, session);
+            return Box::pin(ready(Answer::Close));
+        }
+
+        static LINE: RateLimitedLog = RateLimitedLog::new();
+        LINE.log(now, |left_out| {
+            let peer = session.host();
+            tracing::info!(connection = session.id(), %peer, %error, left_out, "closed a connection: invalid request");
+        });
+        Box::pin(ready(Answer::Close))
+    }
+
+    #[cold]
     fn close_unauthenticated(&self, session: &Session, api: Api, reason: &'static str, now: Duration) -> Reply {
         if reason == SESSION_ENDED {
             self.node.metrics.expired_sessions.add(1);
@@ -216,25 +253,29 @@ fn is_bare_token(session: &Session, frame: &[u8], is_first: bool, now: Duration)
 }
 
 #[cold]
-fn close_invalid(session: &Session, error: &DecodeError, now: Duration) -> Reply {
-    static LINE: RateLimitedLog = RateLimitedLog::new();
-    LINE.log(now, |left_out| {
-        let peer = session.host();
-        tracing::info!(connection = session.id(), %peer, %error, left_out, "closed a connection: invalid request");
-    });
+fn close_unsupported(context: &Context, fault: Fault) -> Reply {
+    context.report_incompatible(fault);
     Box::pin(ready(Answer::Close))
 }
 
+/// The operator should know of such a client, because it cannot move to Apache Kafka 4.
 #[cold]
-fn close_unsupported(context: &Context, now: Duration) -> Reply {
-    static LINE: RateLimitedLog = RateLimitedLog::new();
-    LINE.log(now, |left_out| {
-        let connection = context.session.id();
-        let api = context.api();
-        let version = context.version();
-        tracing::info!(connection, %api, version, left_out, "closed a connection: unsupported API or version");
-    });
-    Box::pin(ready(Answer::Close))
+fn note_removed_version(context: &Context, now: Duration) {
+    let usage = context.session.usage();
+    if !usage.has_used(context.api()) {
+        static LINE: RateLimitedLog = RateLimitedLog::new();
+        LINE.log(now, |left_out| {
+            tracing::info!(
+                peer = %context.host(),
+                client_id = shortened(context.client_id()),
+                api = %context.api(),
+                version = context.version(),
+                left_out,
+                "serving an API version that Apache Kafka 4 has removed"
+            );
+        });
+    }
+    usage.note_request(context.api(), context.version());
 }
 
 /// The response to an ApiVersions request of a version that the node does not know: version 0, with the supported

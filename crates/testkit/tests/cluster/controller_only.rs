@@ -48,6 +48,8 @@ async fn no_request_and_no_gauge_panics_on_a_controller() {
             assert!(range.is_none() || api.on_controller(), "{api} is not a controller API");
             let versions =
                 range.map_or(*api.versions().end()..=*api.versions().end(), |it| it.min_version..=it.max_version);
+            // The removed versions have no generated codec. `removed_versions.rs` sends them.
+            let versions = versions.filter(|version| api.versions().contains(version));
             for (version, seed) in versions.flat_map(|version| (0..=SAMPLES).map(move |seed| (version, seed))) {
                 let probe = probe(api);
                 let body =

@@ -24,6 +24,7 @@ mod quorum;
 mod racks;
 mod reasons;
 mod removed_replicas;
+mod removed_versions;
 mod replayed_history;
 mod replication;
 pub(crate) mod secured;

@@ -154,6 +154,14 @@ kinds! {
         )
         .lingers_minutes(10);
 
+    /// Within the last five minutes, a node has closed a client's connection because of an
+    /// [unsupported API version or a malformed request](clients.md#rejected-clients).
+    INCOMPATIBLE_CLIENT = Kind::warning("incompatible-client")
+        .affects_clients()
+        .problem("requests of client {key} are rejected")
+        .remedy("upgrade the client's library or correct its Kafka version setting; `vltava clients` has advice for each client")
+        .lingers_minutes(5);
+
     /// A SCRAM user has a [reserved name](security.md#reserved-names). A node that runs Apache Kafka or has no identity
     /// gives it the permissions of the node or the service with that name.
     RESERVED_USER_NAME = Kind::warning("reserved-user-name")

@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests run the program and touch real files")]
 
 mod certificates;
+mod clients;
 mod logins;
 mod logs;
 mod mirrors;

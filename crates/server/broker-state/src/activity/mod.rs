@@ -16,6 +16,7 @@ mod denials;
 mod lags;
 mod old_passwords;
 mod rates;
+mod rejected_requests;
 mod topic_users;
 mod user_bytes;
 
@@ -29,6 +30,7 @@ pub use denials::Denials;
 pub use lags::{Lags, Progress};
 pub use old_passwords::{ClientName, OldPasswordLogins};
 pub use rates::{Rates, SAMPLE_INTERVAL_MS};
+pub use rejected_requests::RejectedRequests;
 pub use topic_users::{TopicUsers, replica_bytes};
 pub use user_bytes::UserBytes;
 
@@ -63,6 +65,7 @@ pub struct RecentActivity {
     pub clients: Arc<Clients>,
     pub denials: Denials,
     pub old_password_logins: OldPasswordLogins,
+    pub rejected_requests: RejectedRequests,
     pub census: LastCensus,
     pub topic_users: TopicUsers,
     pub connector_topics: ConnectorTopics,
@@ -86,6 +89,7 @@ impl RecentActivity {
             clients: Arc::default(),
             denials: Denials::default(),
             old_password_logins: OldPasswordLogins::default(),
+            rejected_requests: RejectedRequests::default(),
             census: LastCensus::default(),
             topic_users: TopicUsers::open(node, directory, clock.now_ms()),
             connector_topics: ConnectorTopics::default(),

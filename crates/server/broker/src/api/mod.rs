@@ -6,6 +6,7 @@
 //! The requests of one connection take effect in the order in which they were sent. The row says how:
 //! - `local`: no later request of the connection starts before this one is complete.
 //! - `forwarded`: the same, and a broker sends the request to the active controller.
+//! - `local_or_removed`: like `local`, with a second handler for the version that Kafka 4 has removed.
 //! - `pipelined`: later requests start while this one waits. So the handler takes effect before its first wait, or
 //!   holds `Session::postpone` until it has.
 //!
@@ -51,6 +52,11 @@ macro_rules! rows {
     (@forwarded_if $recorded:tt $api:expr, $is_admitted:expr, $handler:path) => {
         rows!(@local $recorded $api, |context, request| forward(context, request, $is_admitted, $handler))
     };
+    (@local_or_removed [] $api:expr, $handler:path, $of_removed:path) => {
+        Row::local($api, |request| {
+            if request.is_removed_version() { request.start($of_removed) } else { request.start($handler) }
+        })
+    };
     (@$route:ident [recorded] $api:expr, $handler:expr) => {
         rows!(@$route [] $api, |context, request| changes::record(context, request, $handler))
     };
@@ -62,7 +68,7 @@ macro_rules! rows {
 rows! {
     // Only controllers use this row.
     Fetch => pipelined(quorum::fetch::handle),
-    ListOffsets => local(records::list_offsets::handle),
+    ListOffsets => local_or_removed(records::list_offsets::handle, records::list_offsets_v0::handle),
     Metadata => local(unless_stale::metadata),
     OffsetFetch => local(groups::offset_fetch::handle),
     FindCoordinator => local(unless_stale::find_coordinator),

@@ -16,7 +16,7 @@ mod unserved;
 use std::time::Duration;
 
 use conditions::table::logs::LEADER_UNREACHABLE;
-use conditions::table::nodes::{CERTIFICATE_EXPIRING, GROUP_DENIALS_IGNORED, TOKEN_KEYS_FAILING};
+use conditions::table::nodes::{CERTIFICATE_EXPIRING, GROUP_DENIALS_IGNORED, INCOMPATIBLE_CLIENT, TOKEN_KEYS_FAILING};
 use conditions::{Condition, Raiser};
 
 use self::disks::Disks;
@@ -78,6 +78,7 @@ impl Survey {
             found.chain(broken_links(node)).chain(ignored_group_denials(node)).chain(self.disks.conditions(node));
         let found = found.chain(self.passwords.conditions(node)).chain(self.unnamed_state.conditions(node));
         let found = found.chain(self.unserved.conditions(node)).chain(denied_services::conditions(node));
+        let found = found.chain(incompatible_clients(node));
         // A rejection comes last, so its cause replaces that of a limit which is only near.
         self.raiser.set(found.chain(self.transactions.conditions(node)).chain(self.rejections.conditions(node, now)));
         if node.broker.is_some() {
@@ -105,6 +106,17 @@ fn broken_links(node: &Node) -> Vec<Condition> {
         LEADER_UNREACHABLE.because(cause).node(to).key(&follower).with("reporter", follower)
     };
     node.detector.lasting_broken_links().into_iter().map(condition).collect()
+}
+
+/// The cause names a client's latest rejected request. `vltava clients` lists all of them.
+fn incompatible_clients(node: &Node) -> Vec<Condition> {
+    let mut found = Vec::new();
+    for (client, requests) in node.activity.rejected_requests.recent(node.clock.monotonic()) {
+        let Some(latest) = requests.first() else { continue };
+        let key = format!("{:?} at {}", client.client_id.as_str(), client.host);
+        found.push(INCOMPATIBLE_CLIENT.because(latest.text()).key(key));
+    }
+    found
 }
 
 /// Whether the node has an identity, so that only the cluster's own certificates can have the services' names.

@@ -15,7 +15,13 @@ use self::serve::Row;
 /// The APIs of this crate. Only a broker's listeners serve them.
 pub static ROWS: &[Row] = &[
     Row::pipelined(Api::Produce, |request| request.start_with_first_poll(records::produce::handle)),
-    Row::pipelined(Api::Fetch, |request| request.start(records::fetch::handle)),
+    Row::pipelined(Api::Fetch, |request| {
+        if request.is_removed_version() {
+            request.start(records::fetch::old_formats::handle)
+        } else {
+            request.start(records::fetch::handle)
+        }
+    }),
     Row::pipelined(Api::OffsetCommit, |request| request.start(groups::offset_commit::handle)),
     Row::pipelined(Api::ShareFetch, |request| request.start(share_records::share_fetch::handle)),
     Row::pipelined(Api::ShareAcknowledge, |request| request.start(share_records::share_acknowledge::handle)),

@@ -11,6 +11,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
+use broker_state::activity::shortened;
 use broker_state::node::Node;
 use net::{Answer, Reply};
 use observe::RateLimitedLog;
@@ -19,6 +20,9 @@ use replica_manager::memory::ELEMENT_BYTES;
 use state_machine::limits;
 use wire::{Api, DecodeError, Message, Reader};
 
+use crate::layout::Layout;
+use crate::removed_versions;
+use crate::request::incompatible::Fault;
 use crate::request::{Context, Finish, Outcome, Session};
 
 /// The limit on the elements of all arrays of a request. An element takes a few bytes on the wire, and many times as
@@ -62,7 +66,14 @@ impl Row {
     /// features from the range. Versions below 3 are not supported.
     pub fn advertised(&self) -> RangeInclusive<i16> {
         let served = self.api.stable_versions();
-        if self.api == Api::Produce { 0..=*served.end() } else { served }
+        let starts_at_zero = self.api == Api::Produce || removed_versions::is_advertised(self.api);
+        if starts_at_zero { 0..=*served.end() } else { served }
+    }
+
+    /// Like [`Row::call`], for a request whose version [`removed_versions::is_served`].
+    #[cold]
+    pub fn call_removed(&'static self, context: Context, body: Reader) -> Reply {
+        self.call(context.in_handled_version(), body)
     }
 
     /// Decodes the request and starts its handler.
@@ -81,7 +92,7 @@ impl Row {
             Ok(reply) => reply,
             Err(rejected) => match rejected.error {
                 None | Some(DecodeError::TooManyElements(_)) => self.start_large(rejected.context, body),
-                Some(error) => Box::pin(ready(close_invalid_body(&rejected.context, &error))),
+                Some(error) => Box::pin(ready(close_invalid_body(&rejected.context, error, body))),
             },
         }
     }
@@ -96,14 +107,18 @@ impl Row {
         let max_elements = max_elements.min(by_memory);
 
         let large = Box::pin(async move {
-            match self.start_within(context, body, max_elements, usize::MAX) {
-                Ok(reply) => reply.await,
+            match self.start_within(context, body.clone(), max_elements, usize::MAX) {
+                Ok(reply) => {
+                    // A request that waits must not hold the buffer that it came in.
+                    drop(body);
+                    reply.await
+                }
                 Err(rejected) => {
                     let error = rejected.error.expect("its memory has no limit");
                     if matches!(error, DecodeError::TooManyElements(_)) {
                         rejected.context.node.surveyed.rejections.note(limit);
                     }
-                    close_invalid_body(&rejected.context, &error)
+                    close_invalid_body(&rejected.context, error, body)
                 }
             }
         });
@@ -118,6 +133,16 @@ impl Row {
         max_bytes: usize,
     ) -> Result<Reply, Box<NotStarted>> {
         body.limit_elements(max_elements);
+        if context.sent_version() != context.version() {
+            // The translation copies the request, so a long one waits for its turn as large work first.
+            if context.bytes() > max_bytes {
+                return Err(Box::new(NotStarted { context, error: None }));
+            }
+            body = match removed_versions::translate_request(self.api, context.sent_version(), body) {
+                Ok(translated) => translated,
+                Err(error) => return Err(Box::new(NotStarted { context, error: Some(error) })),
+            };
+        }
         (self.start)(Undecoded { row: self, context, body, max_elements, max_bytes })
     }
 }
@@ -139,6 +164,11 @@ pub struct NotStarted {
 }
 
 impl Undecoded {
+    /// Whether the client has sent a version that Kafka 4 has removed.
+    pub fn is_removed_version(&self) -> bool {
+        self.context.sent_version() < *self.row.api.versions().start()
+    }
+
     /// Decodes the body and passes it to the handler. The body is dropped, because a request that waits must not hold
     /// the buffer that it came in. Bytes behind it are skipped, as in Kafka: librdkafka 2.16 sends some behind a
     /// request for all topics.
@@ -238,12 +268,27 @@ async fn in_turns(node: Arc<Node>, session: Arc<Session>, mut request: Reply) ->
 }
 
 /// An invalid body closes the connection, as in Kafka, because the bytes after it cannot be trusted.
-fn close_invalid_body(context: &Context, error: &DecodeError) -> Answer {
-    static LINE: RateLimitedLog = RateLimitedLog::new();
-    LINE.log(context.node.clock.monotonic(), |left_out| {
-        let connection = context.session.id();
-        let api = format!("{}Request", context.api());
-        tracing::info!(connection, api, %error, left_out, "closed a connection: cannot parse the request");
-    });
+#[cold]
+fn close_invalid_body(context: &Context, error: DecodeError, mut body: Reader) -> Answer {
+    // These requests are well-formed, and exceed a limit of the node.
+    if matches!(error, DecodeError::TooManyElements(_) | DecodeError::CountBeyondMemory(_)) {
+        static LINE: RateLimitedLog = RateLimitedLog::new();
+        LINE.log(context.node.clock.monotonic(), |left_out| {
+            tracing::info!(
+                connection = context.session.id(),
+                peer = %context.host(),
+                client_id = shortened(context.client_id()),
+                api = %context.api(),
+                %error,
+                left_out,
+                "closed a connection: cannot parse the request"
+            );
+        });
+        return Answer::Close;
+    }
+
+    body.limit_elements(MAX_ELEMENTS);
+    let field = Layout::of_request(context.api()).malformed_field(body, context.sent_version());
+    context.report_incompatible(Fault::Malformed { error, field });
     Answer::Close
 }

@@ -4,6 +4,7 @@ mod cache;
 mod changes;
 mod charge;
 mod forward;
+pub(crate) mod incompatible;
 pub(crate) mod limits;
 mod mutations;
 mod node_ref;
@@ -33,6 +34,8 @@ use security::{Operation, Principal, Resource, ResourceType};
 use types::{ErrorCode, Str};
 use wire::{Api, RequestHeader};
 
+use crate::removed_versions;
+
 /// The denials of one request that are kept for DescribeActivity. A request can name many thousands of resources.
 const MAX_KEPT_DENIALS: usize = 10;
 
@@ -42,6 +45,8 @@ pub struct Context {
     pub session: Arc<Session>,
     header: RequestHeader,
     api: Api,
+    /// The version on the wire. The header has that of the handler, which differs if the request is translated.
+    sent_version: i16,
     bytes: usize,
     /// The estimated memory of the request and its response. It is set when the request is decoded.
     pub memory: usize,
@@ -73,6 +78,7 @@ impl Context {
             node,
             member: session.member(),
             session,
+            sent_version: header.request_api_version,
             header,
             api,
             bytes,
@@ -88,6 +94,12 @@ impl Context {
     /// The same request as that of the client behind an Envelope.
     pub fn on_behalf_of(self, client: Arc<Forwarded>) -> Context {
         Context { forwarded: Some(client), ..self }
+    }
+
+    /// The same request of a removed version, as its handler sees it.
+    pub(crate) fn in_handled_version(mut self) -> Context {
+        self.header.request_api_version = removed_versions::handled_version(self.api);
+        self
     }
 
     /// Did the request arrive in an Envelope?
@@ -135,6 +147,11 @@ impl Context {
     /// The version of the request, and so of the response.
     pub fn version(&self) -> i16 {
         self.header.request_api_version
+    }
+
+    /// The version that the client has sent. It is below [`Context::version`] if the request was translated.
+    pub fn sent_version(&self) -> i16 {
+        self.sent_version
     }
 
     /// The client id; empty if the request has none.

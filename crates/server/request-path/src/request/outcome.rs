@@ -12,6 +12,7 @@ use wire::{Api, EncodeError, Message, Piece, Writer};
 
 use super::charge::Charge;
 use super::{Context, NodeRef, Session};
+use crate::removed_versions;
 
 /// What a handler returns.
 pub enum Outcome<M> {
@@ -102,6 +103,8 @@ pub struct Finish {
     session: Arc<Session>,
     api: Api,
     version: i16,
+    /// It differs from `version` if the request was translated.
+    sent_version: i16,
     correlation_id: i32,
     bytes: usize,
     max_response_bytes: usize,
@@ -214,6 +217,10 @@ impl Finish {
         response.encode(&mut writer, version)?;
         writer.fill_length()?;
 
+        if self.sent_version != self.version {
+            let frame = removed_versions::translate_response(self.api, self.sent_version, &writer.into_bytes()?);
+            return Ok(Segments::from_buf([ResponsePart::Bytes(frame)]));
+        }
         if writer.is_contiguous() {
             return Ok(Segments::from_buf([ResponsePart::Bytes(writer.into_bytes()?)]));
         }
@@ -231,7 +238,7 @@ impl Finish {
         }
         let took = self.node.clock.monotonic().saturating_sub(self.started).saturating_sub(delay);
         let answered =
-            Answered { version: self.version, bytes: self.bytes, took, worked: self.worked, pause: throttle };
+            Answered { version: self.sent_version, bytes: self.bytes, took, worked: self.worked, pause: throttle };
         self.node.metrics.requests.answered_to(self.session.peer().is_peer(), self.api, &answered);
     }
 }
@@ -251,6 +258,7 @@ impl Context {
             session: self.session.clone(),
             api: self.api,
             version: self.version(),
+            sent_version: self.sent_version,
             correlation_id: self.header.correlation_id,
             bytes: self.bytes,
             max_response_bytes: self.node.memory.max_response_bytes.max(self.memory),

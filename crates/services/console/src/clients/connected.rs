@@ -55,6 +55,8 @@ struct Row {
     topics: BTreeSet<String>,
     writes: BTreeSet<String>,
     reads: BTreeSet<String>,
+    /// Each kind of request that a broker has recently rejected, with the reason and the advice.
+    rejected: Vec<String>,
     /// The oldest first.
     oldest_versions: Vec<Version>,
     /// That of the first.
@@ -156,6 +158,7 @@ impl Row {
                 .into_iter()
                 .map(|it| Version { api: it.api, version: it.version, behind: it.behind, is_old: it.is_old })
                 .collect(),
+            rejected: client.rejected.iter().map(|request| request.text()).collect(),
             client_id: client.client_id,
             principal: client.principal,
             host: client.host,

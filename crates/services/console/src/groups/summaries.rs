@@ -3,7 +3,9 @@
 //! With DescribeActivity each broker searches and pages its own groups, so the responses do not grow with the number of
 //! groups. Brokers without that API return all their groups with ListGroups.
 
-use activity::rebalances::Repeats;
+use std::collections::BTreeMap;
+
+use activity::rebalances::{self, Repeats};
 use serde::Serialize;
 use types::SharedSort;
 use vltava_client::{ErrorCode, GroupFilter};
@@ -72,6 +74,12 @@ async fn paged_by_brokers(
     {
         return Ok(None);
     }
+
+    let groups = responses.values().flatten().flat_map(|response| &response.groups);
+    let mut repeating: BTreeMap<_, _> =
+        groups.filter_map(|group| Some((group.group_id.clone(), Repeats::of(group)?))).collect();
+    rebalances::attribute_to_rejections(&admin, repeating.values_mut().collect()).await;
+
     let mut found = Found { groups: Vec::new(), total: 0 };
     for (broker, response) in responses {
         let Some(response) = context.partial(&groups_of(broker), response) else { continue };
@@ -80,7 +88,7 @@ async fn paged_by_brokers(
         }
         found.total += usize::try_from(response.group_count).unwrap_or(0);
         found.groups.extend(response.groups.into_iter().map(|group| Summary {
-            keeps_rebalancing: Repeats::of(&group).map(Rebalancing::from),
+            keeps_rebalancing: repeating.get(&group.group_id).cloned().map(Rebalancing::from),
             id: group.group_id.into(),
             kind: group.group_type.to_lowercase(),
             protocol_type: group.protocol_type.into(),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use net::{Answer, Reply, ResponsePart};
+use request_path::removed_versions;
 use request_path::request::{Context, Forwarded};
 use types::ErrorCode;
 use wire::frame::{self, LENGTH_SIZE};
@@ -29,7 +30,9 @@ fn start(context: &Context, request: EnvelopeRequest) -> Result<(Arc<Forwarded>,
     let bytes = request.request_data.len();
     let (api, header, body) = frame::split_request(request.request_data).map_err(|_| ErrorCode::InvalidRequest)?;
     let row = crate::api::own_row(api).filter(|_| is_forwardable(api)).ok_or(ErrorCode::InvalidRequest)?;
-    if !api.stable_versions().contains(&header.request_api_version) {
+    // A broker of Apache Kafka 3 forwards a request in its client's version.
+    let is_removed = removed_versions::is_served(api, header.request_api_version);
+    if !is_removed && !api.stable_versions().contains(&header.request_api_version) {
         return Err(ErrorCode::UnsupportedVersion);
     }
     if !context.node.kraft.is_active_here() {
@@ -37,7 +40,9 @@ fn start(context: &Context, request: EnvelopeRequest) -> Result<(Arc<Forwarded>,
     }
     let inner =
         Context::new(context.node.share(), context.session.clone(), api, header, bytes, context.node.clock.monotonic());
-    Ok((forwarded.clone(), row.call(inner.on_behalf_of(forwarded), body)))
+    let inner = inner.on_behalf_of(forwarded.clone());
+    let reply = if is_removed { row.call_removed(inner, body) } else { row.call(inner, body) };
+    Ok((forwarded, reply))
 }
 
 fn is_forwardable(api: Api) -> bool {

@@ -1,4 +1,5 @@
-//! ListOffsets (2), versions 1–11: offsets by timestamp, and the ends of a partition.
+//! ListOffsets (2), versions 1–11: offsets by timestamp, and the ends of a partition. Version 0 is in
+//! `list_offsets_v0.rs`.
 //!
 //! Behaviour: −1 latest (the high watermark, or the last stable offset for read-committed), −2 earliest, −3 the record
 //! with the greatest timestamp (7+), −4 earliest local (8+), −5 latest tiered (9+), −6 earliest pending upload (11+):
@@ -24,8 +25,8 @@ use wire::{ListOffsetsRequest, ListOffsetsResponse};
 
 use crate::api::once::Seen;
 
-const LATEST: TimestampMs = -1;
-const EARLIEST: TimestampMs = -2;
+pub(super) const LATEST: TimestampMs = -1;
+pub(super) const EARLIEST: TimestampMs = -2;
 const MAX_TIMESTAMP: TimestampMs = -3;
 const EARLIEST_LOCAL: TimestampMs = -4;
 const LATEST_TIERED: TimestampMs = -5;
@@ -128,7 +129,7 @@ async fn tiered_end(context: &Context, partition: &Partition) -> Result<Option<O
 
 type Found = Option<(Offset, TimestampMs, LeaderEpoch)>;
 
-async fn look_up(
+pub(super) async fn look_up(
     context: &Context,
     partition: &Partition,
     asked: &Asked,

@@ -1,4 +1,4 @@
-//! Each client once: its connections, API versions, rates and topics.
+//! Each client once: its connections, API versions, rates, topics and rejected requests.
 //!
 //! Authorization: without Describe on the cluster, a caller gets only the clients of its own principal. Topics without
 //! Describe are left out, together with their traffic.
@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use activity_reports::{Client, ClientQuery};
-use broker_state::activity::Identity;
+use broker_state::activity::{ClientName, Identity};
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::{NO_TIMESTAMP, SharedSort, Uuid};
@@ -27,11 +27,12 @@ pub(super) fn only_principal(context: &Context) -> Option<String> {
 pub(super) fn list(context: &Context, query: &ClientQuery) -> (Vec<Client>, bool) {
     let mut clients = connected(context);
     let is_full = add_traffic(context, &mut clients);
+    add_rejections(context, &mut clients);
     let only_principal = only_principal(context);
 
     let mut list = Vec::new();
     for (identity, client) in clients {
-        let is_present = client.connections > 0 || client.bytes_per_second() > 0.0;
+        let is_present = client.connections > 0 || client.bytes_per_second() > 0.0 || !client.rejected.is_empty();
         if is_present && only_principal.as_deref().is_none_or(|own| own == identity.principal.as_str()) {
             let Identity { client_id, principal, host } = identity;
             list.push(Client {
@@ -70,6 +71,13 @@ fn connected(context: &Context) -> BTreeMap<Identity, Client> {
         });
     });
     clients
+}
+
+fn add_rejections(context: &Context, clients: &mut BTreeMap<Identity, Client>) {
+    let recent = context.node.activity.rejected_requests.recent(context.node.clock.monotonic());
+    for (ClientName { principal, client_id, host }, requests) in recent {
+        clients.entry(Identity { client_id, principal, host }).or_default().rejected = requests;
+    }
 }
 
 /// Returns whether a limit has left traffic or topics out.

@@ -1,7 +1,7 @@
 //! Fetch (1), versions 4–18: reads record batches, and waits for new ones if necessary.
 //!
 //! Consumers and followers send the same request, and each has its own handler: `consumer/` and `follower/`. Fetches of
-//! the metadata log are in `quorum/fetch.rs`.
+//! the metadata log are in `quorum/fetch.rs`, and the versions below 4 in `old_formats.rs`.
 //!
 //! Behaviour: a batch is never split. The first one is sent even if it exceeds the requested size, and one that begins
 //! before the fetch offset is sent whole. Records go from the file to the socket, and only small slices are copied.
@@ -15,6 +15,8 @@
 
 mod consumer;
 mod follower;
+mod message_set;
+pub(crate) mod old_formats;
 mod response;
 
 use std::time::Duration;
@@ -44,7 +46,7 @@ pub(crate) async fn handle(context: Context, request: FetchRequest) -> Outcome<F
         // Boxed, so that a consumer's request does not carry the memory of this future.
         Box::pin(follower::handle(context, request)).await
     } else {
-        consumer::handle(context, request).await
+        consumer::handle(&context, request).await
     }
 }
 

@@ -27,8 +27,8 @@ use self::wait::Wait;
 use super::response::error_response;
 use crate::request::{Context, Outcome};
 
-pub(super) async fn handle(context: Context, request: FetchRequest) -> Outcome<FetchResponse> {
-    let fetch = match open_session(&context, request) {
+pub(super) async fn handle(context: &Context, request: FetchRequest) -> Outcome<FetchResponse> {
+    let fetch = match open_session(context, request) {
         Ok(fetch) => fetch,
         Err(code) => return error_response(code).into(),
     };
