@@ -120,6 +120,8 @@ TOOLS = (
          changes_user=True, is_slow=True),
     Tool("MySQL", ("mysqld",), CONNECT, conda=("mysql-server=9.6.0",), folder="mysql", is_server=True, is_slow=True),
     Tool("MongoDB", ("mongod",), CONNECT, conda=("mongodb=8.3.7",), folder="mongodb", is_server=True, is_slow=True),
+    # This release has the Kafka settings of many old deployments.
+    Tool("Jaeger", ("jaeger-ingester",), ("server",), conda=("jaeger=1.31.0",), folder="jaeger", is_slow=True),
     # conda-forge's package has no promtool.
     Tool("Prometheus", ("prometheus", "promtool"), ("server",), debian=("prometheus",), unpacks=True, is_slow=True),
     Tool("curl", ("curl",), ("server", "connect"), debian=("curl",), unpacks=True, is_slow=True),

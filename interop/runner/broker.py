@@ -7,9 +7,11 @@ from pathlib import Path
 
 from harness.cluster import Cluster, replicated_topics
 from harness.environment import Kind
+from harness.expectations import expect
 from harness.node import SLOW_FAILOVER, Node
 from harness.waiting import heartbeat_interval
 
+REMOVED_VERSION = "serving an API version that Apache Kafka 4 has removed"
 SMALL_INTERNAL_TOPICS = {
     "offsets.topic.num.partitions": 5,
     "transaction.state.log.num.partitions": 5,
@@ -35,3 +37,11 @@ def common_broker(kind: Kind, binary: Path, nodes: int, settings: Mapping[str, o
         with cluster:
             yield cluster
             cluster.expect_running()
+            expect_current_versions(brokers)
+
+
+def expect_current_versions(brokers: list[Node]) -> None:
+    """Vltava also advertises versions that Apache Kafka 4 has removed. No current client may choose one."""
+    for broker in brokers:
+        lines = [line for line in broker.log.read_text(errors="replace").splitlines() if REMOVED_VERSION in line]
+        expect(not lines, f"a client has chosen a removed API version: {lines[:3]}")

@@ -40,8 +40,8 @@ class Options:
 def set_up_process() -> None:
     for name, value in CHEAP_BUILDS.items():
         os.environ[name] = f"{value} {os.environ.get(name, '')}".strip()
-    # `./test --only tools` installs MinIO into the first, and Debian has MariaDB's server in the second.
-    os.environ["PATH"] += f":{ROOT}/target/tools/bin:/usr/sbin"
+    # `./test --only tools` installs MinIO and Jaeger under `target`, and Debian has MariaDB's server in /usr/sbin.
+    os.environ["PATH"] += f":{ROOT}/target/tools/bin:{ROOT}/target/jaeger/bin:/usr/sbin"
     # A signal ends the run through the `finally` blocks, so that no process stays behind.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: sys.exit(143))
