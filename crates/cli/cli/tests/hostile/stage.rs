@@ -302,7 +302,13 @@ impl Stage {
         process.stop();
         let log = process.log();
         assert!(!log.contains("panicked"), "{log}");
-        assert!(!log.contains('\x1b') && !log.contains("forged"), "clients write into the log: {log}");
+        // The log names a rejected client by its id, in which the line break must be escaped.
+        let names_rejected_client = |line: &str| {
+            line.contains(r"\n2030-01-01 ERROR forged")
+                && (line.contains("unsupported API or version") || line.contains("incompatible-client"))
+        };
+        let is_forged = log.lines().any(|line| line.contains("forged") && !names_rejected_client(line));
+        assert!(!log.contains('\x1b') && !is_forged, "clients write into the log: {log}");
         assert!(!log.contains("alice-secret"), "the log shows a password: {log}");
         assert!(!log.contains(SECRET), "the log shows what stands in a file: {log}");
     }
