@@ -1,0 +1,70 @@
+//! The guards of `=` and `IN`, for values that mean the same and have different types.
+
+use rusqlite::types::ValueRef;
+
+use super::numbers::{exact_number_of, number_of, order_of_numbers};
+use super::order::{order_of_texts, time_in};
+use super::{Check, Failed, Side};
+use crate::Value;
+use crate::operand::Unit;
+
+impl Check<'_> {
+    pub(super) fn among(&self, side: &Side, literals: &[Value], value: ValueRef<'_>) -> Result<Option<Value>, Failed> {
+        let name = &side.written;
+        let is_word = |value: ValueRef<'_>| matches!(value, ValueRef::Text(b"true" | b"false"));
+        let has_boolean = || literals.iter().any(|literal| matches!(literal, Value::Boolean(_)));
+        let has_word = || literals.iter().any(|literal| is_word(literal.as_sql()));
+        if is_word(value) && has_boolean() && !has_word() {
+            self.reject_as_null(side, value, || {
+                format!("{name} is text; compare it with 'true' or 'false', in quotes")
+            })?;
+            return Ok(Some(Value::Null));
+        }
+        if matches!(value, ValueRef::Integer(0 | 1)) && has_word() && !has_boolean() {
+            let message = || format!("{name} is a boolean; compare it with true or false, without quotes");
+            self.reject_as_null(side, value, message)?;
+            return Ok(Some(Value::Null));
+        }
+
+        let as_number = exact_number_of(value);
+        for literal in literals {
+            let is_twin = match (value, literal.as_sql()) {
+                (ValueRef::Text(text), ValueRef::Text(other)) => order_of_texts(text, other).is_eq(),
+                (ValueRef::Text(_), _) => {
+                    let time = time_in(Unit::of_literal(literal), (side, value));
+                    time.as_ref().or(as_number.as_ref()).is_some_and(|own| order_of_numbers(own, literal).is_eq())
+                }
+                (_, text @ ValueRef::Text(_)) => {
+                    let numbers = as_number.as_ref().zip(exact_number_of(text));
+                    numbers.is_some_and(|(own, other)| order_of_numbers(own, &other).is_eq())
+                }
+                _ => false,
+            };
+            if is_twin {
+                return Ok(Some(literal.clone()));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) fn note_member(&self, [left, right]: &[String; 2], is_right: bool, value: ValueRef<'_>) {
+        if number_of(value).is_none() {
+            return;
+        }
+        let is_text = matches!(value, ValueRef::Text(_));
+        let is_mixed = {
+            let members = &mut self.guards.state.lock().members;
+            members.insert((self.number, is_right, is_text)) && members.contains(&(self.number, !is_right, !is_text))
+        };
+        if is_mixed {
+            self.warn(|| never_equal(left, right));
+        }
+    }
+}
+
+pub(crate) fn never_equal(left: &str, right: &str) -> String {
+    format!(
+        "{left} and {right} have numbers and numbers as text, which are never equal here; CAST both to TEXT, or both \
+         to INTEGER"
+    )
+}

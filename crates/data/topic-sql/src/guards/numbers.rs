@@ -1,0 +1,164 @@
+//! The guards of arithmetic and casts, and the rules for reading text as a number.
+
+use std::cmp::Ordering;
+
+use formats::data::decimal;
+use rusqlite::types::ValueRef;
+
+use super::{Check, Failed, Need, Side, text_of};
+use crate::Value;
+use crate::collation::Measure;
+use crate::functions::{Operation, nanos_of};
+use crate::operand::{Operand, Scale, Sort, Unit, Usage};
+use crate::signatures::class_of_type;
+use crate::term::Class;
+
+impl Check<'_> {
+    pub(super) fn number(&self, side: &Side, need: &Need, value: ValueRef<'_>) -> Result<Option<Value>, Failed> {
+        let name = &side.written;
+        let number = match value {
+            ValueRef::Null => return Ok(None),
+            ValueRef::Text(b"null") if side.is_json => return Ok(Some(Value::Null)),
+            ValueRef::Text(word @ (b"true" | b"false")) if side.is_json => {
+                return Ok(Some(Value::Boolean(word == b"true")));
+            }
+            ValueRef::Text([b'"', text @ .., b'"']) if side.is_json => number_of(ValueRef::Text(text)),
+            _ => number_of(value),
+        };
+        let Some(number) = number else {
+            self.reject_as_null(side, value, || not_a_number(name, need, value))?;
+            return Ok(Some(Value::Null));
+        };
+
+        match (need, &number) {
+            (Need::Integer, Value::Real(real)) if !fits_integer(*real) => {
+                self.reject_as_null(side, value, || {
+                    format!("{name}: a value is beyond the integers of 64 bits; CAST({name} AS REAL) rounds it")
+                })?;
+                return Ok(Some(Value::Null));
+            }
+            (Need::Integer, Value::Real(real)) if real.fract() != 0.0 => {
+                let operand =
+                    Operand { written: name.clone(), sort: Sort::Number(Scale::Fractions), origin: side.origin };
+                self.warn(|| operand.objection(&Usage::Truncated).unwrap_or_default());
+            }
+            // Only a warning, because a length of some weeks in milliseconds looks like a time in seconds.
+            (Need::Difference(time, unit), _) => {
+                if let Some(own) = side.unit.or(Unit::of_number(real_of(&number))).filter(|own| own != unit) {
+                    self.warn(|| own.mismatch(name, *unit, time));
+                }
+            }
+            _ => {}
+        }
+        // Text keeps all its digits for `sum`. But as an integer, SQLite would read '1e3' as 1.
+        let has_exponent = matches!(value, ValueRef::Text(text) if text.contains(&b'e') || text.contains(&b'E'));
+        let has_quotes = matches!(value, ValueRef::Text([b'"', ..]));
+        Ok((has_quotes || (has_exponent && *need == Need::Integer)).then_some(number))
+    }
+
+    pub(super) fn divide(&self, written: &str, dividend: ValueRef<'_>, divisor: ValueRef<'_>) -> Value {
+        match number_of(dividend).zip(number_of(divisor)) {
+            None => Value::Null,
+            Some((_, divisor)) if real_of(&divisor) == 0.0 => Value::Null,
+            Some((Value::Integer(dividend), Value::Integer(divisor))) if dividend.checked_div(divisor).is_some() => {
+                if dividend % divisor != 0 {
+                    self.warn(|| integer_division(written));
+                }
+                Value::Integer(dividend / divisor)
+            }
+            // SQLite turns NaN into null.
+            Some((dividend, divisor)) => Value::Real(real_of(&dividend) / real_of(&divisor)),
+        }
+    }
+}
+
+/// `try_cast(VALUE, 'TYPE')`, into which [`crate::dialect::translated`] turns the usual syntax.
+pub(crate) fn try_cast(value: &Value, type_name: &Value) -> Result<Value, String> {
+    let number = number_of(value.as_sql());
+    Ok(match (class_of_type(text_of(type_name.as_sql())), number) {
+        (Class::Integer, Some(Value::Real(real))) if fits_integer(real) => {
+            // The text may have more digits than the double.
+            let whole = text_of(value.as_sql()).split_once('.').filter(|(_, rest)| !rest.contains(['e', 'E']));
+            Value::Integer(whole.and_then(|(whole, _)| whole.trim().parse().ok()).unwrap_or(real as i64))
+        }
+        (Class::Integer, Some(integer @ Value::Integer(_))) => integer,
+        (Class::Real, Some(number)) => Value::Real(real_of(&number)),
+        (Class::Integer | Class::Real, _) => Value::Null,
+        _ => return Err("write try_cast(VALUE AS INTEGER) or try_cast(VALUE AS REAL)".to_owned()),
+    })
+}
+
+/// Whether the value is a number with a fraction, or such a number as text.
+pub(crate) fn has_fraction(value: &Value) -> bool {
+    matches!(number_of(value.as_sql()), Some(Value::Real(real)) if real.fract() != 0.0)
+}
+
+pub(super) fn compute(operation: Operation, left: ValueRef<'_>, right: ValueRef<'_>) -> Value {
+    let Some((left, right)) = number_of(left).zip(number_of(right)) else { return Value::Null };
+    if let (Value::Integer(left), Value::Integer(right)) = (&left, &right)
+        && let Some(Ok(integer)) = operation.of_integers((*left).into(), (*right).into()).map(i64::try_from)
+    {
+        return Value::Integer(integer);
+    }
+    Value::Real(operation.of_reals(real_of(&left), real_of(&right)))
+}
+
+pub(crate) fn integer_division(written: &str) -> String {
+    format!("{written} divides integers, and drops the fraction; write 1.0 * x / y to keep it, or trunc(1.0 * x / y)")
+}
+
+fn fits_integer(real: f64) -> bool {
+    real.abs() < i64::MAX as f64
+}
+
+/// A number, or text that is nothing but one.
+pub(super) fn number_of(value: ValueRef<'_>) -> Option<Value> {
+    if matches!(value, ValueRef::Integer(_) | ValueRef::Real(_)) {
+        return Some(Value::of_sql(value));
+    }
+    let text = text_of(value).trim_ascii();
+    let real = || text.parse::<f64>().ok().filter(|real| real.is_finite());
+    text.parse().ok().map(Value::Integer).or_else(|| real().map(Value::Real))
+}
+
+/// Two long ids must not become equal by rounding.
+pub(super) fn exact_number_of(value: ValueRef<'_>) -> Option<Value> {
+    match (number_of(value)?, value) {
+        (Value::Real(real), ValueRef::Text(_)) if !decimal::keeps_digits(text_of(value).trim_ascii(), real) => None,
+        (number, _) => Some(number),
+    }
+}
+
+pub(super) fn real_of(number: &Value) -> f64 {
+    match number.as_sql() {
+        ValueRef::Integer(integer) => integer as f64,
+        ValueRef::Real(real) => real,
+        _ => f64::NAN,
+    }
+}
+
+pub(super) fn order_of_numbers(left: &Value, right: &Value) -> Ordering {
+    let approximate = real_of(left).partial_cmp(&real_of(right)).unwrap_or(Ordering::Less);
+    // Beyond 53 bits, different integers have the same double.
+    let whole = |number: &Value| number.as_sql().as_i64().map_or_else(|_| real_of(number) as i128, i128::from);
+    approximate.then_with(|| whole(left).cmp(&whole(right)))
+}
+
+pub(super) fn is_duration(text: &str) -> bool {
+    matches!(Measure::of(text), Some(Measure::Duration(_)))
+}
+
+pub(super) fn not_a_number(name: &str, need: &Need, value: ValueRef<'_>) -> String {
+    let text = text_of(value);
+    let remedy = match need {
+        Need::Condition => {
+            return format!("{name}: a value is neither true nor false; compare it, as in {name} = 'yes'");
+        }
+        _ if nanos_of(text).is_some() => format!("it is a time, so compute with epoch_ms({name})"),
+        _ if is_duration(text) => format!("it is a duration, so compute with duration({name})"),
+        Need::Integer => format!("try_cast({name} AS INTEGER) gives null for such values"),
+        _ => format!("try_cast({name} AS REAL) gives null for such values"),
+    };
+    let subject = if let Need::Argument(function) = need { function } else { name };
+    format!("{subject}: a value is not a number; {remedy}")
+}

@@ -1,0 +1,206 @@
+//! The guards of comparisons, which order two values of any types.
+
+use std::cmp::Ordering;
+
+use rusqlite::types::ValueRef;
+
+use super::numbers::{exact_number_of, is_duration, not_a_number, number_of, order_of_numbers, real_of};
+use super::{Check, Failed, Need, Side, text_of};
+use crate::functions::nanos_of;
+use crate::operand::{LIKELY_DAYS, Operand, Origin, Scale, Sort, Unit, Usage, mirrored};
+use crate::{Value, collation};
+
+/// Two fields are taken for times in different units only if they would then be this near to each other.
+const NEAR_SECONDS: f64 = 30.0 * 86_400.0;
+
+impl Check<'_> {
+    /// `None` is null.
+    pub(super) fn order(
+        &self,
+        left: (&Side, ValueRef<'_>),
+        operator: &'static str,
+        right: (&Side, ValueRef<'_>),
+    ) -> Result<Option<Ordering>, Failed> {
+        let is_number = |value| matches!(value, ValueRef::Integer(_) | ValueRef::Real(_));
+        match (left.1, right.1) {
+            (ValueRef::Null, ValueRef::Null) if operator.starts_with("IS") => Ok(Some(Ordering::Equal)),
+            (ValueRef::Null, _) | (_, ValueRef::Null) => Ok(operator.starts_with("IS").then_some(Ordering::Less)),
+            (ValueRef::Text(first), ValueRef::Text(second)) => {
+                self.order_texts(left, operator, right, order_of_texts(first, second))
+            }
+            (ValueRef::Blob(first), ValueRef::Blob(second)) => Ok(Some(first.cmp(second))),
+            (first, _) if is_number(first) => self.order_with_number(left, operator, right),
+            (_, second) if is_number(second) => {
+                Ok(self.order_with_number(right, mirrored(operator), left)?.map(Ordering::reverse))
+            }
+            // As in SQLite, text is less than binary data.
+            (first, _) => Ok(Some(if matches!(first, ValueRef::Text(_)) { Ordering::Less } else { Ordering::Greater })),
+        }
+    }
+
+    fn order_texts(
+        &self,
+        left: (&Side, ValueRef<'_>),
+        operator: &'static str,
+        right: (&Side, ValueRef<'_>),
+        order: Ordering,
+    ) -> Result<Option<Ordering>, Failed> {
+        if !is_ordered(operator) {
+            return Ok(Some(order));
+        }
+        for ((side, value), (other, literal)) in [(left, right), (right, left)] {
+            if side.origin != Origin::Literal
+                && other.origin == Origin::Literal
+                && let Some(message) = Sort::of_text(text_of(value)).misfit(&side.written, text_of(literal))
+            {
+                self.reject(side, value, "compares their characters", || message)?;
+            }
+        }
+
+        // A hexadecimal id can look like a number with an exponent.
+        let digits = |value: ValueRef<'_>| number_of(value).filter(|_| !text_of(value).contains(['e', 'E']));
+        let as_numbers = digits(left.1).zip(digits(right.1)).map(|(first, second)| order_of_numbers(&first, &second));
+        let is_month = |value| matches!(value, ValueRef::Text([_, _, _, _, b'-', _, _]));
+        if as_numbers.is_none_or(|other| other == order) && is_month(left.1) == is_month(right.1) {
+            return Ok(Some(order));
+        }
+
+        let Some(message) = objection(left, operator, right) else { return Ok(Some(order)) };
+        let (side, value) = if left.0.places.is_empty() { right } else { left };
+        self.reject_as_null(side, value, || message)?;
+        Ok(None)
+    }
+
+    /// The value of `left` is a number.
+    fn order_with_number(
+        &self,
+        left: (&Side, ValueRef<'_>),
+        operator: &'static str,
+        right: (&Side, ValueRef<'_>),
+    ) -> Result<Option<Ordering>, Failed> {
+        let own = Value::of_sql(left.1);
+        if let Some(time) = time_in(left.0.unit, right) {
+            return Ok(Some(order_of_numbers(&own, &time)));
+        }
+        let other = match right.1 {
+            ValueRef::Integer(_) | ValueRef::Real(_) => Some(Value::of_sql(right.1)),
+            // Text that is no number equals none, so nothing is invented.
+            _ if !is_ordered(operator) => match exact_number_of(right.1) {
+                None => return Ok(Some(Ordering::Less)),
+                other => other,
+            },
+            _ => self.converted(left, operator, right)?,
+        };
+        let Some(other) = other else { return Ok(None) };
+
+        self.warn_of_days(left.0, &own, right.0);
+        self.warn_of_days(right.0, &other, left.0);
+
+        let numbers = [real_of(&own), real_of(&other)];
+        let units = [left.0.unit.or(Unit::of_number(numbers[0])), right.0.unit.or(Unit::of_number(numbers[1]))];
+        if let [Some(first), Some(second)] = units
+            && first != second
+        {
+            let is_near = (numbers[0] / first.per_second() - numbers[1] / second.per_second()).abs() < NEAR_SECONDS;
+            let are_fields = left.0.origin == Origin::Column && right.0.origin == Origin::Column;
+            if left.0.unit.is_some() {
+                self.reject_as_null(right.0, right.1, || second.mismatch(&right.0.written, first, &left.0.written))?;
+                return Ok(None);
+            }
+            if right.0.unit.is_some() || (are_fields && is_near) {
+                self.reject_as_null(left.0, left.1, || first.mismatch(&left.0.written, second, &right.0.written))?;
+                return Ok(None);
+            }
+        }
+        Ok(Some(order_of_numbers(&own, &other)))
+    }
+
+    /// Without a schema, a captured date is a number of days.
+    fn warn_of_days(&self, side: &Side, number: &Value, time: &Side) {
+        let is_field = side.origin == Origin::Column && side.unit.is_none();
+        let is_time = time.origin != Origin::Literal && time.unit == Some(Unit::Milliseconds);
+        if is_field && is_time && matches!(number, Value::Integer(days) if LIKELY_DAYS.contains(days)) {
+            let (name, time) = (&side.written, &time.written);
+            self.warn(|| format!("{name} looks like days, and {time} is in milliseconds; write 86400000 * ({name})"));
+        }
+    }
+
+    /// The number for text that is ordered against one. `None` is null.
+    fn converted(
+        &self,
+        number: (&Side, ValueRef<'_>),
+        operator: &'static str,
+        text: (&Side, ValueRef<'_>),
+    ) -> Result<Option<Value>, Failed> {
+        let converted = number_of(text.1);
+        let is_allowed = converted.is_some() && number.0.origin == Origin::Column;
+        if !is_allowed {
+            let (side, value) = if text.0.places.is_empty() { number } else { text };
+            let message = || match objection(number, operator, text) {
+                Some(message) if !is_duration(text_of(text.1)) => message,
+                _ => not_a_number(&text.0.written, &Need::Number, text.1),
+            };
+            match converted {
+                // An alert that has always fired for a large amount must go on doing so.
+                Some(_) => {
+                    self.reject(side, value, "converts it, and takes null for text that is no number", message)?
+                }
+                None => self.reject_as_null(side, value, message)?,
+            }
+        }
+        Ok(converted)
+    }
+
+    pub(super) fn bound(
+        &self,
+        column: &Side,
+        operator: &'static str,
+        side: &Side,
+        value: ValueRef<'_>,
+    ) -> Result<Option<Value>, Failed> {
+        // Only the column's type matters for the checks, and not its value.
+        let column = (column, ValueRef::Integer(0));
+        if let Some(time) = time_in(column.0.unit, (side, value)) {
+            return Ok(Some(time));
+        }
+        let number = match value {
+            ValueRef::Null => return Ok(None),
+            ValueRef::Integer(_) | ValueRef::Real(_) => Some(Value::of_sql(value)),
+            _ => self.converted(column, operator, (side, value))?,
+        };
+        let Some(number) = number else { return Ok(Some(Value::Null)) };
+        let is_accepted = self.order_with_number(column, operator, (side, number.as_sql()))?.is_some();
+        Ok(Some(if is_accepted { number } else { Value::Null }))
+    }
+}
+
+fn is_ordered(operator: &str) -> bool {
+    matches!(operator, "<" | "<=" | ">" | ">=")
+}
+
+pub(super) fn order_of_texts(left: &[u8], right: &[u8]) -> Ordering {
+    match (str::from_utf8(left), str::from_utf8(right)) {
+        (Ok(left), Ok(right)) => collation::compare(left, right),
+        _ => left.cmp(right),
+    }
+}
+
+/// A time as text, as a number in the unit of the time that it is compared with.
+pub(super) fn time_in(unit: Option<Unit>, (side, value): (&Side, ValueRef<'_>)) -> Option<Value> {
+    let unit = unit.filter(|_| side.origin != Origin::Literal && !side.lacks_zone)?;
+    let nanos = nanos_of(text_of(value))?;
+    let unit_nanos = (1e9 / unit.per_second()) as i128;
+    let whole = i64::try_from(nanos.div_euclid(unit_nanos)).ok()?;
+    // Half a unit stands for any fraction, which a double would lose if it were small.
+    Some(if nanos % unit_nanos == 0 { Value::Integer(whole) } else { Value::Real(whole as f64 + 0.5) })
+}
+
+/// What would be said against columns with these values.
+fn objection(left: (&Side, ValueRef<'_>), operator: &'static str, right: (&Side, ValueRef<'_>)) -> Option<String> {
+    let operand = |(side, value): (&Side, ValueRef<'_>)| {
+        let is_number = matches!(value, ValueRef::Integer(_) | ValueRef::Real(_));
+        let sort = if is_number { Sort::Number(Scale::Other) } else { Sort::of_text(text_of(value)) };
+        Operand { written: side.written.clone(), sort, origin: side.origin }
+    };
+    operand(left).objection(&Usage::Compared(operator, operand(right)))
+}
