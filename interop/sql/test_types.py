@@ -354,7 +354,17 @@ def test_a_flattened_table_has_no_deleted_rows_and_no_placeholders(sql):
                       for row in rows])
     assert sql.rows('SELECT count(*) FROM "flat@latest"') == [(1,)]
     assert "REPLICA IDENTITY FULL" in sql.error('SELECT length(body) FROM "flat@latest"')
-    assert "REPLICA IDENTITY FULL" in sql.run("SELECT _value ->> 'body' FROM flat").stderr
+    for operator in ("->", "->>"):
+        assert "REPLICA IDENTITY FULL" in sql.error(f"SELECT length(_value {operator} 'body') FROM flat")
+    assert sql.rows("SELECT max(length(_value ->> 'body')) FROM flat", "--skip-errors") == [(1,)]
+
+
+def test_the_padding_of_a_captured_char_does_not_count(sql):
+    for topic, codes in [("padded", ["CZ ", "USA", "CZ "]), ("wider", ["CZ  ", "DE  "]), ("varying", ["CZ ", "C"])]:
+        sql.fill(topic, [Record(str(number), change("c", {"code": code})) for number, code in enumerate(codes)])
+    assert sql.rows("SELECT count(*) FROM padded WHERE code = 'CZ'") == [(2,)]
+    assert sql.rows("SELECT count(*) FROM padded JOIN wider USING (code)") == [(2,)]
+    assert sql.rows("SELECT count(*) FROM varying WHERE code = 'CZ'") == [(0,)]
 
 
 def test_a_column_that_some_changes_lack_gets_a_warning(sql):

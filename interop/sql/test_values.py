@@ -66,12 +66,38 @@ def test_an_error_names_the_record_and_the_way_on(sql, text, remedy, record):
     ("SELECT amount, count(*) FROM pay GROUP BY shop", "amount is neither grouped nor aggregated"),
     ("SELECT data ->> 'order.line' FROM visits", "has the path 'order.line'"),
     ("SELECT 1 FROM pay ORDER BY \"in\" ->> 'amount'", "9 sorts after 10"),
-    ("SELECT 1 FROM visits WHERE who ->> 'id' IN (SELECT who ->> 'id' FROM users)", "CAST both"),
+    ("SELECT 1 FROM visits WHERE data ->> 'status' = 1", "an enum has the name"),
 ])
 def test_warnings(sql, text, warning):
     done = sql.run(text)
     assert done.returncode == 0
     assert warning in done.stderr
+
+
+@pytest.mark.parametrize(("text", "remedy"), [
+    ("SELECT 1 FROM visits WHERE who ->> 'id' IN (SELECT who ->> 'id' FROM users)", "CAST both"),
+    ('SELECT 1 FROM pay WHERE shop = "stop"', "the text 'stop', in single quotes"),
+    ("SELECT position('a' IN 'ba')", "instr(TEXT, PART)"),
+    ("SELECT strftime(at, '%H') FROM clocks", "the format comes first"),
+    ("SELECT strftime('%b', at) FROM clocks", "no names of months"),
+    ("SELECT date(at, '-1 week') FROM clocks", "'-7 days'"),
+    ("SELECT time_bucket('1 month', at) FROM clocks", "date_trunc"),
+    ("SELECT sum(who) FROM users", "who ->> 'NAME'"),
+])
+def test_errors_of_a_statement_show_the_way_on(sql, text, remedy):
+    assert remedy in sql.error(text)
+
+
+def test_a_field_is_not_read_for_one_that_differs_in_case(sql):
+    sql.fill("cased", records([{"userId": 1}, {"userid": 2}]))
+    assert "write userId_2 for the field userId" in sql.error("SELECT sum(userId) FROM cased")
+    assert sql.rows("SELECT sum(userId_2) AS first, sum(userid) FROM cased") == [(1, 2)]
+
+
+def test_describe_says_which_texts_are_times(sql):
+    columns = json.loads(sql.run("--describe", "clocks", "--json").stdout)["columns"]
+    assert {it["name"]: it["meaning"] for it in columns if it["meaning"]} == {"at": "date or time"}
+    assert "text (date or time)" in sql.run("--describe", "clocks").stdout
 
 
 def test_checked_columns_keep_their_names(sql):

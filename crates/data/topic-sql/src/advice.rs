@@ -41,6 +41,10 @@ pub(crate) fn check_text(text: &str) -> Result<()> {
                     "SQLite has no type {token}. Cast to INTEGER, REAL or TEXT; for times, use date(), epoch_ms() or time_bucket()"
                 )));
             }
+            // SQLite would take the text after IN for a table.
+            _ if is_in("position") && is(position, "IN") => {
+                return Err(Error::invalid("for position(PART IN TEXT), write instr(TEXT, PART)"));
+            }
             // Here FROM names no table, and the syntax error gets its replacement later.
             _ if is_in("extract substring trim") => {}
             // SQLite would read `shop.orders` as the topic `orders`.
@@ -115,7 +119,9 @@ pub(crate) fn explain(error: &rusqlite::Error, limits: &Limits, tables: &[Arc<Ta
         }
         _ => match (replacement(error, &message), missing_column(error)) {
             (Some(advice), _) => (ErrorKind::Invalid, format!("{message}{}; {advice}", position(error))),
-            (None, Some(name)) => (ErrorKind::Invalid, unknown_column(&name, tables)),
+            (None, Some(name)) => {
+                (ErrorKind::Invalid, unknown_column(&name, message.contains("string literal"), tables))
+            }
             (None, None) => (ErrorKind::Invalid, message + &position(error)),
         },
     };
@@ -126,6 +132,9 @@ pub(crate) fn explain(error: &rusqlite::Error, limits: &Limits, tables: &[Arc<Ta
 fn replacement(error: &rusqlite::Error, message: &str) -> Option<&'static str> {
     if let Some(name) = message.strip_prefix("no such function: ") {
         return dialect::for_function(name);
+    }
+    if message == "row value misused" {
+        return Some(dialect::ROW_VALUE);
     }
     let rusqlite::Error::SqlInputError { sql, offset, .. } = error else { return None };
     let offset = usize::try_from(*offset).ok()?;
@@ -143,7 +152,7 @@ fn position(error: &rusqlite::Error) -> String {
     format!(", at line {}, column {column}", before.matches('\n').count() + 1)
 }
 
-fn unknown_column(written: &str, tables: &[Arc<Table>]) -> String {
+fn unknown_column(written: &str, is_quoted: bool, tables: &[Arc<Table>]) -> String {
     let start = format!("there is no column {written}");
     let names = || tables.iter().flat_map(|table| &table.columns).map(|column| column.name.as_str());
     let (qualifier, name) = written.rsplit_once('.').unwrap_or(("", written));
@@ -158,7 +167,8 @@ fn unknown_column(written: &str, tables: &[Arc<Table>]) -> String {
     }
     let nearest = config::nearest_of(names(), name).filter(|nearest| !nearest.eq_ignore_ascii_case(name));
     if let Some(nearest) = nearest {
-        return format!("{start}; did you mean {nearest}?");
+        let as_text = if is_quoted { format!(", or the text '{name}', in single quotes") } else { String::new() };
+        return format!("{start}; did you mean {nearest}{as_text}?");
     }
 
     let list = |table: &Arc<Table>| {

@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use sqlite3_parser::Bump;
 
 use crate::guards::Guard;
-use crate::operand::{Sort, Unit};
+use crate::operand::Sort;
 use crate::paths::LateCheck;
 use crate::scopes::Columns;
 use crate::term::Term;
 use crate::tree::Rewriter;
+use crate::units::Unit;
 use crate::{Column, tokens, tree};
 
 /// Each guard costs a search for an equal one.
@@ -79,11 +80,14 @@ pub(crate) struct Walk<'a> {
     pub(crate) mixes_time_forms: bool,
     /// The size of the columns of all queries so far.
     pub(crate) column_bytes: usize,
+    /// Once it is true, the walk visits no further expression.
+    pub(crate) must_stop: &'a dyn Fn() -> bool,
 }
 
 impl Analysis {
-    /// SQLite must have accepted the statement's syntax. Nothing is known of a table that `topics` lacks.
-    pub(crate) fn of(text: &str, topics: &[(&str, &[Column])]) -> Analysis {
+    /// SQLite must have accepted the statement's syntax. Nothing is known of a table that `topics` lacks. The
+    /// result is of no use if `must_stop` has returned true.
+    pub(crate) fn of(text: &str, topics: &[(&str, &[Column])], must_stop: &dyn Fn() -> bool) -> Analysis {
         let arena = Bump::new();
         let Some(select) = tree::parse(&arena, text) else {
             // EXPLAIN reads no values.
@@ -104,6 +108,7 @@ impl Analysis {
             depth: 0,
             mixes_time_forms: calls("date_trunc") || (calls("time_bucket") && calls("date datetime")),
             column_bytes: 0,
+            must_stop,
         };
         let columns = walk.select(select, None);
 

@@ -1,9 +1,12 @@
 //! The order of times, times of day and durations, which SQLite has as text.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use crate::functions::nanos_of;
 
+/// The length of `2026-01-31`.
+pub(crate) const DATE_BYTES: usize = 10;
 const SECOND_NANOS: i128 = 1_000_000_000;
 /// The calendar repeats after 400 years.
 const CYCLE_YEARS: i128 = 400;
@@ -34,12 +37,12 @@ impl Measure {
     }
 }
 
-/// Orders times by their instants and durations by their lengths, whatever their forms are, and other texts by their bytes.
+/// Orders times by their instants and durations by their lengths, whatever their forms are, and other texts by their
+/// bytes. It is a total order, because it always agrees with that of the texts' [`sort_key`]s.
 pub(crate) fn compare(left: &str, right: &str) -> Ordering {
     let has_same_form = left.len() == right.len()
         && left.bytes().zip(right.bytes()).all(|(a, b)| a == b || (a.is_ascii_digit() && b.is_ascii_digit()));
-    let is_in_utc = left.rfind(['+', '-']) < Some("2026-01-31".len());
-    if has_same_form && is_in_utc && !left.starts_with('-') {
+    if has_same_form && starts_with_date(left) && left.rfind(['+', '-']) < Some(DATE_BYTES) {
         return left.cmp(right);
     }
 
@@ -47,8 +50,40 @@ pub(crate) fn compare(left: &str, right: &str) -> Ordering {
         (Some(Measure::Instant(left)), Some(Measure::Instant(right)))
         | (Some(Measure::TimeOfDay(left)), Some(Measure::TimeOfDay(right)))
         | (Some(Measure::Duration(left)), Some(Measure::Duration(right))) => left.cmp(&right),
-        _ => left.cmp(right),
+        (left_measure, right_measure) => sort_key(left, left_measure).cmp(&sort_key(right, right_measure)),
     }
+}
+
+fn starts_with_date(text: &str) -> bool {
+    matches!(text.as_bytes(), [b'0'..=b'9', _, _, _, b'-', _, _, b'-', _, _, ..])
+}
+
+/// A text's place among texts of other kinds. A measure has one text for all its forms, and an ordinary time has the
+/// usual one, so that `'2026-02'` sorts just before its first moment. The second part tells apart equal first parts.
+fn sort_key(text: &str, measure: Option<Measure>) -> (Cow<'_, str>, Option<&str>) {
+    let distant = |prefix: &str, nanos: i128| format!("{prefix}{:039}", nanos.abs_diff(i128::MIN));
+    let key = match measure {
+        None if starts_with_date(text) => return (text.replacen(' ', "T", 1).into(), Some(text)),
+        None => return (text.into(), Some(text)),
+        Some(Measure::Instant(nanos)) => {
+            let local = jiff::civil::DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+            let seconds = i64::try_from(nanos.div_euclid(SECOND_NANOS)).ok();
+            let time = seconds.and_then(|seconds| local.checked_add(jiff::SignedDuration::from_secs(seconds)).ok());
+            match time.filter(|time| time.year() >= 0) {
+                Some(time) => format!("{time}.{:09}", nanos.rem_euclid(SECOND_NANOS)),
+                None => distant(if nanos < 0 { "-i" } else { "9999~" }, nanos),
+            }
+        }
+        Some(Measure::TimeOfDay(nanos)) => match nanos.div_euclid(SECOND_NANOS) {
+            seconds @ 0..360_000 => {
+                let [hours, minutes] = [seconds / 3_600, seconds / 60 % 60];
+                format!("{hours:02}:{minutes:02}:{:02}.{:09}", seconds % 60, nanos % SECOND_NANOS)
+            }
+            _ => distant(if nanos < 0 { "-t" } else { "99~" }, nanos),
+        },
+        Some(Measure::Duration(nanos)) => distant("0 ", nanos),
+    };
+    (key.into(), None)
 }
 
 /// A time whose year has a sign, because it is not between 0 and 9999.
@@ -99,6 +134,21 @@ fn integer(digits: &str) -> Option<i128> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn texts_of_all_kinds_have_one_order() {
+        let texts = "|-|NA|5|50x|9s|10s|1m90s|2m10s|PT1M|60s|-3s|09:00|9:30|100:00:00|-01:00:00|13|2026|2026-02|\
+            2026-01-31|2026-01-31 12:00|2026-01-31 99:00|2026-01-31T11:00|2026-02-01T00:30+02:00|2026-01-31T23:00:00Z|\
+            2026-13-45|9999-12-31|+10000-01-01|-0043-03-15|infinity|-infinity|item";
+        let texts: Vec<&str> = texts.split('|').collect();
+        for left in &texts {
+            for right in &texts {
+                let of_keys = sort_key(left, Measure::of(left)).cmp(&sort_key(right, Measure::of(right)));
+                assert_eq!(compare(left, right), of_keys, "{left} and {right}");
+            }
+        }
+        assert!(compare("2026-01-31 23:00", "2026-02").is_lt() && compare("2026-02", "2026-02-01").is_lt());
+    }
 
     #[test]
     fn each_type_is_ordered_by_its_values() {

@@ -7,6 +7,7 @@ use crate::declared::Declared;
 use crate::fields::Layer;
 use crate::functions::TIME_COLLATION;
 use crate::operand::Sort;
+use crate::units::Unit;
 
 /// The positions of the columns that every table has. The fields follow them.
 pub(crate) const PARTITION: usize = 0;
@@ -17,6 +18,9 @@ pub(crate) const VALUE: usize = 4;
 pub(crate) const HEADERS: usize = 5;
 pub(crate) const NEW: usize = 6;
 pub(crate) const FIRST_FIELD: usize = 7;
+
+/// It ignores spaces at the end of a text, as a database does for `char(n)`.
+pub(crate) const PADDED_COLLATION: &str = "RTRIM";
 
 /// Starts the stored name of a field in the inner layer.
 const INNER_PREFIX: &str = "@inner.";
@@ -119,6 +123,10 @@ pub struct Column {
     pub(crate) is_forced_to_text: bool,
     /// What the sample's texts are.
     pub(crate) texts: Option<Sort>,
+    /// The unit in which all of the sample's integers are times.
+    pub(crate) unit: Option<Unit>,
+    /// Whether it may be a captured `char(n)`, because all of the sample's texts have one length.
+    pub(crate) may_be_padded: bool,
     pub(crate) layer: Layer,
     /// What the newest schema with its field says.
     pub(crate) declared: Option<Declared>,
@@ -134,8 +142,35 @@ impl Column {
             field: Some(name.to_owned()),
             is_forced_to_text: false,
             texts: None,
+            unit: None,
+            may_be_padded: false,
             layer,
             declared: None,
+        }
+    }
+
+    /// What its values stand for, if its type does not say that.
+    pub fn meaning(&self) -> Option<&'static str> {
+        match (self.kind, &self.texts) {
+            (Type::Text, Some(Sort::Time(_))) => Some("date or time"),
+            (Type::Text, Some(Sort::TimeOfDay)) => Some("time of day"),
+            (Type::Text, Some(Sort::Duration)) => Some("duration"),
+            (Type::Real, _) if self.declared.as_ref().is_some_and(|declared| declared.is_decimal) => Some("decimal"),
+            _ => None,
+        }
+    }
+
+    /// Its type as people read it, such as `text (duration)`.
+    pub fn described_type(&self) -> String {
+        let kind = self.kind.name();
+        self.meaning().map_or_else(|| kind.to_owned(), |meaning| format!("{kind} ({meaning})"))
+    }
+
+    fn collation(&self) -> &'static str {
+        match self.kind {
+            _ if self.is_ordered_by_time() => TIME_COLLATION,
+            Type::Text if self.may_be_padded => PADDED_COLLATION,
+            _ => "BINARY",
         }
     }
 
@@ -189,7 +224,7 @@ pub(crate) fn of_fields(part_types: [Type; 2], mut fields: Vec<Column>, text_col
 pub(crate) fn declaration(columns: &[Column]) -> String {
     let declare = |column: &Column| {
         let hidden = if column.is_hidden { " HIDDEN" } else { "" };
-        let collation = if column.is_ordered_by_time() { TIME_COLLATION } else { "BINARY" };
+        let collation = column.collation();
         format!("{} {}{hidden} COLLATE {collation}", quoted(&column.name), column.kind.declared())
     };
     format!("CREATE TABLE x({})", columns.iter().map(declare).collect::<Vec<_>>().join(","))

@@ -8,6 +8,8 @@ const TIME_LITERAL: &str = "a time needs no type: write '2026-01-31', or epoch_m
 const ITEMS: &str = "json_each lists an array, as in FROM orders, json_each(items)";
 const SUBTOTALS: &str = "for subtotals, combine one SELECT for each grouping with UNION ALL";
 const EXTRACT: &str = "SQLite has no extract; the hour is CAST(strftime('%H', TIME) AS INTEGER), and the year has '%Y'";
+const LIST: &str = "SQLite has no lists; write x IN (1, 2), or call the function once for each value";
+pub(crate) const ROW_VALUE: &str = "to count different pairs, write count(DISTINCT json_array(a, b))";
 const ANY: &str = "for ANY or ALL, write x IN (…), or compare with (SELECT max(…) …)";
 
 /// In a pattern, `STRING` and `NUMBER` stand for such a literal.
@@ -79,7 +81,8 @@ const FUNCTIONS: &[(&str, &str)] = &[
     ("any_value first last", "write min(x) or max(x)"),
     ("arg_max arg_min max_by min_by", "in SELECT x, max(y), the value of x is from the row with the largest y"),
     ("approx_count_distinct", "write count(DISTINCT x)"),
-    ("approx_quantile quantile", "write percentile_cont(x, 0.9)"),
+    ("approx_quantile percentile", "write percentile_cont(x, 0.9)"),
+    ("quantile", "write percentile_disc(x, 0.9)"),
     ("nvl", "write coalesce(x, y)"),
     ("rollup cube", SUBTOTALS),
     ("any", ANY),
@@ -107,7 +110,10 @@ pub(crate) fn for_function(name: &str) -> Option<&'static str> {
 /// The replacement for the syntax that starts at this byte. SQLite has taken its first word for a column.
 pub(crate) fn for_column(text: &str, offset: usize) -> Option<&'static str> {
     let tokens = tokens::of(text);
-    syntax_at(&tokens, tokens.iter().position(|token| token.start == offset)?)
+    let start = tokens.iter().position(|token| token.start == offset)?;
+    let list = tokens[start].text.strip_prefix('[');
+    let is_list = list.is_some_and(|items| items.starts_with(|first: char| first.is_ascii_digit() || first == '\''));
+    if is_list { Some(LIST) } else { syntax_at(&tokens, start) }
 }
 
 /// The replacement for what has caused a syntax error at this byte.
@@ -228,6 +234,8 @@ mod tests {
             ("SELECT a ^ 2 FROM t", "pow(x, y)"),
             ("SELECT a #>> '{b}' FROM t", "x ->> 'a.b'"),
             ("SELECT substring(a FROM 2) FROM t", "substr(x, 2, 3)"),
+            ("SELECT max(a, [0.5, 0.9]) FROM t", "no lists"),
+            ("SELECT count(DISTINCT (a, b)) FROM t", "json_array(a, b)"),
             ("SELECT now() FROM t", "ago('0s')"),
             ("SELECT a FROM t GROUP BY ROLLUP(a)", "UNION ALL"),
         ] {

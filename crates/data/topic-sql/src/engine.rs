@@ -150,7 +150,10 @@ impl Engine {
     fn analyze(&mut self) -> Result<()> {
         let session = &self.session;
         let topics: Vec<_> = self.tables.iter().map(|table| (table.name.as_str(), &table.columns[..])).collect();
-        let analysis = Analysis::of(&self.text, &topics);
+        let mut analysis = Analysis::of(&self.text, &topics, &|| session.check().is_err());
+        session.check()?;
+        let names = tokens::names(&self.text);
+        analysis.errors.extend(self.tables.iter().filter_map(|table| table.misread_field(&names)));
 
         let options = &session.options;
         if let Some(message) = analysis.errors.first().filter(|_| !options.tolerates_invalid_values) {
@@ -252,7 +255,12 @@ impl Engine {
                 (false, _) => session.resolve(warning)?,
             }
         }
-        objections.into_iter().try_for_each(|warning| session.warn(warning))?;
+        for (objection, is_error) in objections {
+            if is_error && !session.options.is_tolerant() {
+                return Err(Error::invalid(objection));
+            }
+            session.warn(objection)?;
+        }
 
         let reports = self.guarded.iter().flat_map(|(_, guards)| guards.take_warnings());
         reports.into_iter().try_for_each(|report| session.warn(self.with_record(report)))

@@ -1,16 +1,17 @@
 //! Finds what is known of each expression, and passes each use of an operand to `usages.rs`.
 
 use sqlite3_parser::ast::{
-    Expr, FrameBound, FrameMode, FunctionCallOrder, FunctionTail, Literal, Operator, Over, SortedColumn, UnaryOperator,
-    Window,
+    Expr, FrameBound, FrameMode, FunctionCallOrder, FunctionTail, Literal, Operator, Over, SortOrder, SortedColumn,
+    UnaryOperator, Window,
 };
 
 use crate::analysis::Walk;
 use crate::guards::{Need, Place};
-use crate::operand::{Origin, Scale, Sort, Unit};
+use crate::operand::{Origin, Scale, Sort};
 use crate::scopes::Scope;
 use crate::term::{Class, Term};
 use crate::tokens::{self, is_among};
+use crate::units::Unit;
 use crate::usages::Visited;
 use crate::{Value, signatures, tree};
 
@@ -83,6 +84,8 @@ fn range_distance<'a>(window: &'a Window<'a>) -> Option<&'a Expr<'a>> {
 impl Walk<'_> {
     pub(crate) fn term(&mut self, expression: &Expr<'_>, scope: &Scope<'_>) -> Term {
         match expression {
+            // Nothing checks the use of a null.
+            _ if (self.must_stop)() => Term::of_literal(Value::Null),
             Expr::Literal(literal) => of_literal(literal),
             // `:start` or `:end`.
             Expr::Variable(_) => Term { class: Class::Integer, is_constant: true, ..Term::of_time(Unit::Milliseconds) },
@@ -143,6 +146,13 @@ impl Walk<'_> {
                 }
                 if let Some(FunctionCallOrder::SortList(order)) = order_by {
                     order.iter().for_each(|sorted| self.sorted(sorted, scope));
+                    let is_descending = order.iter().any(|sorted| sorted.order == Some(SortOrder::Desc));
+                    if is_descending && is_among(&name, "percentile_cont percentile_disc quantile_cont quantile_disc") {
+                        self.found.errors.push(format!(
+                            "{name} counts from the smallest value, whatever ORDER BY says; to count from the \
+                             largest, write -{name}(-x, FRACTION)"
+                        ));
+                    }
                 }
                 self.visit_tail(filter_over.as_ref(), scope);
                 Term { is_constant: result.is_constant && filter_over.is_none(), ..result }

@@ -148,13 +148,9 @@ impl<'a> Opened<'a> {
     #[inline]
     pub(crate) fn check_presence(&self, field: &Field<'_>) -> Result<(), String> {
         let may_lack = field.place.layer == Layer::Inner && self.change.is_some_and(|(it, _)| it != "\"r\"");
-        let is_placeholder = |form: &String| field.json.trim_matches(['[', ']', '"']) == form;
-        // An hstore has it as a key and a value.
-        let is_pair =
-            || field.json.len() < 4 * debezium::PLACEHOLDER.len() && field.json.contains(debezium::PLACEHOLDER);
         // A flattened event has lost its envelope, but not the placeholder of a text.
         let is_flattened = self.change.is_none() && field.json.trim_matches('"') == debezium::PLACEHOLDER;
-        if is_flattened || (may_lack && (PLACEHOLDERS.iter().any(is_placeholder) || is_pair())) {
+        if is_flattened || (may_lack && is_placeholder(field.json)) {
             return Err(LACKS_VALUE.to_owned());
         }
         Ok(())
@@ -191,6 +187,15 @@ impl<'a> Opened<'a> {
         }
         for_each_member(self.json, conversion, layer_in_payload, self.change.is_none(), &mut take)
     }
+}
+
+/// Whether the JSON is Debezium's placeholder for a value of any type.
+#[inline]
+pub(crate) fn is_placeholder(json: &str) -> bool {
+    let bare = json.trim_matches(['[', ']', '"']);
+    // An hstore has it as a key and a value.
+    let is_pair = json.len() < 4 * debezium::PLACEHOLDER.len() && json.matches(debezium::PLACEHOLDER).count() == 2;
+    is_pair || PLACEHOLDERS.iter().any(|form| bare == form)
 }
 
 /// Passes each field that a schema declares to `take`. Those are the fields of its values.

@@ -52,8 +52,8 @@ impl JoinIndex {
     }
 }
 
-/// Values that SQLite can find equal have the same hash. It converts between numbers and their text, and a time has
-/// several forms.
+/// Values that SQLite can find equal have the same hash. It converts between numbers and their text, a time has
+/// several forms, and a `char(n)` has padding.
 fn hash<'a>(values: impl Iterator<Item = &'a Value>) -> u64 {
     let mut hasher = DefaultHasher::new();
     for value in values {
@@ -65,6 +65,7 @@ fn hash<'a>(values: impl Iterator<Item = &'a Value>) -> u64 {
             Value::Text(text) | Value::Json(text) => match text.trim().parse::<f64>() {
                 Ok(number) => number,
                 Err(_) => {
+                    let text = text.trim_end_matches(' ');
                     Measure::of(text).ok_or(text).hash(&mut hasher);
                     continue;
                 }

@@ -12,7 +12,7 @@
 //! | How does a schema give a value its type? | `schemas.rs`, `conversion.rs`; for envelopes `fields.rs`; for the order of times `collation.rs` |
 //! | How is a statement parsed, and what replaces another dialect's syntax? | `tokens.rs`, `tree.rs`, `dialect.rs` |
 //! | What is known of its expressions? | `analysis.rs`, `scopes.rs`, `expressions.rs`, `term.rs`, `signatures.rs` |
-//! | Which uses of a value would mislead? | `usages.rs`, `operand.rs`, `grouping.rs`; while it runs `guards/`, `paths.rs` |
+//! | Which uses of a value would mislead? | `usages.rs`, `operand.rs`, `units.rs`, `grouping.rs`; while it runs `guards/`, `paths.rs` |
 //! | How does a record become a row? | `topic.rs`, `decode.rs`, `scan.rs`, `row.rs`, `skipped.rs` |
 //! | How does SQLite read a table? | `virtual_table.rs`, `plan.rs`, `table.rs`; for joins `join_index.rs` |
 //! | What is in `TOPIC@latest`? | `latest.rs` |
@@ -68,6 +68,7 @@ mod term;
 mod tokens;
 mod topic;
 mod tree;
+mod units;
 mod usages;
 mod value;
 mod virtual_table;

@@ -1,26 +1,16 @@
 //! Decides which uses of a value would mislead. SQLite rejects none: any number is less than any text, a text `9` sorts
 //! after `100`, and `2026-01-31` minus anything starts from 2026.
 
-use std::ops::Range;
 use std::sync::LazyLock;
 
 use regex::Regex;
 
-use crate::collation::Measure;
-use crate::{Column, Type, Value};
+use crate::collation::{DATE_BYTES, Measure};
+use crate::units::Unit;
+use crate::{Column, Type};
 
-/// The length of `2026-01-31`.
-const DATE_BYTES: usize = 10;
 /// A short text without a digit, such as `NA`, may stand for a missing number or time.
 const PLACEHOLDER_BYTES: usize = 4;
-/// The years 2001 to 2103. The largest integer, which often stands for "never", is beyond them in every unit.
-const LIKELY_SECONDS: Range<f64> = 1e9..4.2e9;
-/// As days since 1970, these are the years 1980 to 2106.
-pub(crate) const LIKELY_DAYS: Range<i64> = 3_652..50_000;
-/// The years 2008 to 2036. They leave out 2 to the power of 30, 31, 40 and 41.
-const RECENT_SECONDS: Range<i64> = 1_200_000_000..2_100_000_000;
-const ROUND_SECONDS: i64 = 10_000_000;
-const MEBIBYTE: i64 = 1 << 20;
 
 static TIME: LazyLock<Option<Regex>> =
     LazyLock::new(|| Regex::new(r"^[0-9]{4}-[01][0-9](-[0-3][0-9]([T ][0-9]{2}:[0-9]{2}[^a-z]*)?)?$").ok());
@@ -44,7 +34,7 @@ pub(crate) enum Sort {
     Nested(String),
 }
 
-/// What is known of numbers. Times are recognized by their number of digits.
+/// What is known of numbers. Times are recognized by their size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scale {
     Other,
@@ -54,79 +44,11 @@ pub(crate) enum Scale {
 }
 
 impl Scale {
-    pub(crate) fn of_digits(digits: &str) -> Scale {
-        match digits.len() {
-            _ if digits.contains('.') => Scale::Fractions,
-            10 => Scale::Seconds,
-            13 => Scale::Milliseconds,
+    pub(crate) fn of_unit(unit: Option<Unit>) -> Scale {
+        match unit {
+            Some(Unit::Seconds) => Scale::Seconds,
+            Some(Unit::Milliseconds) => Scale::Milliseconds,
             _ => Scale::Other,
-        }
-    }
-}
-
-/// The unit of a time that is a number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unit {
-    Seconds,
-    Milliseconds,
-    Microseconds,
-    Nanoseconds,
-}
-
-impl Unit {
-    const ALL: [Unit; 4] = [Unit::Seconds, Unit::Milliseconds, Unit::Microseconds, Unit::Nanoseconds];
-
-    pub(crate) fn per_second(self) -> f64 {
-        match self {
-            Unit::Seconds => 1.0,
-            Unit::Milliseconds => 1e3,
-            Unit::Microseconds => 1e6,
-            Unit::Nanoseconds => 1e9,
-        }
-    }
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Unit::Seconds => "seconds",
-            Unit::Milliseconds => "milliseconds",
-            Unit::Microseconds => "microseconds",
-            Unit::Nanoseconds => "nanoseconds",
-        }
-    }
-
-    /// The unit in which this number is a time of this century.
-    pub(crate) fn of_number(number: f64) -> Option<Unit> {
-        Unit::ALL.into_iter().find(|unit| LIKELY_SECONDS.contains(&(number / unit.per_second())))
-    }
-
-    /// The same for a literal. A round one is rather a size or a limit.
-    pub(crate) fn of_literal(literal: &Value) -> Option<Unit> {
-        let Value::Integer(integer) = *literal else { return None };
-        let unit = Unit::of_number(integer as f64)?;
-        let seconds = integer / unit.per_second() as i64;
-        // In the smaller units, many a midnight is such a multiple.
-        let is_size = matches!(unit, Unit::Seconds | Unit::Milliseconds) && integer % (16 * MEBIBYTE) == 0;
-        (RECENT_SECONDS.contains(&seconds) && seconds % ROUND_SECONDS != 0 && !is_size).then_some(unit)
-    }
-
-    /// The expression that gives `name`, which has this unit, in another.
-    pub(crate) fn converted(self, name: &str, other: Unit) -> String {
-        match other.per_second() / self.per_second() {
-            factor if factor > 1.0 => format!("{factor} * ({name})"),
-            _ => format!("({name}) / {}.0", self.per_second() / other.per_second()),
-        }
-    }
-
-    /// The objection to comparing `name`, in this unit, with a time in another.
-    pub(crate) fn mismatch(self, name: &str, other: Unit, other_name: &str) -> String {
-        let remedy = self.converted(name, other);
-        let message = format!("{name} looks like {}, and {other_name} like {}", self.name(), other.name());
-        match (self, other) {
-            // A date of birth can be that early.
-            (Unit::Seconds, Unit::Milliseconds) => {
-                format!("{message}; write {remedy}. If it really is a time in early 1970, write epoch_ms({name})")
-            }
-            _ => format!("{message}; write {remedy}"),
         }
     }
 }
@@ -136,11 +58,8 @@ impl Sort {
     pub(crate) fn of_column(column: &Column) -> Option<Sort> {
         Some(match column.kind {
             Type::Unknown => return None,
-            Type::Integer => Sort::Number(match &column.texts {
-                Some(Sort::Digits(Some(form))) => Scale::of_digits(form),
-                _ if column.name == "_timestamp" => Scale::Milliseconds,
-                _ => Scale::Other,
-            }),
+            Type::Integer if column.name == "_timestamp" => Sort::Number(Scale::Milliseconds),
+            Type::Integer => Sort::Number(Scale::of_unit(column.unit)),
             Type::Real => Sort::Number(Scale::Fractions),
             Type::Boolean => Sort::Boolean,
             Type::Json => Sort::Text,
@@ -314,9 +233,9 @@ impl Operand {
                 if is_converted {
                     return None;
                 }
-                format!(
-                    "{name} is text, and is compared with a number; write CAST({name} AS REAL), or for a time epoch_ms({name})"
-                )
+                let may_be_time = self.sort == Sort::Text && self.origin == Origin::Column;
+                let for_time = if may_be_time { format!(", or for a time epoch_ms({name})") } else { String::new() };
+                format!("{name} is text, and is compared with a number; write CAST({name} AS REAL){for_time}")
             }
             (Sort::Digits(form), Sort::Digits(other_form))
                 if is_ordered && self.origin != Origin::Literal && (form.is_none() || form != other_form) =>

@@ -97,8 +97,10 @@ impl Paths {
         self.found.iter().filter(|(_, found)| found.was_looked_up).map(warning).collect()
     }
 
-    pub(crate) fn objections(&self) -> Vec<String> {
-        self.checks.iter().filter_map(|check| self.objection(check)).collect()
+    /// Each objection, and whether it fails the query.
+    pub(crate) fn objections(&self) -> Vec<(String, bool)> {
+        let objection = |check: &LateCheck| Some((self.objection(check)?, matches!(check, LateCheck::Join(..))));
+        self.checks.iter().filter_map(objection).collect()
     }
 
     fn objection(&self, check: &LateCheck) -> Option<String> {

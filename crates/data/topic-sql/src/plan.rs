@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use rusqlite::vtab::{IndexConstraintOp as Operator, IndexInfo};
 
-use crate::columns::{OFFSET, PARTITION, TIMESTAMP};
+use crate::columns::{OFFSET, PADDED_COLLATION, PARTITION, TIMESTAMP};
 use crate::functions::TIME_COLLATION;
 use crate::{Column, Value};
 
@@ -13,6 +13,8 @@ use crate::{Column, Value};
 const SCAN_ROWS: i64 = 1_000_000;
 /// SQLite's set of used columns has one bit for this column and all later ones.
 const LAST_COLUMN_BIT: usize = 63;
+/// Texts that are equal in one of these have the same hash in a join's index.
+const INDEXED_COLLATIONS: [&str; 3] = ["BINARY", TIME_COLLATION, PADDED_COLLATION];
 
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
@@ -60,8 +62,9 @@ impl Plan {
 
             // SQLite would start a scan for each value of a list.
             let is_list = info.is_in_constraint(index).unwrap_or(true);
-            let is_exact =
-                info.collation(index).is_ok_and(|name| name.eq_ignore_ascii_case("BINARY") || name == TIME_COLLATION);
+            let is_exact = info
+                .collation(index)
+                .is_ok_and(|name| INDEXED_COLLATIONS.iter().any(|known| name.eq_ignore_ascii_case(known)));
             let comparison = match comparison {
                 _ if !is_usable || is_list => continue,
                 Comparison::Equal if !is_literal && is_exact => Comparison::Join,

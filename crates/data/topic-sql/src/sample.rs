@@ -20,6 +20,7 @@ use crate::operand::Sort;
 use crate::schemas::{Schema, Schemas, Written};
 use crate::session::Session;
 use crate::topic::{Ranges, Records, Topic};
+use crate::units::Unit;
 use crate::{Column, ErrorKind, Type, Value, reads, row};
 
 /// The sample has about this many of the newest records, and as many of the first that the query reads.
@@ -60,6 +61,32 @@ struct SampledField {
     counts: BTreeMap<Type, u64>,
     /// Whether it has an integer that a double would round.
     has_large_integer: bool,
+    /// The unit in which its integers are times, and the number of characters of its texts.
+    unit: Shared<Option<Unit>>,
+    length: Shared<usize>,
+}
+
+/// A property that all values so far may have in common.
+#[derive(Clone, Copy, Default)]
+enum Shared<T> {
+    #[default]
+    Unseen,
+    Same(T),
+    Different,
+}
+
+impl<T: Copy + PartialEq> Shared<T> {
+    fn add(&mut self, value: T) {
+        *self = match *self {
+            Shared::Unseen => Shared::Same(value),
+            Shared::Same(known) if known == value => Shared::Same(known),
+            _ => Shared::Different,
+        };
+    }
+
+    fn get(self) -> Option<T> {
+        if let Shared::Same(value) = self { Some(value) } else { None }
+    }
 }
 
 impl Sample {
@@ -247,7 +274,13 @@ impl Sample {
             None => {
                 self.positions.insert(key, self.fields.len());
                 let column = Column::of_field(place.layer, place.name);
-                self.fields.push(SampledField { column, counts: BTreeMap::new(), has_large_integer: false });
+                self.fields.push(SampledField {
+                    column,
+                    counts: BTreeMap::new(),
+                    has_large_integer: false,
+                    unit: Shared::Unseen,
+                    length: Shared::Unseen,
+                });
                 self.fields.len() - 1
             }
         };
@@ -290,6 +323,11 @@ impl SampledField {
             *self.counts.entry(kind).or_default() += 1;
         }
         self.has_large_integer |= kind == Type::Integer && !row::is_exact_integer(json);
+        match row::of_json(json) {
+            Ok(Value::Integer(integer)) => self.unit.add(Unit::of_number(integer as f64)),
+            Ok(Value::Text(text)) => self.length.add(text.chars().count()),
+            _ => {}
+        }
         // A column of numbers can be forced to text.
         if matches!(kind, Type::Text | Type::Integer | Type::Real) {
             Sort::add_text(&mut self.column.texts, json.trim_matches('"'));
@@ -298,6 +336,8 @@ impl SampledField {
 
     fn to_column(&self) -> Column {
         let mut column = self.column.clone();
+        column.unit = self.unit.get().flatten();
+        column.may_be_padded = column.layer == Layer::Inner && self.length.get().is_some();
         let declared = column.declared.as_ref().map_or(Type::Unknown, |declared| declared.kind);
         // The values differ from their schema if they are masked, or if nothing has checked them against a JSON Schema.
         column.kind = match (usual_type(&self.counts), declared) {

@@ -219,6 +219,9 @@ fn united(first: Option<Vec<Named>>, second: Option<Vec<Named>>) -> Option<Vec<N
 impl Walk<'_> {
     /// Returns the query's columns, as an enclosing query sees them.
     pub(crate) fn select(&mut self, select: &Select<'_>, outer: Option<&Scope<'_>>) -> Columns {
+        if (self.must_stop)() {
+            return None;
+        }
         self.depth += 1;
         let known_tables = self.common_tables.len();
         if let Some(with) = &select.with {

@@ -1,9 +1,10 @@
 //! What functions take and return. Nothing is assumed of one that is missing here, so its result gets guards.
 
 use crate::FUNCTIONS;
-use crate::operand::{Sort, Unit};
+use crate::operand::Sort;
 use crate::term::{Class, Term};
 use crate::tokens::is_among;
+use crate::units::Unit;
 
 const BUILT_IN_AGGREGATES: &str = "count sum total avg min max group_concat string_agg json_group_array \
     json_group_object jsonb_group_array jsonb_group_object";

@@ -178,6 +178,24 @@ impl Table {
         Ok(state.uses.len() - 1)
     }
 
+    /// The error for one of a statement's `names` that is exactly that of a field, while SQLite reads another field.
+    pub(crate) fn misread_field(&self, names: &BTreeSet<String>) -> Option<String> {
+        let used: BTreeSet<usize> = self.state.lock().uses.iter().flat_map(|it| it.plan.used.clone()).collect();
+        for read in used.into_iter().map(|position| &self.columns[position]).filter(|column| column.field.is_some()) {
+            for Column { name, field, .. } in self.columns.iter().filter(|column| column.layer == read.layer) {
+                let Some(field) = field.as_ref().filter(|field| **field != read.name) else { continue };
+                if field.eq_ignore_ascii_case(&read.name) && names.contains(field) {
+                    return Some(format!(
+                        "SQL ignores case, so {field} would read the field {0} of {1}; write {name} for the field \
+                         {field}, and {0} for the other",
+                        read.name, self.name
+                    ));
+                }
+            }
+        }
+        None
+    }
+
     /// The fields that the statement uses.
     pub(crate) fn used_fields(&self) -> Vec<(String, Type)> {
         let used: BTreeSet<usize> = self.state.lock().uses.iter().flat_map(|it| it.plan.used.clone()).collect();

@@ -2,7 +2,8 @@
 
 use crate::columns::{FIRST_FIELD, KEY, OFFSET, PARTITION, TIMESTAMP, VALUE};
 use crate::guards::Place;
-use crate::operand::{Operand, Origin, Scale, Sort, Unit};
+use crate::operand::{Operand, Origin, Scale, Sort};
+use crate::units::Unit;
 use crate::{Column, Type, Value};
 
 /// The places that are searched for the record with a rejected value.
@@ -90,7 +91,7 @@ impl Term {
     }
 
     pub(crate) fn of_time(unit: Unit) -> Term {
-        let scale = if unit == Unit::Seconds { Scale::Seconds } else { Scale::Milliseconds };
+        let scale = Scale::of_unit(Some(unit));
         Term { sort: Some(Sort::Number(scale)), unit: Some(unit), ..Term::of_class(Class::Number) }
     }
 
@@ -98,7 +99,7 @@ impl Term {
         let (sort, class) = match &value {
             Value::Boolean(_) => (Some(Sort::Boolean), Class::Integer),
             Value::Integer(integer) => {
-                (Some(Sort::Number(Scale::of_digits(&integer.unsigned_abs().to_string()))), Class::Integer)
+                (Some(Sort::Number(Scale::of_unit(Unit::of_number(*integer as f64)))), Class::Integer)
             }
             Value::Real(_) => (Some(Sort::Number(Scale::Fractions)), Class::Real),
             Value::Text(text) if text.len() > MAX_TEXT_BYTES => {

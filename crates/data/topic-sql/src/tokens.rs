@@ -1,5 +1,7 @@
 //! Splits a statement into SQLite's tokens. It also works for a statement that SQLite rejects, and so has no tree.
 
+use std::collections::BTreeSet;
+
 use sqlite3_parser::lexer::Splitter;
 use sqlite3_parser::lexer::sql::Tokenizer;
 
@@ -60,4 +62,11 @@ pub(crate) fn unquoted(text: &str) -> String {
 /// A name as SQLite compares it.
 pub(crate) fn name(text: &str) -> String {
     unquoted(text).to_ascii_lowercase()
+}
+
+/// The words of a statement without their quotes and in their own case, apart from strings and new aliases.
+pub(crate) fn names(text: &str) -> BTreeSet<String> {
+    let tokens = of(text);
+    let used = tokens.windows(2).filter(|pair| !pair[0].is("AS") && !pair[1].text.starts_with('\''));
+    used.map(|pair| unquoted(pair[1].text)).collect()
 }

@@ -9,11 +9,12 @@ use crate::analysis::{MAX_GUARDS, Walk};
 use crate::collation::Measure;
 use crate::functions::{Operation, TIME_COLLATION};
 use crate::guards::{self, Guard, Need, Place, Side};
-use crate::operand::{Origin, Sort, Usage, mirrored};
+use crate::operand::{Origin, Scale, Sort, Usage, mirrored};
 use crate::paths::LateCheck;
 use crate::scopes::{Named, Scope};
 use crate::term::{Access, Class, Term};
 use crate::tokens::is_among;
+use crate::units::Unit;
 use crate::{Value, tree};
 
 /// An expression with what is known of it.
@@ -32,6 +33,18 @@ impl Visited<'_> {
 
     fn objection(&self, usage: &Usage) -> Option<String> {
         self.term.operand(tree::written(self.expression))?.objection(usage)
+    }
+
+    /// The objection to comparing this number with what is certainly a time in another unit. It also covers `=`, whose
+    /// two sides may otherwise be ids.
+    fn unit_mismatch(&self, time: &Visited<'_>) -> Option<String> {
+        let own = match self.term.sort {
+            Some(Sort::Number(Scale::Seconds)) => Unit::Seconds,
+            Some(Sort::Number(Scale::Milliseconds)) => Unit::Milliseconds,
+            _ => return None,
+        };
+        let unit = time.term.unit.filter(|unit| *unit != own && time.term.literal.is_none())?;
+        Some(own.mismatch(&tree::written(self.expression), unit, &tree::written(time.expression)))
     }
 
     /// The objection to comparing a time or a duration with a string that is none.
@@ -297,7 +310,9 @@ impl Walk<'_> {
         let objection = other
             .and_then(|other| left.objection(&Usage::Compared(operator, other)))
             .or_else(|| left.misfit(operator, right))
-            .or_else(|| right.misfit(operator, left));
+            .or_else(|| right.misfit(operator, left))
+            .or_else(|| left.unit_mismatch(right))
+            .or_else(|| right.unit_mismatch(left));
         let has_objection = objection.is_some();
         self.found.errors.extend(objection);
         has_objection

@@ -6,7 +6,7 @@ use rusqlite::types::{Assign, ToSql, ValueRef};
 
 use crate::Error;
 use crate::functions::nanos_of;
-use crate::operand::Unit;
+use crate::units::Unit;
 
 /// A value in a row.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,15 +44,20 @@ impl Value {
     }
 
     /// Like [`Value::text`], but a record's timestamp or a window's bound is shown as a time. `is_time` is what
-    /// [`crate::Event::TimeColumns`] says of the column. Without that, its name can still tell.
+    /// [`crate::Event::TimeColumns`] says of the column. Without that, its name can still tell. A key in
+    /// Connect's envelope is shown without its schema, which would fill the line.
     pub fn display(&self, column: &str, is_time: bool) -> Option<String> {
-        // The years 2001 to 2286. A difference or a sum of timestamps lies outside.
-        const TIMES_MS: std::ops::Range<i64> = 1_000_000_000_000..10_000_000_000_000;
-
         let is_named_time = column.contains("_timestamp") || [":start", ":end"].contains(&column);
         match self {
-            Value::Integer(ms) if (is_time || is_named_time) && TIMES_MS.contains(ms) => {
+            // A difference or a sum of timestamps has no such size.
+            Value::Integer(ms)
+                if (is_time || is_named_time) && Unit::of_number(*ms as f64) == Some(Unit::Milliseconds) =>
+            {
                 Some(record_filter::time::format(*ms))
+            }
+            Value::Text(text) if column == "_key" && record_types::may_be_envelope(text) => {
+                let payload = record_types::split_envelope(text).and_then(|(_, rest)| record_types::payload_of(rest));
+                Some(payload.unwrap_or(text).trim_ascii().to_owned())
             }
             _ => self.text(),
         }
@@ -219,6 +224,13 @@ fn check_timestamp_unit(columns: &[String], values: &[Value]) -> Result<(), Erro
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_is_shown_without_its_schema() {
+        let key = Value::Text(r#"{"schema":{"type":"struct"},"payload":{"id":1}}"#.to_owned());
+        assert_eq!(key.display("_key", false).as_deref(), Some(r#"{"id":1}"#));
+        assert_eq!(key.display("_value", false), key.text());
+    }
 
     #[test]
     fn a_timestamp_must_be_in_milliseconds() {

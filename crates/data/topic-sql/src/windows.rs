@@ -29,7 +29,8 @@ pub(crate) fn check_overlap(text: &str, schedule: &Schedule) -> Result<(), &'sta
 
 /// Fails if a lower bound on `_timestamp` asks for records from before the window.
 pub(crate) fn check_ages(text: &str, schedule: &Schedule) -> Result<(), String> {
-    for age in Analysis::of(&dialect::translated(text), &[]).ages {
+    // Binding has analyzed the same statement within the query's limits.
+    for age in Analysis::of(&dialect::translated(text), &[], &|| false).ages {
         if config::units::duration_ms(&age).is_some_and(|age_ms| age_ms > schedule.window_ms) {
             return Err(format!(
                 "ago('{age}') reaches back before the window, and a step reads only its window; make the window at \

@@ -224,12 +224,14 @@ impl Sql {
                     for column in columns {
                         table.row([
                             column.name.as_str(),
-                            column.kind.name(),
+                            column.described_type().as_str(),
                             if column.is_hidden { "no" } else { "yes" },
                         ]);
                         let kind = column.kind.name();
-                        described
-                            .push(serde_json::json!({ "name": column.name, "type": kind, "hidden": column.is_hidden }));
+                        let meaning = column.meaning();
+                        described.push(serde_json::json!({
+                            "name": column.name, "type": kind, "meaning": meaning, "hidden": column.is_hidden,
+                        }));
                     }
                 }
                 Event::Warning(text) | Event::Waiting(text) => terminal::warn(&terminal::visible(&text)),

@@ -80,7 +80,7 @@ impl Database {
     }
 
     fn analyze(&self, text: &str) -> Analysis {
-        Analysis::of(&dialect::translated(text), &[("t", &self.columns)])
+        Analysis::of(&dialect::translated(text), &[("t", &self.columns)], &|| false)
     }
 
     fn rows(&self, text: &str) -> rusqlite::Result<Vec<Vec<Value>>> {
@@ -169,6 +169,8 @@ fn misleading_usages_are_found_in_every_clause() {
         ("SELECT name, rank() OVER w FROM t GROUP BY 1 WINDOW w AS (PARTITION BY n)", "n is neither"),
         ("SELECT a.name, b.name, count(*) FROM t a JOIN t b USING (n) GROUP BY a.name", "b.name is neither"),
         ("SELECT name AS n, count(*) FROM t GROUP BY n", "name is neither"),
+        ("SELECT percentile_disc(x, 0.2 ORDER BY x DESC) FROM t", "-percentile_disc(-x"),
+        ("SELECT 1 FROM t WHERE _timestamp = 1769860800", "1000 * (1769860800)"),
         ("SELECT 1 FROM t WHERE 10 < n < 100", "a < x AND x < b"),
         ("SELECT 1 FROM t a NATURAL JOIN t b", "with USING"),
         ("SELECT 1 + 1 || '0'", "add parentheses"),
@@ -387,7 +389,7 @@ fn the_order_of_extracted_numbers_gets_a_warning() {
 }
 
 #[test]
-fn items_of_an_array_match_numbers_as_text_or_warn() {
+fn items_of_an_array_match_numbers_as_text_or_fail() {
     let database = Database::of_values(&[r#""1""#]);
     for text in [
         "SELECT count(*) FROM t, json_each('[1]') WHERE price = value",
@@ -397,11 +399,33 @@ fn items_of_an_array_match_numbers_as_text_or_warn() {
         assert_eq!(database.run(text, false), Ok((vec![vec![Value::Integer(1)]], Vec::new())), "{text}");
     }
 
-    let warnings = |items: &str| {
+    let run = |items: &str, is_tolerant: bool| {
         let text = format!("SELECT 1 FROM t WHERE data ->> 'v' IN (SELECT value FROM json_each('{items}'))");
-        database.run(&text, false).unwrap().1
+        database.run(&text, is_tolerant)
     };
-    assert!(warnings("[1]")[0].contains("CAST both") && warnings(r#"["1"]"#).is_empty());
+    assert!(run("[1]", false).unwrap_err().0.contains("CAST both"));
+    assert!(run("[1]", true).unwrap().1[0].contains("CAST both"));
+    assert!(run(r#"["1"]"#, false).unwrap().1.is_empty());
+}
+
+#[test]
+fn names_that_are_compared_with_a_number_get_a_warning() {
+    for text in at_each_level("SELECT count(*) FROM t WHERE $ = 1") {
+        let warnings = |values: &[&str]| Database::of_values(values).run(&text, false).unwrap().1;
+        assert!(warnings(&[r#""PAID""#, "null"])[0].contains("an enum has the name"), "{text}");
+        assert!(warnings(&[r#""none""#, r#""7""#]).is_empty(), "{text}");
+    }
+}
+
+#[test]
+fn an_analysis_ends_when_it_must_stop() {
+    let text = format!("SELECT {} FROM t", vec!["maybe + 1, (SELECT data ->> 'v' * 2)"; 50].join(", "));
+    let database = Database::new(&[]);
+    let calls = std::cell::Cell::new(0);
+    let must_stop = || calls.replace(calls.get() + 1) >= 5;
+    let stopped = Analysis::of(&text, &[("t", &database.columns)], &must_stop);
+    assert_eq!((stopped.paths.len(), database.analyze(&text).paths.len()), (0, 1));
+    assert!(calls.get() < 110, "it has visited the operands of later columns");
 }
 
 #[test]

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use formats::data::json::{MAX_DEPTH, Scanner, Syntax};
-use record_types::debezium;
 use rusqlite::Connection;
 use rusqlite::functions::{Context, FunctionFlags};
 
 use super::Outcome;
-use crate::fields::LACKS_VALUE;
+use crate::fields::{LACKS_VALUE, is_placeholder};
 use crate::session::Session;
 use crate::{Value, row};
 
@@ -43,13 +42,11 @@ enum Step<'a> {
 
 fn extract(session: &Session, json: &Value, path: &Value) -> Outcome {
     let json = json.text().unwrap_or_default();
-    let found = find(validated(&json)?, path)?.map(row::of_json).transpose();
+    let found = find(validated(&json)?, path)?.map(|json| present(session, json)).transpose()?;
+    let found = found.map(row::of_json).transpose();
     let found = found.map_err(|reason| format!("cannot read a number, because {reason}; `->` returns its text"))?;
     if let Value::Text(path) = path {
         session.paths.lock().add(path, found.as_ref());
-    }
-    if matches!(&found, Some(Value::Text(text)) if text == debezium::PLACEHOLDER) {
-        session.warn(format!("a path gives no real value: {LACKS_VALUE}")).map_err(|error| error.to_string())?;
     }
     Ok(found.unwrap_or(Value::Null))
 }
@@ -72,12 +69,27 @@ fn extract_text(session: &Session, context: &Context<'_>) -> Outcome {
     let found = match (find(whole, &path), &path) {
         // As in SQLite, any text is at least the name of a member.
         (Err(_), Value::Text(name)) if !name.starts_with('$') => None,
-        (found, _) => found?,
+        (found, _) => found?.map(|json| present(session, json)).transpose()?,
     };
     if let Value::Text(path) = &path {
         session.paths.lock().add(path, found.map(|_| &Value::Null));
     }
     Ok(found.map_or(Value::Null, |json| Value::Text(compact(json))))
+}
+
+/// The JSON that a path has found, unless it is only the placeholder for a value that a change event lacks.
+fn present<'a>(session: &Session, json: &'a str) -> Result<&'a str, String> {
+    if !is_placeholder(json) {
+        return Ok(json);
+    }
+    let message = format!("a path gives no real value: {LACKS_VALUE}");
+    let (warning, json) = match &session.options {
+        // Such a connector keeps its output.
+        options if options.has_untyped_json => (message, json),
+        options if options.is_tolerant() => (format!("{message}. The query takes null for such values"), "null"),
+        _ => return Err(format!("{message}. Skipping errors gives null for it")),
+    };
+    session.warn(warning).map(|()| json).map_err(|error| error.to_string())
 }
 
 fn validated(json: &str) -> Result<&str, String> {

@@ -13,16 +13,12 @@ use rusqlite::Connection;
 use super::Outcome;
 use crate::Value;
 use crate::collation::Measure;
-use crate::operand::LIKELY_DAYS;
 use crate::session::Session;
+use crate::units::{LIKELY_DAYS, Unit, is_beyond_seconds};
 
 const DAY_MS: i64 = 86_400_000;
 /// Weeks start on a Monday, and 1970 started on a Thursday.
 const FIRST_MONDAY_MS: i64 = 4 * DAY_MS;
-/// As seconds, a larger number would be beyond the year 5000.
-const FIRST_MILLISECONDS: i64 = 100_000_000_000;
-/// As seconds, these are the years 2001 to 2286.
-const LIKELY_SECONDS: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
 /// The Julian day on which the year 1 starts.
 const FIRST_JULIAN_DAY: i64 = 1_721_426;
 const SMALL_NUMBER: &str = "an integer is too small for a time in milliseconds; for days since 1970, multiply it by \
@@ -118,8 +114,8 @@ pub(crate) fn nanos_of(text: &str) -> Option<i128> {
 fn warn_of_other_unit(session: &Session, value: &Value) -> Result<(), String> {
     let remedy = match value {
         Value::Integer(number) if LIKELY_DAYS.contains(number) => "days by 86400000",
-        Value::Integer(number) if LIKELY_SECONDS.contains(number) => "seconds by 1000",
-        Value::Real(number) if LIKELY_SECONDS.contains(&(*number as i64)) => "seconds by 1000",
+        Value::Integer(number) if Unit::of_number(*number as f64) == Some(Unit::Seconds) => "seconds by 1000",
+        Value::Real(number) if Unit::of_number(*number) == Some(Unit::Seconds) => "seconds by 1000",
         _ => return Ok(()),
     };
     let warning = format!("a time is in early 1970, because numbers are milliseconds; multiply {remedy}");
@@ -191,8 +187,8 @@ fn built_in(plain: &Connection, name: &str, position: usize, mut arguments: Vec<
     let has_unit =
         matches!(arguments.get(position + 1), Some(Value::Text(it)) if ["unixepoch", "auto"].contains(&&**it));
     let is_milliseconds = match arguments[position] {
-        Value::Integer(number) => number >= FIRST_MILLISECONDS,
-        Value::Real(number) => number >= FIRST_MILLISECONDS as f64,
+        Value::Integer(number) => is_beyond_seconds(number as f64),
+        Value::Real(number) => is_beyond_seconds(number),
         _ => false,
     };
     if is_milliseconds && !has_unit {
@@ -214,9 +210,23 @@ fn built_in(plain: &Connection, name: &str, position: usize, mut arguments: Vec<
         result = run(&arguments)?;
     }
     match result {
-        Value::Null => Err(format!("a format or a modifier is invalid, or {NOT_A_TIME}")),
+        Value::Null => Err(mistake(position, &arguments)
+            .map_or_else(|| format!("a format or a modifier is invalid, or {NOT_A_TIME}"), str::to_owned)),
         value => Ok(value),
     }
+}
+
+/// What is wrong with arguments that other databases accept. `position` is that of the time.
+fn mistake(position: usize, arguments: &[Value]) -> Option<&'static str> {
+    let has = |index: usize, part: &str| matches!(&arguments[index], Value::Text(text) if text.contains(part));
+    if position > 0 && has(position, "%") && !has(0, "%") {
+        return Some("the format comes first, as in strftime('%H', TIME)");
+    }
+    if position > 0 && ["%a", "%A", "%b", "%B"].iter().any(|name| has(0, name)) {
+        return Some("SQLite has no names of months and days; '%m' is the month's number, and '%u' the weekday's");
+    }
+    let has_weeks = (position + 1..arguments.len()).any(|index| has(index, " week"));
+    has_weeks.then_some("a modifier has no weeks; write '-7 days'")
 }
 
 /// Without the modifier `floor`, SQLite takes a month before March 31 to be March 3.
@@ -271,7 +281,9 @@ fn time(value: &Value, zone: &TimeZone) -> Result<Timestamp, String> {
 }
 
 fn time_bucket(arguments: &[Value]) -> Outcome {
-    let length_ms = Some(duration_ms(&arguments[0])?).filter(|ms| *ms > 0).ok_or("the duration must not be 0")?;
+    let with_advice = |reason: String| format!("{reason}; for months, quarters and years, use date_trunc");
+    let length_ms = duration_ms(&arguments[0]).map_err(with_advice)?;
+    let length_ms = Some(length_ms).filter(|ms| *ms > 0).ok_or("the duration must not be 0")?;
     start_of_interval(length_ms, arguments)
 }
 

@@ -6,7 +6,7 @@ use super::numbers::{exact_number_of, number_of, order_of_numbers};
 use super::order::{order_of_texts, time_in};
 use super::{Check, Failed, Side};
 use crate::Value;
-use crate::operand::Unit;
+use crate::units::Unit;
 
 impl Check<'_> {
     pub(super) fn among(&self, side: &Side, literals: &[Value], value: ValueRef<'_>) -> Result<Option<Value>, Failed> {
@@ -27,6 +27,12 @@ impl Check<'_> {
         }
 
         let as_number = exact_number_of(value);
+        let is_name = matches!(value, ValueRef::Text([first, ..]) if first.is_ascii_alphabetic());
+        let are_numbers = || literals.iter().all(|literal| matches!(literal, Value::Integer(_) | Value::Real(_)));
+        if (is_name || as_number.is_some()) && are_numbers() {
+            *self.guards.state.lock().has_numbers.entry(self.number).or_default() |= as_number.is_some();
+        }
+
         for literal in literals {
             let is_twin = match (value, literal.as_sql()) {
                 (ValueRef::Text(text), ValueRef::Text(other)) => order_of_texts(text, other).is_eq(),
@@ -47,9 +53,14 @@ impl Check<'_> {
         Ok(None)
     }
 
-    pub(super) fn note_member(&self, [left, right]: &[String; 2], is_right: bool, value: ValueRef<'_>) {
+    pub(super) fn note_member(
+        &self,
+        [left, right]: &[String; 2],
+        is_right: bool,
+        value: ValueRef<'_>,
+    ) -> Result<(), Failed> {
         if number_of(value).is_none() {
-            return;
+            return Ok(());
         }
         let is_text = matches!(value, ValueRef::Text(_));
         let is_mixed = {
@@ -57,8 +68,9 @@ impl Check<'_> {
             members.insert((self.number, is_right, is_text)) && members.contains(&(self.number, !is_right, !is_text))
         };
         if is_mixed {
-            self.warn(|| never_equal(left, right));
+            self.reject(&[], value, "finds no match between them", || never_equal(left, right))?;
         }
+        Ok(())
     }
 }
 
@@ -67,4 +79,8 @@ pub(crate) fn never_equal(left: &str, right: &str) -> String {
         "{left} and {right} have numbers and numbers as text, which are never equal here; CAST both to TEXT, or both \
          to INTEGER"
     )
+}
+
+pub(super) fn only_names(name: &str) -> String {
+    format!("{name} has only text, which equals no number; an enum has the name of its value, as in {name} = 'PAID'")
 }

@@ -23,9 +23,10 @@ pub(crate) use self::numbers::{has_fraction, integer_division, try_cast};
 pub(crate) use self::place::Place;
 use crate::Value;
 use crate::functions::{NOT_A_DURATION, NOT_A_TIME, Operation};
-use crate::operand::{Operand, Origin, Sort, Unit, Usage};
+use crate::operand::{Operand, Origin, Sort, Usage};
 use crate::paths::SAMPLED_TEXTS;
 use crate::tokens::is_among;
+use crate::units::Unit;
 
 /// Its first argument is the number of a guard.
 pub(crate) const FUNCTION: &str = "_guard";
@@ -48,8 +49,8 @@ pub(crate) enum Guard {
     Division(String),
     /// Takes the place of an operator, and computes amounts in decimal arithmetic.
     Decimal(Operation),
-    /// Passes on a value of the left (0) or the right (1) side of `IN`, and warns if one side has numbers and the other
-    /// has numbers as text. It has the texts of the sides.
+    /// Passes on a value of the left (0) or the right (1) side of `IN`, and rejects it if one side has numbers and the
+    /// other has numbers as text. It has the texts of the sides.
     Membership([String; 2]),
     /// Passes on the result of the call with this text, and notes what its first texts are.
     Sample(String),
@@ -105,6 +106,9 @@ struct State {
     reported: BTreeSet<(usize, bool)>,
     /// For [`Guard::Membership`]: the guard, whether the side is the right one, and whether the number was text.
     members: BTreeSet<(usize, bool, bool)>,
+    /// For each [`Guard::Among`] with only numbers as literals that has met a name or a number, whether it has met a
+    /// number.
+    has_numbers: BTreeMap<usize, bool>,
     /// For each [`Guard::Sample`], the number of its sampled texts, and what they are.
     samples: BTreeMap<usize, (u32, Option<Sort>)>,
 }
@@ -150,9 +154,14 @@ impl Guards {
 
     pub(crate) fn take_warnings(&self) -> Vec<Report> {
         for (number, guard) in self.guards.iter().enumerate() {
-            if let Guard::Order(sampling) = guard
-                && let Some(objection) = self.objection_to_order(*sampling)
-            {
+            let objection = match guard {
+                Guard::Order(sampling) => self.objection_to_order(*sampling),
+                Guard::Among(side, _) if self.state.lock().has_numbers.get(&number) == Some(&false) => {
+                    Some(equality::only_names(&side.written))
+                }
+                _ => None,
+            };
+            if let Some(objection) = objection {
                 Check { guards: self, number }.warn(|| objection);
             }
         }
@@ -198,7 +207,7 @@ impl Guards {
             }
             Guard::Order(_) => return Err(Failed),
             Guard::Membership(sides) => {
-                check.note_member(sides, argument(2)? == ValueRef::Integer(1), value);
+                check.note_member(sides, argument(2)? == ValueRef::Integer(1), value)?;
                 None
             }
         };
@@ -216,12 +225,12 @@ impl Check<'_> {
     /// Fails, unless the query tolerates invalid values. `instead` then says what the query does with them.
     fn reject(
         &self,
-        side: &Side,
+        places: &[Place],
         value: ValueRef<'_>,
         instead: &str,
         message: impl FnOnce() -> String,
     ) -> Result<(), Failed> {
-        let report = |message| Report { message, value: Value::of_sql(value), places: side.places.clone() };
+        let report = |message| Report { message, value: Value::of_sql(value), places: places.to_vec() };
         let mut state = self.guards.state.lock();
         if !self.guards.is_tolerant {
             state.failure = Some(report(message()));
@@ -234,7 +243,7 @@ impl Check<'_> {
     }
 
     fn reject_as_null(&self, side: &Side, value: ValueRef<'_>, message: impl FnOnce() -> String) -> Result<(), Failed> {
-        self.reject(side, value, "takes null for such values", message)
+        self.reject(&side.places, value, "takes null for such values", message)
     }
 
     fn warn(&self, message: impl FnOnce() -> String) {

@@ -9,9 +9,10 @@ use super::{Check, Failed, Need, Side, text_of};
 use crate::Value;
 use crate::collation::Measure;
 use crate::functions::{Operation, nanos_of};
-use crate::operand::{Operand, Scale, Sort, Unit, Usage};
+use crate::operand::{Operand, Scale, Sort, Usage};
 use crate::signatures::class_of_type;
 use crate::term::Class;
+use crate::units::Unit;
 
 impl Check<'_> {
     pub(super) fn number(&self, side: &Side, need: &Need, value: ValueRef<'_>) -> Result<Option<Value>, Failed> {
@@ -156,6 +157,10 @@ pub(super) fn not_a_number(name: &str, need: &Need, value: ValueRef<'_>) -> Stri
         }
         _ if nanos_of(text).is_some() => format!("it is a time, so compute with epoch_ms({name})"),
         _ if is_duration(text) => format!("it is a duration, so compute with duration({name})"),
+        _ if matches!(Measure::of(text), Some(Measure::TimeOfDay(_))) => {
+            format!("it is a time of day, so compute with epoch_ms('1970-01-01 ' || {name})")
+        }
+        _ if text.starts_with('{') => format!("it is an object, so read a member with {name} ->> 'NAME'"),
         Need::Integer => format!("try_cast({name} AS INTEGER) gives null for such values"),
         _ => format!("try_cast({name} AS REAL) gives null for such values"),
     };

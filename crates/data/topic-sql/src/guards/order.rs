@@ -7,7 +7,8 @@ use rusqlite::types::ValueRef;
 use super::numbers::{exact_number_of, is_duration, not_a_number, number_of, order_of_numbers, real_of};
 use super::{Check, Failed, Need, Side, text_of};
 use crate::functions::nanos_of;
-use crate::operand::{LIKELY_DAYS, Operand, Origin, Scale, Sort, Unit, Usage, mirrored};
+use crate::operand::{Operand, Origin, Scale, Sort, Usage, mirrored};
+use crate::units::{LIKELY_DAYS, Unit};
 use crate::{Value, collation};
 
 /// Two fields are taken for times in different units only if they would then be this near to each other.
@@ -53,7 +54,7 @@ impl Check<'_> {
                 && other.origin == Origin::Literal
                 && let Some(message) = Sort::of_text(text_of(value)).misfit(&side.written, text_of(literal))
             {
-                self.reject(side, value, "compares their characters", || message)?;
+                self.reject(&side.places, value, "compares their characters", || message)?;
             }
         }
 
@@ -143,7 +144,7 @@ impl Check<'_> {
             match converted {
                 // An alert that has always fired for a large amount must go on doing so.
                 Some(_) => {
-                    self.reject(side, value, "converts it, and takes null for text that is no number", message)?
+                    self.reject(&side.places, value, "converts it, and takes null for text that is no number", message)?
                 }
                 None => self.reject_as_null(side, value, message)?,
             }

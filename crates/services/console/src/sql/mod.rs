@@ -76,6 +76,7 @@ struct Page {
 struct Described {
     name: String,
     kind: &'static str,
+    meaning: Option<&'static str>,
 }
 
 #[derive(Default, Serialize)]
@@ -283,5 +284,5 @@ fn mask_warning(table: &str, columns: &BTreeSet<String>) -> String {
 fn describe(columns: Vec<Column>) -> Vec<Described> {
     let (fields, common): (Vec<_>, Vec<_>) = columns.into_iter().partition(|column| column.field.is_some());
     let shown = fields.into_iter().chain(common).filter(|column| column.name != "_new");
-    shown.map(|column| Described { name: column.name, kind: column.kind.name() }).collect()
+    shown.map(|column| Described { kind: column.kind.name(), meaning: column.meaning(), name: column.name }).collect()
 }
