@@ -14,6 +14,7 @@ from harness.topics import create_topic
 from harness.waiting import wait_for
 from sql.support import SEED, START_MS, Record, running, to_json
 from sql.test_standing import WORKER_SETTINGS, written
+from sql.test_types import produce
 
 KILLS = 10 if IS_LONG else 2
 HOT = "SELECT _key, :end AS at FROM {} GROUP BY _key HAVING sum(load) > 10"
@@ -140,6 +141,52 @@ def test_the_remedy_for_a_record_that_is_not_json_neither_skips_nor_repeats_anot
     assert rows == [{"n": 1}, {"n": 2}, {"n": 3}]
 
 
+def restart_after(sql, worker, name, count):
+    """Stops a connector when its rows have counted this many records, and starts it again."""
+    wait_for("the rows", lambda: sum(row["n"] for row in written(sql, name)), until=lambda total: total >= count)
+    sent_ms = now_ms()
+    wait_for("the position", lambda: worker.call("GET", f"/connectors/{name}/offsets")["offsets"],
+             until=lambda offsets: offsets and offsets[0]["offset"]["end_ms"] > sent_ms)
+    worker.call("PUT", f"/connectors/{name}/stop")
+    wait_for("the stop", lambda: worker.call("GET", f"/connectors/{name}/status")["tasks"] == [])
+    worker.call("PUT", f"/connectors/{name}/resume")
+
+
+def test_a_connector_follows_a_protobuf_field_until_it_is_removed(sql, worker, folder):
+    def send(fields, values):
+        produce(sql, folder / "call.proto", "calls", f'syntax = "proto3"; message Call {{ {fields} }}', values)
+
+    def last_of(count):
+        rows = wait_for("the rows", lambda: written(sql, "slowest"),
+                        until=lambda found: sum(row["n"] for row in found) >= count)
+        return rows[-1]["slowest"]
+
+    create_topic(sql.node, "calls", 1)
+    send("int32 ms = 1;", [{"ms": 1}])
+    text = "SELECT count(*) AS n, max(ms) AS slowest FROM calls HAVING n > 0"
+    create(sql, worker, "slowest", text, "--every", "500ms", "--from", "earliest")
+    assert last_of(1) == 1
+    send("int32 latency_ms = 1;", [{"latency_ms": 2}] * 600)
+    restart_after(sql, worker, "slowest", 601)
+    send("int32 latency_ms = 1;", [{"latency_ms": 3}])
+    assert last_of(602) == 3
+
+    send("reserved 1; int32 us = 2;", [{"us": 4}] * 1_000)
+    assert last_of(1_602) is None
+    wait_for("the warning", lambda: "lack the field ms" in json.dumps(worker.call("GET", "/connectors/slowest/status")))
+
+
+def test_a_connector_that_skips_errors_restarts_after_a_change_of_a_type(sql, worker):
+    sql.fill("statuses", [Record(None, '{"status": 500}', now_ms())])
+    text = "SELECT count(*) AS n FROM statuses WHERE status >= 500 HAVING n > 0"
+    create(sql, worker, "failures", text, "--every", "500ms", "--from", "earliest", "--skip-errors")
+    wait_for("the first row", lambda: written(sql, "failures"))
+    sql.send("statuses", [Record(None, '{"status": "200"}', now_ms())] * 10)
+    restart_after(sql, worker, "failures", 1)
+    sql.send("statuses", [Record(None, '{"status": "503"}', now_ms())])
+    wait_for("the second row", lambda: written(sql, "failures") == [{"n": 1}] * 2)
+
+
 def test_a_query_in_a_terminal_waits_through_an_outage(folder):
     rows, errors = folder / "rows", folder / "errors"
     with running(folder) as sql, rows.open("w") as output, errors.open("w") as log:
@@ -157,3 +204,30 @@ def test_a_query_in_a_terminal_waits_through_an_outage(folder):
             finally:
                 query.kill()
     assert (query.returncode, rows.read_text()) == (0, '{"n":1}\n{"n":2}\n'), errors.read_text()
+
+
+def test_the_steps_of_an_outage_wait_for_the_backlog_of_producers(folder):
+    rows = folder / "rows"
+
+    def counts():
+        lines = rows.read_text().splitlines(keepends=True)
+        return {row["start"]: row["n"] for row in (json.loads(line) for line in lines if line.endswith("\n"))}
+
+    with running(folder) as sql, rows.open("w") as output:
+        sql.fill("steady", [Record(None, '{"n": 1}', now_ms())])
+        arguments = sql.command("SELECT :start AS start, count(*) AS n FROM steady", "--every", "1s", "--json")
+        with subprocess.Popen(arguments, stdout=output) as query:
+            try:
+                wait_for("the first step", counts)
+                sql.node.kill()
+                first_ms = now_ms() // 1_000 * 1_000 + 1_000
+                starts = range(first_ms, first_ms + 4_000, 1_000)
+                time.sleep(6)
+                sql.node.start()
+                # This is the backoff of a producer that reconnects.
+                time.sleep(3)
+                sql.send("steady", [Record(None, '{"n": 1}', start_ms) for start_ms in starts])
+                found = wait_for("the missed steps", counts, until=lambda found: starts[-1] in found)
+            finally:
+                query.kill()
+    assert [found[start_ms] for start_ms in starts] == [1] * len(starts)

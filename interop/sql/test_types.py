@@ -230,6 +230,32 @@ def test_the_old_name_of_a_field_has_all_values_at_any_depth(sql, folder):
         assert sql.rows(f"SELECT line FROM {topic} WHERE amount = 2") == [({"amount": 2},)]
 
 
+def test_a_renamed_value_of_an_enum_has_its_new_name(sql, folder):
+    for name in ("WARN", "WARNING"):
+        schema = f"""syntax = "proto3"; message Log {{ Level level = 1; repeated Level earlier = 2; }}
+                     enum Level {{ UNSET = 0; {name} = 1; }}"""
+        produce(sql, folder / "log.proto", "leveled", schema, [{"level": name, "earlier": [name]}])
+    assert sql.rows("SELECT level, earlier ->> 0, count(*) FROM leveled GROUP BY 1, 2") == [("WARNING", "WARNING", 2)]
+    assert "has renamed 'WARN'" in sql.run("SELECT count(*) FROM leveled WHERE level = 'WARN'").stderr
+
+
+def test_a_protobuf_name_with_a_new_number_gets_a_warning(sql, folder):
+    for fields in ("int32 ms = 1;", "int32 old_ms = 1; double ms = 2;"):
+        produce(sql, folder / "call.proto", "moved", f'syntax = "proto3"; message Call {{ {fields} }}', [{"ms": 9}])
+    assert "its old one to old_ms" in sql.run("SELECT sum(old_ms) FROM moved").stderr
+    assert sql.run("SELECT count(*) FROM moved").stderr == ""
+
+
+def test_a_column_of_bytes_has_its_own_digits(sql, folder):
+    produce(sql, folder / "span.proto", "base64", 'syntax = "proto3"; message Span { bytes id = 1; }', [{"id": "CeQ="}])
+    schema = json.dumps(avro_record("Span", {"name": "id", "type": "bytes"}))
+    produce(sql, folder / "span.avsc", "characters", schema, [{"id": "\x09\xe4"}])
+    for topic in ("base64", "characters"):
+        text = f"SELECT hex(id), length(id), id = x'09e4', id IN (unhex('09e4'), x'00') FROM {topic}"
+        assert sql.rows(text) == [("09E4", 2, 1, 1)]
+    assert sql.rows("SELECT hex(from_base64(_value ->> 'id')) FROM base64") == [("09E4",)]
+
+
 def test_a_number_of_json_schema_is_a_double_at_any_depth(sql, folder):
     number = {"type": "number"}
     line = {"type": "object", "properties": {"price": number, "id": number}}

@@ -140,6 +140,27 @@ def test_skipping_errors_covers_paths_and_times(sql):
     assert "takes null" in sql.run(text, "--skip-errors").stderr
 
 
+@pytest.mark.parametrize(("text", "expected"), [
+    ("SELECT sum(log2(ms)) FROM {}", 3),
+    ("SELECT count(*) FROM {}, json_each(a ->> 'tags')", 2),
+    ("SELECT sum(json_array_length(a ->> 'tags')) FROM {}", 2),
+])
+def test_a_function_names_the_record_that_it_cannot_take_or_skips_it(sql, request, text, expected):
+    topic = f"tagged{request.node.callspec.indices['text']}"
+    sql.fill(topic, records([{"ms": 8, "a": {"tags": ["x", "y"]}}, {"ms": -1, "a": {"tags": "x,y"}}]))
+    assert f"offset 1 of {topic}-0" in sql.error(text.format(topic))
+    assert sql.rows(text.format(topic), "--skip-errors") == [(expected,)]
+
+
+def test_an_odd_value_does_not_change_the_order_of_the_others(sql):
+    pairs = [("9ms", "9.000"), ("80ms", "0.5"), ("1.2s", "12.000")] * 3 + [("timeout", "0.004, 0.010")]
+    sql.fill("retried", records({"took": took, "rt": rt, "line": f"GET took={took}"} for took, rt in pairs))
+    for took in ["took", "split_part(line, '=', 2)", "regexp_extract(line, '=(.*)', 1)", "substr(line, 10)"]:
+        text = f"SELECT max({took}), sum({took} > '500ms') FROM retried WHERE took <> 'timeout'"
+        assert sql.rows(text) == [("1.2s", 3)]
+    assert "9 sorts after 10" in sql.run("SELECT max(rt) FROM retried").stderr
+
+
 def test_an_outlier_beyond_the_sample_is_not_missed(sql):
     texts = [f"0.{number % 1000:03}" for number in range(3_000)]
     texts[1_500:1_502] = ["12.345", "2.500"]

@@ -132,7 +132,11 @@ fn item_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>, budget
         Proto::Uint64 | Proto::Fixed64 => Shape::of(Kind::Decimal { precision: 20, scale: 0 }),
         Proto::Float => Shape::of(Kind::Float),
         Proto::Double => Shape::of(Kind::Double),
-        Proto::String | Proto::Enum(_) => Shape::of(Kind::String),
+        Proto::String => Shape::of(Kind::String),
+        Proto::Enum(symbols) => Shape {
+            symbols: symbols.values().map(|symbol| (symbol.number(), symbol.name().to_owned())).collect(),
+            ..Shape::of(Kind::String)
+        },
         Proto::Bytes => Shape::of(Kind::Binary),
         Proto::Message(message) => message_shape(&message, Some(field), path, budget),
     };

@@ -31,6 +31,8 @@ pub struct Shape {
     pub number: Option<String>,
     /// The earlier names of an Avro field.
     pub aliases: Vec<String>,
+    /// The number and the name of each value of a Protobuf enum.
+    pub symbols: Vec<(i32, String)>,
     /// The fields of a struct, the element of a list, or the key and the value of a map.
     pub children: Vec<Arc<Shape>>,
     /// The types of a union in JSON, whose values do not name their branch.

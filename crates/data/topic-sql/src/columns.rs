@@ -125,6 +125,8 @@ pub struct Column {
     pub(crate) texts: Option<Sort>,
     /// The unit in which all of the sample's integers are times.
     pub(crate) unit: Option<Unit>,
+    /// Whether only an earlier run of a standing query has seen its field.
+    pub(crate) is_absent: bool,
     /// Whether it may be a captured `char(n)`, because all of the sample's texts have one length.
     pub(crate) may_be_padded: bool,
     pub(crate) layer: Layer,
@@ -143,6 +145,7 @@ impl Column {
             is_forced_to_text: false,
             texts: None,
             unit: None,
+            is_absent: false,
             may_be_padded: false,
             layer,
             declared: None,
@@ -155,6 +158,7 @@ impl Column {
             (Type::Text, Some(Sort::Time(_))) => Some("date or time"),
             (Type::Text, Some(Sort::TimeOfDay)) => Some("time of day"),
             (Type::Text, Some(Sort::Duration)) => Some("duration"),
+            (Type::Text, _) if self.declared.as_ref().is_some_and(|declared| declared.bytes.is_some()) => Some("bytes"),
             (Type::Real, _) if self.declared.as_ref().is_some_and(|declared| declared.is_decimal) => Some("decimal"),
             _ => None,
         }

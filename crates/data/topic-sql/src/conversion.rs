@@ -5,7 +5,7 @@
 //! promises, such as a masked one, stays as it is. Its column then rejects it.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::sync::Arc;
 
@@ -44,6 +44,8 @@ pub(crate) enum Conversion {
     /// A double that may be written as an integer.
     Real,
     WithoutZone,
+    /// The new name of each renamed value of a Protobuf enum.
+    Symbols(BTreeMap<String, String>),
     BytesToText(ByteText),
     TextToBytes(ByteText),
     Struct(Members),
@@ -68,6 +70,8 @@ pub(crate) struct Members {
     changed: BTreeMap<String, Member>,
     /// The name and the converted JSON of each field that only the newest schema has.
     pub(crate) defaults: Vec<(String, String)>,
+    /// Each Protobuf field whose name has another number in the newest schema, with the field that has its old one.
+    moved: Vec<(String, String)>,
 }
 
 #[derive(Debug)]
@@ -107,6 +111,7 @@ impl Conversion {
             },
             (Some(Kind::Binary), Some(Kind::String)) if is_plain(newest) => Conversion::BytesToText(bytes),
             (Some(Kind::String), Some(Kind::Binary)) => Conversion::TextToBytes(bytes),
+            (Some(Kind::String), _) if !written.symbols.is_empty() => Conversion::of_enum(written, newest),
             // Avro's decoder always writes a fraction.
             (Some(Kind::Float | Kind::Double), _) if bytes == ByteText::Base64 => Conversion::Real,
             (Some(Kind::Int | Kind::Long), Some(Kind::Float | Kind::Double)) => Conversion::Real,
@@ -116,6 +121,43 @@ impl Conversion {
                 _ => Conversion::Unchanged,
             },
             _ => Conversion::Unchanged,
+        }
+    }
+
+    fn of_enum(written: &Shape, newest: &Shape) -> Conversion {
+        let names: BTreeSet<&str> = newest.symbols.iter().map(|(_, name)| name.as_str()).collect();
+        let renamed = |(number, name): &(i32, String)| {
+            let (_, new_name) = newest.symbols.iter().find(|(other, _)| other == number)?;
+            Some((name.clone(), new_name.clone()))
+        };
+        let missing = written.symbols.iter().filter(|(_, name)| !names.contains(name.as_str()));
+        let new_names: BTreeMap<_, _> = missing.filter_map(renamed).collect();
+        if new_names.is_empty() { Conversion::Unchanged } else { Conversion::Symbols(new_names) }
+    }
+
+    /// Adds each name, at any depth, whose use may surprise, with what the schema has done to it.
+    pub(crate) fn add_surprises(&self, found: &mut BTreeSet<(String, String)>) {
+        match self {
+            Conversion::Symbols(new_names) => {
+                for (old, new) in new_names {
+                    found.insert((old.clone(), format!("has renamed '{old}', so all records have '{new}' instead")));
+                }
+            }
+            Conversion::Struct(members) => {
+                for (name, heir) in &members.moved {
+                    let change = format!(
+                        "has given {name} a new number, and its old one to {heir}; older records have their value in \
+                         {name}, and not in {heir}"
+                    );
+                    found.extend([(name.clone(), change.clone()), (heir.clone(), change)]);
+                }
+                for member in members.changed.values() {
+                    member.conversion.add_surprises(found);
+                }
+            }
+            Conversion::List(element) => element.add_surprises(found),
+            Conversion::Map(parts) => parts[1].add_surprises(found),
+            _ => {}
         }
     }
 
@@ -143,17 +185,30 @@ impl Conversion {
 
     /// Keeps only the former names that a statement uses. Others would repeat members in each object that it selects.
     pub(crate) fn retain_former_names(&mut self, is_used: &impl Fn(&str) -> bool) {
+        self.for_each_struct(&mut |members| {
+            members.changed.values_mut().for_each(|member| member.former_names.retain(|name| is_used(name)));
+        });
+    }
+
+    /// For a schema that is newer than the query's own. A field that it has removed must be null, and not 0.
+    pub(crate) fn remove_defaults(&mut self) {
+        self.for_each_struct(&mut |members| members.defaults.clear());
+    }
+
+    fn for_each_struct(&mut self, visit: &mut dyn FnMut(&mut Members)) {
         match self {
             Conversion::Struct(members) => {
+                visit(members);
                 for member in members.changed.values_mut() {
-                    member.former_names.retain(|name| is_used(name));
-                    member.conversion.retain_former_names(is_used);
+                    member.conversion.for_each_struct(visit);
                 }
             }
-            Conversion::List(element) => element.retain_former_names(is_used),
-            Conversion::Map(parts) => parts.iter_mut().for_each(|part| part.retain_former_names(is_used)),
+            Conversion::List(element) => element.for_each_struct(visit),
+            Conversion::Map(parts) => parts[1].for_each_struct(visit),
             Conversion::Union(branches) => {
-                branches.iter_mut().for_each(|branch| branch.conversion.retain_former_names(is_used));
+                for branch in branches {
+                    branch.conversion.for_each_struct(visit);
+                }
             }
             _ => {}
         }
@@ -226,6 +281,9 @@ impl Conversion {
             (Conversion::Microseconds, _) => json.parse().ok().map(|micros| write_duration(micros, out)),
             // JSON Schema's `number` also serves for long ids, which a double would round.
             (Conversion::Real, _) if row::is_exact_integer(json) => write!(out, "{json}.0").ok(),
+            (Conversion::Symbols(new_names), _) => {
+                new_names.get(json.trim_matches('"')).map(|name| write_utf8_string(out, name))
+            }
             (Conversion::WithoutZone, _) => json.strip_suffix("Z\"").and_then(|start| write!(out, "{start}\"").ok()),
             (Conversion::BytesToText(bytes), _) => match bytes.decode(json).map(String::from_utf8) {
                 Some(Err(_)) => return Err("its bytes are not text, as the newest schema says".to_owned()),
@@ -304,6 +362,10 @@ impl Members {
             let position = added.iter().position(|other| namesake.is_none() && is_renamed(field, other));
             let renamed = position.map(|position| added.remove(position));
 
+            if let Some(heir) = added.iter().find(|other| namesake.is_some() && has_same_number(field, other)) {
+                members.moved.push((field.name.clone(), heir.name.clone()));
+            }
+
             let successor = namesake.or(renamed).unwrap_or(field);
             let conversion = Conversion::between(field, successor, bytes);
             let is_free = |name: &&String| {
@@ -324,7 +386,7 @@ impl Members {
             let converted = conversion.apply(default).unwrap_or(Cow::Borrowed(default));
             members.defaults.push((field.name.clone(), converted.into_owned()));
         }
-        let is_same = members.changed.is_empty() && members.defaults.is_empty();
+        let is_same = members.changed.is_empty() && members.defaults.is_empty() && members.moved.is_empty();
         if is_same { Conversion::Unchanged } else { Conversion::Struct(members) }
     }
 
@@ -363,20 +425,25 @@ fn fields_by_name(shape: &Shape) -> BTreeMap<&str, &Shape> {
 /// Avro identifies a renamed field by an alias, and Protobuf by its number. A standing query can meet a schema that is
 /// newer than its own, so the written field may have the alias too.
 fn is_renamed(written: &Shape, newest: &Shape) -> bool {
+    newest.aliases.contains(&written.name) || written.aliases.contains(&newest.name) || has_same_number(written, newest)
+}
+
+/// Whether Protobuf reads the one field as the other.
+fn has_same_number(written: &Shape, newest: &Shape) -> bool {
     let is_integer = |shape: &Shape| matches!(shape.kind, Some(Kind::Int | Kind::Long));
     let has_same_type = written.kind == newest.kind || (is_integer(written) && is_integer(newest));
-    let has_same_number = written.number.is_some() && written.number == newest.number;
-    newest.aliases.contains(&written.name)
-        || written.aliases.contains(&newest.name)
-        || (has_same_number && has_same_type)
+    written.number.is_some() && written.number == newest.number && has_same_type
 }
 
 impl ByteText {
     /// `None` unless the JSON is a string of bytes.
     fn decode(self, json: &str) -> Option<Vec<u8>> {
-        let text = string(json)?;
+        self.decode_text(&string(json)?)
+    }
+
+    pub(crate) fn decode_text(self, text: &str) -> Option<Vec<u8>> {
         match self {
-            ByteText::Base64 => STANDARD.decode(&*text).ok(),
+            ByteText::Base64 => STANDARD.decode(text).ok(),
             ByteText::Characters => text.chars().map(|character| u8::try_from(character).ok()).collect(),
         }
     }

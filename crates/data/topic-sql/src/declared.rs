@@ -3,6 +3,7 @@
 use record_types::{Detail, Encoding, Kind, Shape};
 
 use crate::Type;
+use crate::conversion::ByteText;
 use crate::operand::Sort;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,12 +13,14 @@ pub(crate) struct Declared {
     pub(crate) is_decimal: bool,
     /// What its texts stand for, if they are times or durations.
     pub(crate) texts: Option<Sort>,
+    /// How its texts stand for bytes, if they do.
+    pub(crate) bytes: Option<ByteText>,
 }
 
 impl Declared {
     /// `None` where the schema allows several types.
-    pub(crate) fn of(shape: &Shape) -> Option<Declared> {
-        let plain = |kind| Declared { kind, is_decimal: false, texts: None };
+    pub(crate) fn of(shape: &Shape, bytes: ByteText) -> Option<Declared> {
+        let plain = |kind| Declared { kind, is_decimal: false, texts: None, bytes: None };
         let text = |sort| Declared { texts: Some(sort), ..plain(Type::Text) };
         let kind = match (shape.detail, shape.kind) {
             (Some(Detail::Substitute), _) | (None, None) => return None,
@@ -34,7 +37,8 @@ impl Declared {
             (Kind::Float | Kind::Double, _) => plain(Type::Real),
             (Kind::Date | Kind::Timestamp | Kind::TimestampTz, _) => text(Sort::Time(None)),
             (Kind::Time, _) => text(Sort::TimeOfDay),
-            (Kind::String | Kind::Uuid | Kind::Fixed(_) | Kind::Binary, _) => plain(Type::Text),
+            (Kind::String | Kind::Uuid, _) => plain(Type::Text),
+            (Kind::Fixed(_) | Kind::Binary, _) => Declared { bytes: Some(bytes), ..plain(Type::Text) },
             (Kind::Struct | Kind::List | Kind::Map, _) => plain(Type::Json),
         })
     }

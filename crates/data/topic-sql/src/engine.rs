@@ -86,7 +86,7 @@ impl Engine {
             let error = match self.connection.prepare(&self.text).map(|statement| check_statement(&statement)) {
                 Ok(checked) => {
                     checked?;
-                    self.analyze()?;
+                    self.analyze(!position.topics.is_empty())?;
                     return self.check_options();
                 }
                 Err(error) => error,
@@ -147,7 +147,7 @@ impl Engine {
     }
 
     /// Reports what the syntax tree shows, and adds the guards.
-    fn analyze(&mut self) -> Result<()> {
+    fn analyze(&mut self, is_resumed: bool) -> Result<()> {
         let session = &self.session;
         let topics: Vec<_> = self.tables.iter().map(|table| (table.name.as_str(), &table.columns[..])).collect();
         let mut analysis = Analysis::of(&self.text, &topics, &|| session.check().is_err());
@@ -156,7 +156,9 @@ impl Engine {
         analysis.errors.extend(self.tables.iter().filter_map(|table| table.misread_field(&names)));
 
         let options = &session.options;
-        if let Some(message) = analysis.errors.first().filter(|_| !options.tolerates_invalid_values) {
+        // A field can have changed its type since the start, and a query that skips errors must survive a restart.
+        let goes_on = options.tolerates_invalid_values || (is_resumed && options.skips_errors);
+        if let Some(message) = analysis.errors.first().filter(|_| !goes_on) {
             return Err(Error::invalid(message));
         }
         let warnings = analysis.errors.into_iter().chain(analysis.warnings).chain(dialect::misreadings(&self.text));
@@ -254,6 +256,9 @@ impl Engine {
                 (true, true) => session.warn_of_wait(warning)?,
                 (false, _) => session.resolve(warning)?,
             }
+        }
+        if self.is_standing {
+            self.tables.iter().try_for_each(|table| table.report_missing_fields())?;
         }
         for (objection, is_error) in objections {
             if is_error && !session.options.is_tolerant() {

@@ -30,7 +30,8 @@ fn of_literal(literal: &Literal<'_>) -> Term {
         Literal::Null => Term::of_literal(Value::Null),
         Literal::CurrentDate => signatures::result("date", &[]),
         Literal::CurrentTimestamp => signatures::result("datetime", &[]),
-        Literal::CurrentTime | Literal::Blob(_) | Literal::Keyword(_) => Term::default(),
+        Literal::Blob(_) => Term { is_binary: true, ..Term::default() },
+        Literal::CurrentTime | Literal::Keyword(_) => Term::default(),
     };
     Term { is_constant: true, ..term }
 }
@@ -179,7 +180,7 @@ impl Walk<'_> {
         }
     }
 
-    fn visit<'e>(&mut self, expression: &'e Expr<'e>, scope: &Scope<'_>) -> Visited<'e> {
+    pub(crate) fn visit<'e>(&mut self, expression: &'e Expr<'e>, scope: &Scope<'_>) -> Visited<'e> {
         Visited { expression, term: self.term(expression, scope) }
     }
 
@@ -282,7 +283,8 @@ impl Walk<'_> {
                 self.use_as_text(&left);
                 self.use_as_text(&right);
                 let is_constant = left.term.is_constant && right.term.is_constant;
-                return Term { is_constant, lacks_zone: true, ..Term::of_class(Class::Text) };
+                let is_opaque = left.term.is_opaque || right.term.is_opaque;
+                return Term { is_constant, is_opaque, lacks_zone: true, ..Term::of_class(Class::Text) };
             }
             Operator::ArrowRight => return self.extraction(left.term, "->", right.expression),
             Operator::ArrowRightShift => return self.extraction(left.term, "->>", right.expression),
@@ -359,6 +361,15 @@ impl Walk<'_> {
                 self.use_as_number(&argument, Need::Condition, scope);
             } else if signatures::takes_time(name, position) {
                 self.use_as_time(&argument, name, scope);
+            } else if position == 0 && signatures::takes_json(name) {
+                self.use_as_json(&argument, scope);
+            } else if is_among(name, "hex length octet_length") && argument.term.bytes.is_some() {
+                self.use_as_bytes(&argument);
+            } else if name == "hex" && argument.term.is_nested {
+                let written = tree::written(argument.expression);
+                self.found.warnings.push(format!(
+                    "hex gives the digits of the text {written}; for bytes in Base64, write hex(from_base64({written}))"
+                ));
             } else if name == "length" {
                 self.use_as_one_text(&argument, "write json_array_length; octet_length gives the size of the text");
             } else if is_among(name, "min max") {

@@ -8,7 +8,7 @@
 //! | How does a caller start a query, and get its rows? | `run.rs`, `options.rs`, `value.rs` |
 //! | What do all parts of one query share? | `session.rs` |
 //! | How is a statement checked, bound to topics and run? | `engine.rs`, `sandbox.rs`, `heap.rs`, `advice.rs` |
-//! | Which columns does a topic have? | `columns.rs`, `sample.rs`, `declared.rs` |
+//! | Which columns does a topic have? | `columns.rs`, `sample.rs`, `texts.rs`, `declared.rs` |
 //! | How does a schema give a value its type? | `schemas.rs`, `conversion.rs`; for envelopes `fields.rs`; for the order of times `collation.rs` |
 //! | How is a statement parsed, and what replaces another dialect's syntax? | `tokens.rs`, `tree.rs`, `dialect.rs` |
 //! | What is known of its expressions? | `analysis.rs`, `scopes.rs`, `expressions.rs`, `term.rs`, `signatures.rs` |
@@ -65,6 +65,7 @@ mod standing;
 mod steps;
 mod table;
 mod term;
+mod texts;
 mod tokens;
 mod topic;
 mod tree;

@@ -4,10 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::operand::{Operand, Origin, Scale, Sort, Usage};
+use crate::texts::Texts;
 use crate::{Value, guards};
-
-/// As many as a column's sample has.
-pub(crate) const SAMPLED_TEXTS: u32 = 1_000;
 
 /// A use of values that is judged after each run.
 pub(crate) enum LateCheck {
@@ -32,19 +30,14 @@ struct Found {
     exists: bool,
     has_numbers: bool,
     has_booleans: bool,
-    sampled_texts: u32,
-    /// What the sampled texts are.
-    texts: Option<Sort>,
+    has_texts: bool,
+    texts: Texts,
 }
 
 impl Found {
     fn add_text(&mut self, text: &str) {
-        if self.sampled_texts < SAMPLED_TEXTS {
-            self.sampled_texts += 1;
-            Sort::add_text(&mut self.texts, text);
-        } else {
-            Sort::add_later_text(&mut self.texts, text);
-        }
+        self.has_texts = true;
+        self.texts.add(text);
     }
 }
 
@@ -117,7 +110,7 @@ impl Paths {
                 Operand { sort: sorts.into_iter().next()?, ..operand.clone() }.objection(&Usage::Ordered)
             }
             LateCheck::ColumnOrder(name, written) => {
-                let sort = self.columns.get(name)?.texts.clone()?;
+                let sort = self.columns.get(name)?.texts.sort()?;
                 Operand { written: written.clone(), sort, origin: Origin::Column }.objection(&Usage::Ordered)
             }
             LateCheck::Join(left, right) => {
@@ -133,7 +126,7 @@ impl Paths {
         let Sort::Nested(path) = &operand.sort else { return vec![operand.sort.clone()] };
         let Some(found) = self.found.get(path) else { return Vec::new() };
         let numbers = found.has_numbers.then_some(Sort::Number(Scale::Other));
-        let texts = (found.sampled_texts > 0).then(|| found.texts.clone().unwrap_or(Sort::Text));
+        let texts = found.has_texts.then(|| found.texts.sort().unwrap_or(Sort::Text));
         numbers.into_iter().chain(texts).collect()
     }
 }

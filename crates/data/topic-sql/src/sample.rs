@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use formats::schema::Schema as Registered;
 use formats::wire::{Guid, SchemaId};
@@ -19,12 +20,15 @@ use crate::fields::{self, Layer, Opened, Place};
 use crate::operand::Sort;
 use crate::schemas::{Schema, Schemas, Written};
 use crate::session::Session;
+use crate::texts::Texts;
 use crate::topic::{Ranges, Records, Topic};
 use crate::units::Unit;
 use crate::{Column, ErrorKind, Type, Value, reads, row};
 
 /// The sample has about this many of the newest records, and as many of the first that the query reads.
 const RECORDS: i64 = 500;
+/// The versions of a subject that are searched for the former names of fields.
+const MAX_VERSIONS: usize = 20;
 const MAX_PARTITIONS: usize = 32;
 const MAX_BYTES: usize = 4 << 20;
 /// SQLite allows 2,000 columns. Values whose members are data, such as ids, have no fixed fields anyway.
@@ -64,6 +68,7 @@ struct SampledField {
     /// The unit in which its integers are times, and the number of characters of its texts.
     unit: Shared<Option<Unit>>,
     length: Shared<usize>,
+    texts: Texts,
 }
 
 /// A property that all values so far may have in common.
@@ -133,6 +138,9 @@ impl Sample {
                 ))?,
             }
         }
+        if session.first_ms.load(Relaxed) > 0 && !sample.is_captured {
+            sample.add_earlier_versions(session, topic, decoder)?;
+        }
         sample.column_ids = ColumnIds::newest(&records);
         let newest = sample.schemas.lock().end_sample();
 
@@ -141,6 +149,11 @@ impl Sample {
             let parts = [decoding.decode(session, record, 0)?, decoding.decode(session, record, 1)?];
             sample.add_parts(record, &parts);
             sample.add_value(record, &parts[1], decoding.schema_of(record, &parts[1]), &mut last_schema);
+        }
+        let surprises = sample.schemas.lock().surprises();
+        // Connect's converter numbers the columns of a table by their positions.
+        for change in surprises.into_iter().filter(|_| !sample.is_captured) {
+            session.warn(format!("the schema of {} {change}", topic.name))?;
         }
         // Of several schemas with one field, the newest has the last word.
         for schema in newest {
@@ -151,6 +164,32 @@ impl Sample {
             sample.add_subject(session, topic, decoder)?;
         }
         Ok(sample)
+    }
+
+    /// A standing query must still find a renamed Protobuf field when its sample has no old record any more. After a
+    /// failure, it warns of the field that the records lack.
+    fn add_earlier_versions(&self, session: &Session, topic: &Topic, decoder: Option<&Decoder>) -> Result<()> {
+        let messages = self.schemas.lock().messages();
+        let Some((registry, decoder)) = session.cluster.registry.as_ref().zip(decoder) else { return Ok(()) };
+        if messages.is_empty() {
+            return Ok(());
+        }
+
+        let subject = format!("{}-value", topic.name);
+        let numbers = session.wait(async { Ok(registry.versions(&subject, false).await) })?.unwrap_or_default();
+        for number in numbers.into_iter().rev().skip(1).take(MAX_VERSIONS) {
+            let version = async {
+                let id = registry.version(&subject, Some(number), false).await.ok()?.id;
+                Some((id, decoder.fetch(SchemaId::Id(id)).await.ok()?))
+            };
+            let Some((id, schema)) = session.wait(async { Ok(version.await) })? else { continue };
+            for message in &messages {
+                if let Ok(codec) = Codec::new(&schema, Some(message.as_str())) {
+                    self.schemas.lock().add_version(id, codec);
+                }
+            }
+        }
+        Ok(())
     }
 
     fn note_schema(&mut self, record: &ConsumerRecord, value: &Part, written: Option<&Written>) {
@@ -242,7 +281,7 @@ impl Sample {
             // The newest schemas have not been resolved, so they do not know which of their names are former ones.
             let Some(field) = self.field(Place { is_shown: place.is_shown && !is_newest, ..place }) else { return };
             if is_typed && (is_newest || field.column.declared.is_none()) {
-                field.column.declared = Declared::of(shape);
+                field.column.declared = Declared::of(shape, schema.bytes);
             }
         });
     }
@@ -254,7 +293,9 @@ impl Sample {
         self.note_captured(layer == Layer::Inner && self.values == 0);
 
         let is_shown = !self.positions.contains_key(&(layer, name.to_owned()));
+        let is_absent = is_shown && self.values > 0;
         let Some(field) = self.field(Place { layer, name, is_shown }) else { return };
+        field.column.is_absent = is_absent;
         // The schema overrules what an earlier run has guessed.
         let is_guessed = field.counts.is_empty() && field.column.declared.is_none();
         if (is_guessed && kind != Type::Unknown) || kind == Type::Real {
@@ -280,6 +321,7 @@ impl Sample {
                     has_large_integer: false,
                     unit: Shared::Unseen,
                     length: Shared::Unseen,
+                    texts: Texts::default(),
                 });
                 self.fields.len() - 1
             }
@@ -330,12 +372,13 @@ impl SampledField {
         }
         // A column of numbers can be forced to text.
         if matches!(kind, Type::Text | Type::Integer | Type::Real) {
-            Sort::add_text(&mut self.column.texts, json.trim_matches('"'));
+            self.texts.add(json.trim_matches('"'));
         }
     }
 
     fn to_column(&self) -> Column {
         let mut column = self.column.clone();
+        column.texts = self.texts.sort();
         column.unit = self.unit.get().flatten();
         column.may_be_padded = column.layer == Layer::Inner && self.length.get().is_some();
         let declared = column.declared.as_ref().map_or(Type::Unknown, |declared| declared.kind);

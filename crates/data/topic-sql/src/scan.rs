@@ -64,6 +64,9 @@ pub(crate) struct Scan<'a> {
     warnings: Vec<String>,
     /// The columns that it has reported as masked.
     masked: BTreeSet<usize>,
+    /// The new records whose fields it has read, and for each used column whether any record has had its field.
+    new_records: u64,
+    is_found: Vec<bool>,
 }
 
 /// A column's position, and the name of its field in a change event.
@@ -127,6 +130,8 @@ impl<'a> Scan<'a> {
             may_be_star: slots[VALUE].is_none()
                 && columns.iter().zip(&slots).all(|(it, at)| it.is_hidden || at.is_some()),
             slots,
+            new_records: 0,
+            is_found: vec![false; plan.used.len()],
             plan,
             selection,
             times_ms,
@@ -170,6 +175,8 @@ impl<'a> Scan<'a> {
             }
         }
         self.table.state.lock().has_empty_scan |= self.is_empty;
+        let found = self.plan.used.iter().copied().zip(self.is_found.iter().copied());
+        self.table.count_missing_fields(found, std::mem::take(&mut self.new_records));
         Ok(None)
     }
 
@@ -241,6 +248,7 @@ impl<'a> Scan<'a> {
             if self.skips_deletes && opened.is_delete() {
                 return Ok(None);
             }
+            self.new_records += u64::from(self.selection.is_new(record));
             let renames = self.renames_in(record, &opened);
             match self.read_fields(&opened, &renames, &mut values) {
                 // A statement that also uses the whole value can tell such records from the others.
@@ -290,6 +298,7 @@ impl<'a> Scan<'a> {
                 return;
             };
             let Some(slot) = self.slots[column] else { return };
+            self.is_found[slot] = true;
             let kind = &mut self.kinds[column];
             inner_fields += usize::from(field.place.layer == Layer::Inner && self.complete_columns.contains(&column));
             let is_checked = !table.columns[column].is_forced_to_text && !table.session.options.has_untyped_json;

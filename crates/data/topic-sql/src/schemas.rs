@@ -31,6 +31,7 @@ pub(crate) struct Schema {
     pub(crate) shape: Shape,
     /// Whether it is from Connect's envelope.
     pub(crate) has_envelope: bool,
+    pub(crate) bytes: ByteText,
     /// From its values to those that a query sees.
     pub(crate) conversion: Conversion,
     /// `None` if the type has no name, or its format has no rules of evolution.
@@ -58,6 +59,8 @@ pub(crate) struct Schemas {
     newest: Vec<(Age, Arc<Schema>)>,
     /// The sample's Avro and Protobuf schemas, until its end.
     versions: Vec<(Age, Arc<Schema>)>,
+    /// The highest id in the sample. A schema with a higher one was registered later.
+    max_id: i32,
     /// The last added is first. `None` stands for JSON that only looks like an envelope.
     cache: VecDeque<(Key, Option<Arc<Schema>>)>,
     /// See [`crate::Options::has_untyped_json`].
@@ -95,7 +98,8 @@ impl Schemas {
             _ => (SchemaType::Json, registered.record_name().filter(|_| is_from_connect)),
         };
 
-        let schema = self.resolve(shape, Some(format), name, aliases);
+        let is_newer = matches!(written.id, SchemaId::Id(id) if self.max_id > 0 && id > self.max_id);
+        let schema = self.resolve(shape, Some(format), name, aliases, is_newer);
         self.remember(Key::Registered(written.id, message.to_owned()), Some(schema.clone()));
         schema
     }
@@ -119,9 +123,9 @@ impl Schemas {
         let schema = match formats::data::json::parse_schema(&json.to_owned().into()) {
             Ok(Some(schema)) => {
                 let name = schema.name.as_deref().map(str::to_owned);
-                Some(self.resolve(connect::shape(&schema), None, name, Vec::new()))
+                Some(self.resolve(connect::shape(&schema), None, name, Vec::new(), false))
             }
-            Ok(None) => Some(self.resolve(Shape::default(), None, None, Vec::new())),
+            Ok(None) => Some(self.resolve(Shape::default(), None, None, Vec::new(), false)),
             Err(_) => None,
         };
         let start = &text[..text.len() - rest.len()];
@@ -137,6 +141,7 @@ impl Schemas {
         format: Option<SchemaType>,
         name: Option<String>,
         aliases: Vec<String>,
+        is_newer: bool,
     ) -> Arc<Schema> {
         let type_name = name.map(|name| (format, name));
         let bytes = if format == Some(SchemaType::Avro) { ByteText::Characters } else { ByteText::Base64 };
@@ -148,8 +153,11 @@ impl Schemas {
         let newest = of_type.max_by_key(|(age, _)| **age).map_or(&shape, |(_, newest)| newest);
         let mut conversion = Conversion::between(&shape, newest, bytes);
         conversion.retain_former_names(&|name: &str| self.words.contains(&name.to_ascii_lowercase()));
+        if is_newer {
+            conversion.remove_defaults();
+        }
         let conversion = if self.is_untyped { conversion.without_changed_values() } else { conversion };
-        Arc::new(Schema { shape, has_envelope: format.is_none(), conversion, type_name, aliases })
+        Arc::new(Schema { shape, has_envelope: format.is_none(), bytes, conversion, type_name, aliases })
     }
 
     fn remember(&mut self, key: Key, schema: Option<Arc<Schema>>) {
@@ -163,6 +171,7 @@ impl Schemas {
             return;
         }
         let id = if let Some(SchemaId::Id(id)) = id { id } else { 0 };
+        self.max_id = self.max_id.max(id);
         let age = (id, record.timestamp_ms, record.offset);
         let is_new = !self.versions.iter().any(|(_, known)| Arc::ptr_eq(known, schema));
         if is_new && schema.has_renames() && self.versions.len() < MAX_CACHED {
@@ -174,6 +183,33 @@ impl Schemas {
             Some(known) if known.0 < age => *known = (age, schema.clone()),
             None if has_room => self.newest.push((age, schema.clone())),
             _ => {}
+        }
+    }
+
+    /// What the schemas have done to names that the statement has, and that it may not expect.
+    pub(crate) fn surprises(&self) -> Vec<String> {
+        let mut found = BTreeSet::new();
+        for schema in self.cache.iter().filter_map(|(_, schema)| schema.as_ref()) {
+            schema.conversion.add_surprises(&mut found);
+        }
+        let used = found.into_iter().filter(|(name, _)| self.words.contains(&name.to_ascii_lowercase()));
+        used.map(|(_, change)| change).collect()
+    }
+
+    /// The names of the Protobuf messages in the sample.
+    pub(crate) fn messages(&self) -> Vec<String> {
+        let message = |(_, schema): &(Age, Arc<Schema>)| match &schema.type_name {
+            Some((Some(SchemaType::Protobuf), name)) => Some(name.clone()),
+            _ => None,
+        };
+        self.newest.iter().filter_map(message).collect()
+    }
+
+    /// Adds a version that no sampled record need have, for the former names of its fields.
+    pub(crate) fn add_version(&mut self, id: i32, codec: Codec) {
+        if self.versions.len() < MAX_CACHED {
+            let schema = self.of_registered(&Written { id: SchemaId::Id(id), codec });
+            self.versions.push(((id, 0, 0), schema));
         }
     }
 
@@ -231,6 +267,7 @@ impl Schema {
         Schema {
             shape,
             has_envelope: self.has_envelope,
+            bytes: self.bytes,
             conversion: Conversion::Unchanged,
             type_name: self.type_name.clone(),
             aliases: self.aliases.clone(),

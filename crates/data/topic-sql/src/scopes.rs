@@ -11,7 +11,7 @@ use crate::analysis::Walk;
 use crate::guards::Place;
 use crate::term::{Access, Class, MAX_PLACES, MAX_TEXT_BYTES, Term};
 use crate::tokens::{self, is_among};
-use crate::{Column, grouping, tree};
+use crate::{Column, grouping, signatures, tree};
 
 /// Beyond this size of all queries' columns, nothing is known of further ones, so their values get every guard. SQLite
 /// does not limit the columns of a WITH table that is never used, and `SELECT *, *` doubles them in each.
@@ -454,9 +454,12 @@ impl Walk<'_> {
         let joins = || from.joins.iter().flatten();
         for table in from.select.into_iter().chain(joins().map(|join| &join.table)) {
             match table {
-                SelectTable::TableCall(_, Some(arguments), _) => {
-                    for argument in *arguments {
-                        self.term(argument, scope);
+                SelectTable::TableCall(name, Some(arguments), _) => {
+                    for (position, argument) in arguments.iter().enumerate() {
+                        let argument = self.visit(argument, scope);
+                        if position == 0 && signatures::takes_json(&tokens::name(name.name.0)) {
+                            self.use_as_json(&argument, scope);
+                        }
                     }
                 }
                 SelectTable::Sub(from, _) => self.visit_joins(from, scope),

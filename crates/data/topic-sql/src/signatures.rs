@@ -1,5 +1,7 @@
 //! What functions take and return. Nothing is assumed of one that is missing here, so its result gets guards.
 
+use std::ops::RangeInclusive;
+
 use crate::FUNCTIONS;
 use crate::operand::Sort;
 use crate::term::{Class, Term};
@@ -14,8 +16,8 @@ const MATHEMATICS: &str = "acos asin atan atan2 avg cbrt cos degrees exp ln log 
 /// They take numbers, and their result has no noise of its own.
 const EXACT_MATHEMATICS: &str = "abs ceil ceiling floor mod round sign sum trunc";
 const INTEGER_RESULTS: &str = "count dense_rank instr json_array_length length ntile octet_length rank row_number";
-const TEXT_RESULTS: &str = "concat concat_ws format group_concat hex json_type lower ltrim printf replace rtrim \
-    strftime string_agg substr substring time trim typeof upper";
+const TEXT_RESULTS: &str = "concat concat_ws format group_concat hex json_type lower printf strftime \
+    string_agg time typeof upper";
 const JSON_RESULTS: &str = "json json_array json_group_array json_group_object json_insert json_object json_patch \
     json_quote json_remove json_replace json_set";
 
@@ -32,6 +34,20 @@ pub(crate) fn takes_number(name: &str, position: usize) -> bool {
     is_among(name, MATHEMATICS)
         || is_among(name, EXACT_MATHEMATICS)
         || (is_among(name, "substr substring") && position > 0)
+}
+
+/// The numbers for which a function is defined, if it is not defined for all.
+pub(crate) fn domain(name: &str) -> Option<RangeInclusive<f64>> {
+    match name {
+        "ln" | "log" | "log10" | "log2" | "sqrt" => Some(0.0..=f64::INFINITY),
+        "acos" | "asin" => Some(-1.0..=1.0),
+        _ => None,
+    }
+}
+
+/// Whether SQLite's function fails unless its first argument is JSON.
+pub(crate) fn takes_json(name: &str) -> bool {
+    is_among(name, "json json_array_length json_each json_tree json_type jsonb_each jsonb_tree")
 }
 
 /// Whether the argument is a time or a duration.
@@ -110,6 +126,7 @@ pub(crate) fn result(name: &str, arguments: &[Term]) -> Term {
         ("iso_time" | "time_bucket", _) | ("date_trunc", 3) => {
             Term { is_ordered_by_time: true, ..time("0000-00-00T00:00:00±00:00") }
         }
+        ("unhex" | "from_base64", _) => Term { is_binary: true, ..Term::default() },
         ("duration", _) => Term::of_class(Class::Number),
         ("abs" | "mod", _) => Term {
             is_computed: name == "mod" || arguments.iter().any(|argument| argument.is_computed),
@@ -121,6 +138,10 @@ pub(crate) fn result(name: &str, arguments: &[Term]) -> Term {
         }
         _ if is_among(name, EXACT_MATHEMATICS) => Term::of_class(Class::Number),
         _ if is_among(name, INTEGER_RESULTS) => Term::of_class(Class::Integer),
+        // What is cut out of a log's line can be a duration or a time.
+        _ if is_among(name, "ltrim replace rtrim substr substring trim") => {
+            Term { lacks_zone: true, is_ordered_by_time: true, ..Term::of_class(Class::Text) }
+        }
         _ if is_among(name, TEXT_RESULTS) => Term { lacks_zone: true, ..Term::of_class(Class::Text) },
         _ if is_among(name, JSON_RESULTS) => Term { is_json: true, ..Term::of_class(Class::Text) },
         _ => Term::default(),

@@ -27,6 +27,15 @@ const HELD_BACK_MS: i64 = 5_000;
 /// The wait before the next look at such a transaction, until the warning.
 const TRANSACTION_POLL: Duration = Duration::from_millis(100);
 
+/// A look at the offsets that takes this long, or a restart this long after a step was due, suggests an outage.
+const OUTAGE_MS: i64 = 3_000;
+/// After an outage, producers may take this long to reconnect. It is librdkafka's `reconnect.backoff.max.ms`.
+const RECONNECT_MS: i64 = 10_000;
+/// The query also waits for this much of its delay, so that it runs after another query whose rows it reads.
+const MAX_REPEATED_DELAY_MS: i64 = 15_000;
+/// Producers have given up older records. It is librdkafka's `message.timeout.ms`.
+const BACKLOG_MS: i64 = 300_000;
+
 /// A new query whose first step has been due for this long was meant to start in the past.
 const BACKFILL_MS: i64 = 60_000;
 
@@ -116,7 +125,7 @@ fn run_steps(standing: &mut Standing<'_>, text: &str) -> Result<Infallible> {
                     latest.lock().advance(session, &table.topic, end_ms, end_ms + schedule.delay_ms)?;
                 }
             }
-            if standing.wait_for_transactions(&engine.tables, end_ms)? {
+            if standing.wait_for_transactions(&engine.tables, end_ms)? || standing.wait_for_backlog(end_ms)? {
                 continue;
             }
 
@@ -150,6 +159,10 @@ struct Standing<'a> {
     position: Option<Position>,
     /// The warning of an outage, until a step has run again.
     outage: Option<String>,
+    /// Whether it continues an earlier run, and has not looked up the offsets for a step yet.
+    is_resuming: bool,
+    /// When the last outage was seen to have ended.
+    recovered_ms: Option<i64>,
 }
 
 struct Followed {
@@ -208,6 +221,8 @@ impl<'a> Standing<'a> {
             lacks_input: false,
             position: None,
             outage: None,
+            is_resuming: resumed.is_some(),
+            recovered_ms: None,
         }
     }
 
@@ -378,13 +393,46 @@ impl<'a> Standing<'a> {
             session.sleep(POLL.min(Duration::from_millis(wait_ms)))?;
         }
 
+        let start_ms = session.clock.now_ms();
         for followed in self.topics.values_mut().filter(|followed| followed.seen_at_ms < due_ms) {
             let now_ms = session.clock.now_ms();
             followed.refresh(session)?;
             followed.awaited.clone_from(&followed.topic.held_back);
             followed.seen_at_ms = now_ms;
         }
+
+        let now_ms = session.clock.now_ms();
+        let is_resuming = std::mem::take(&mut self.is_resuming);
+        let has_missed_step = is_resuming && (self.outage.is_some() || now_ms - due_ms >= OUTAGE_MS);
+        if has_missed_step || now_ms - start_ms >= OUTAGE_MS {
+            self.recovered_ms = Some(now_ms);
+        }
         Ok(())
+    }
+
+    /// After an outage, the earliest time of which producers may still deliver records that the query has not seen.
+    fn backlog_start_ms(&self) -> Option<i64> {
+        let recovered_ms = self.recovered_ms?;
+        let delivered_ms = recovered_ms + RECONNECT_MS + self.schedule.delay_ms.min(MAX_REPEATED_DELAY_MS);
+        let is_early = self.topics.values().any(|followed| followed.seen_at_ms < delivered_ms);
+        is_early.then_some(recovered_ms - BACKLOG_MS)
+    }
+
+    /// Returns false if the step can run. Otherwise it waits a moment. A query that is back before its topics' producers
+    /// would report silence for the steps of an outage, and then all their records in one step.
+    fn wait_for_backlog(&mut self, end_ms: i64) -> Result<bool> {
+        let times = self.times();
+        let mut all_steps = self.topics.values().flat_map(|followed| followed.partitions.values());
+        let may_get_records = all_steps.any(|steps| !steps.is_past(end_ms, times));
+        if !may_get_records || self.backlog_start_ms().is_none_or(|start_ms| end_ms < start_ms) {
+            return Ok(false);
+        }
+
+        self.session.sleep(POLL)?;
+        for followed in self.topics.values_mut() {
+            followed.seen_at_ms = i64::MIN;
+        }
+        Ok(true)
     }
 
     /// Returns false if the step can run. Otherwise it waits a moment, and looks up the offsets again. Without the records
@@ -523,7 +571,12 @@ impl<'a> Standing<'a> {
         let next_with_records = all_steps.filter_map(|steps| steps.next_after(end_ms, self.times()));
         let next_unseen =
             self.topics.values().map(|followed| step_end_ms(followed.seen_at_ms - self.schedule.delay_ms, every_ms));
-        next_with_records.chain(next_unseen).min().map_or(end_ms, |next_ms| end_ms.max(next_ms - every_ms))
+        let next_with_backlog = self.backlog_start_ms().map(|start_ms| step_end_ms(start_ms, every_ms));
+        next_with_records
+            .chain(next_unseen)
+            .chain(next_with_backlog)
+            .min()
+            .map_or(end_ms, |next_ms| end_ms.max(next_ms - every_ms))
     }
 
     fn report(&mut self, tables: &[Arc<Table>], window_ms: Option<Range<i64>>) -> Result<()> {

@@ -25,6 +25,8 @@ use crate::topic::{Ranges, Topic};
 use crate::{Column, Error, Event, Type, Value, advice};
 
 pub(crate) const LATEST_SUFFIX: &str = "@latest";
+/// A standing query warns of a used field that this many records in a row lack.
+const MAX_RECORDS_WITHOUT_FIELD: u64 = 1_000;
 pub(crate) const CLOSED_ENVELOPES: &str = "without `typed.json=true`, the connector does not open change events or \
     Connect's envelope, so it lacks their columns, and reads their decimals and times as they are encoded";
 
@@ -67,6 +69,8 @@ pub(crate) struct State {
     pub(crate) has_empty_scan: bool,
     /// The fields that the sample lacks, and that a warning has named.
     pub(crate) unknown_fields: BTreeSet<String>,
+    /// For each used field's column, the number of records since the last scan that has found the field.
+    records_without_field: BTreeMap<usize, u64>,
 }
 
 /// One use of the table in the statement.
@@ -242,6 +246,34 @@ impl Table {
 
     fn drop_index(&self, used: &mut Use) {
         self.session.release(used.index.take().map_or(0, |index| index.reserved_bytes));
+    }
+
+    /// Notes the end of a scan over `records` new records. `found` says for each used column whether one had its field.
+    pub(crate) fn count_missing_fields(&self, found: impl Iterator<Item = (usize, bool)>, records: u64) {
+        let counts = &mut self.state.lock().records_without_field;
+        for (position, is_found) in found.filter(|(position, _)| *position >= FIRST_FIELD) {
+            // The whole sample has lacked such a field.
+            let start = if self.columns[position].is_absent { MAX_RECORDS_WITHOUT_FIELD - 1 } else { 0 };
+            let count = counts.entry(position).or_insert(start);
+            *count = if is_found { 0 } else { *count + records };
+        }
+    }
+
+    /// A producer may rename or drop a field while a standing query runs, and an alert on it would never fire again.
+    pub(crate) fn report_missing_fields(&self) -> Result<()> {
+        let counts = self.state.lock().records_without_field.clone();
+        for (position, count) in counts {
+            let warning = format!(
+                "the recent records of {} lack the field {}, so it is null; check whether it was renamed or removed",
+                self.name, self.columns[position].name
+            );
+            if count >= MAX_RECORDS_WITHOUT_FIELD {
+                self.session.warn_of_wait(warning)?;
+            } else {
+                self.session.resolve(warning)?;
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn report_skipped(&self) -> Result<()> {

@@ -1,6 +1,7 @@
 //! What is known of an expression's values before the query runs. The default knows nothing, and so gets every guard.
 
 use crate::columns::{FIRST_FIELD, KEY, OFFSET, PARTITION, TIMESTAMP, VALUE};
+use crate::conversion::ByteText;
 use crate::guards::Place;
 use crate::operand::{Operand, Origin, Scale, Sort};
 use crate::units::Unit;
@@ -33,6 +34,10 @@ pub(crate) struct Term {
     pub(crate) is_json: bool,
     /// Whether it comes from a column of decimals, so that `+`, `-` and `*` must be exact.
     pub(crate) is_decimal: bool,
+    /// How its texts stand for bytes, if a schema says that they do.
+    pub(crate) bytes: Option<ByteText>,
+    /// Whether it is certainly binary, and so equals no text.
+    pub(crate) is_binary: bool,
     /// Whether it is a field that holds objects or arrays.
     pub(crate) is_structure: bool,
     /// If a pattern has cut it out of a text, the number of the guard that samples it.
@@ -137,6 +142,7 @@ impl Term {
             unit: (position == TIMESTAMP).then_some(Unit::Milliseconds),
             column: Some(access),
             is_decimal: column.declared.as_ref().is_some_and(|declared| declared.is_decimal),
+            bytes: column.declared.as_ref().and_then(|declared| declared.bytes),
             is_structure: position >= FIRST_FIELD && column.kind == Type::Json,
             is_ordered_by_time: column.is_ordered_by_time(),
             has_time_collation: column.is_ordered_by_time(),
@@ -208,6 +214,8 @@ impl Term {
             lacks_zone: main.lacks_zone || other.lacks_zone,
             is_json: main.is_json && other.is_json,
             is_decimal: main.is_decimal || other.is_decimal,
+            bytes: main.bytes.filter(|_| is_default || main.bytes == other.bytes),
+            is_binary: main.is_binary && other.is_binary,
             is_structure: main.is_structure || other.is_structure,
             sampling_guard: main.sampling_guard.or(other.sampling_guard),
             watched_column: main.watched_column.or(other.watched_column),

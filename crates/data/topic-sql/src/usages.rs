@@ -3,7 +3,7 @@
 //! Only what is known to be harmless goes without a guard. But a guard hides a column from SQLite's planner, so it is
 //! never put around one that limits a scan or that a join looks up.
 
-use sqlite3_parser::ast::{Expr, OneSelect, Operator, ResultColumn, Select};
+use sqlite3_parser::ast::{Expr, Literal, OneSelect, Operator, ResultColumn, Select};
 
 use crate::analysis::{MAX_GUARDS, Walk};
 use crate::collation::Measure;
@@ -15,7 +15,7 @@ use crate::scopes::{Named, Scope};
 use crate::term::{Access, Class, Term};
 use crate::tokens::is_among;
 use crate::units::Unit;
-use crate::{Value, tree};
+use crate::{Value, signatures, tree};
 
 /// An expression with what is known of it.
 #[derive(Clone)]
@@ -33,6 +33,15 @@ impl Visited<'_> {
 
     fn objection(&self, usage: &Usage) -> Option<String> {
         self.term.operand(tree::written(self.expression))?.objection(usage)
+    }
+
+    /// The objection to looking for an integer that SQLite rounds.
+    fn rounded_id(&self) -> Option<String> {
+        let Expr::Literal(Literal::Numeric(digits)) = self.expression else { return None };
+        let is_rounded = digits.bytes().all(|byte| byte.is_ascii_digit()) && digits.parse::<i64>().is_err();
+        is_rounded.then(|| {
+            format!("{digits} is beyond the integers of 64 bits, so it is rounded; compare text with '{digits}'")
+        })
     }
 
     /// The objection to comparing this number with what is certainly a time in another unit. It also covers `=`, whose
@@ -158,7 +167,10 @@ impl Walk<'_> {
 
     pub(crate) fn use_as_number(&mut self, operand: &Visited<'_>, need: Need, scope: &Scope<'_>) {
         let term = &operand.term;
-        let is_harmless = match need {
+        let is_harmless = match &need {
+            Need::Argument(function) if signatures::domain(function).is_some() => {
+                term.is_constant && term.class.is_number()
+            }
             // A double can be beyond the integers.
             Need::Integer => term.class == Class::Integer,
             Need::Difference(..) => term.literal.is_some() && term.class.is_number(),
@@ -179,6 +191,33 @@ impl Walk<'_> {
         if !operand.term.class.is_number() && !operand.term.is_constant && !operand.term.lacks_zone {
             self.guard_operand(operand, Guard::Time(operand.side(scope), function.to_owned()));
         }
+    }
+
+    /// For the argument of one of SQLite's functions of JSON, whose own error names no record and cannot be skipped.
+    pub(crate) fn use_as_json(&mut self, operand: &Visited<'_>, scope: &Scope<'_>) {
+        let term = &operand.term;
+        if !(term.is_structure || term.is_json || term.is_constant || term.class.is_number()) {
+            self.guard_operand(operand, Guard::Json(operand.side(scope)));
+        }
+    }
+
+    /// Turns text that stands for bytes into those.
+    pub(crate) fn use_as_bytes(&mut self, operand: &Visited<'_>) {
+        if let Some(bytes) = operand.term.bytes {
+            self.guard_operand(operand, Guard::Bytes(bytes));
+        }
+    }
+
+    /// For a value that is compared with binary data, which equals no text.
+    fn use_beside_binary(&mut self, operand: &Visited<'_>) {
+        let term = &operand.term;
+        if term.bytes.is_none() && (term.is_nested || term.class == Class::Text) {
+            let name = tree::written(operand.expression);
+            self.found.errors.push(format!(
+                "{name} is text, and is compared with binary data; for bytes in Base64, write from_base64({name})"
+            ));
+        }
+        self.use_as_bytes(operand);
     }
 
     pub(crate) fn use_in_arithmetic(
@@ -249,7 +288,7 @@ impl Walk<'_> {
             return;
         }
         let may_be_time = (term.is_nested && !term.is_json) || (term.watched_column.is_some() && term.sort.is_none());
-        if may_be_time || (term.is_ordered_by_time && !term.has_time_collation) {
+        if may_be_time || term.sampling_guard.is_some() || (term.is_ordered_by_time && !term.has_time_collation) {
             self.collate_by_time(expression);
         }
         if let Some(name) = &term.watched_column {
@@ -311,6 +350,7 @@ impl Walk<'_> {
             .and_then(|other| left.objection(&Usage::Compared(operator, other)))
             .or_else(|| left.misfit(operator, right))
             .or_else(|| right.misfit(operator, left))
+            .or_else(|| right.rounded_id().filter(|_| operator == "="))
             .or_else(|| left.unit_mismatch(right))
             .or_else(|| right.unit_mismatch(left));
         let has_objection = objection.is_some();
@@ -338,6 +378,9 @@ impl Walk<'_> {
     ) {
         if left.term.is_null() || right.term.is_null() {
             return;
+        }
+        if left.term.is_binary != right.term.is_binary {
+            return self.use_beside_binary(if left.term.is_binary { &right } else { &left });
         }
         let is_ordered = is_among(operator, "< <= > >=");
         if is_ordered && matches!(left.expression, Expr::Binary(_, inner, _) if tree::is_ordering(*inner)) {
@@ -487,6 +530,9 @@ impl Walk<'_> {
     pub(crate) fn use_in_list(&mut self, mut value: Visited<'_>, items: &[Visited<'_>], scope: &Scope<'_>) {
         if value.term.is_json && items.iter().any(|item| is_json_text(&item.term)) {
             return;
+        }
+        if !value.term.is_binary && items.iter().any(|item| item.term.is_binary) {
+            return self.use_beside_binary(&value);
         }
         self.open_json_string(&mut value, scope);
 

@@ -28,7 +28,8 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
     let session = session.clone();
     let flags = super::FLAGS | FunctionFlags::SQLITE_RESULT_SUBTYPE;
     connection.create_scalar_function("->", 2, flags, move |context| {
-        let json = extract_text(&session, context).map_err(|reason| super::failure("->", &reason))?;
+        let json = super::tolerated(&session, "->", extract_text(&session, context));
+        let json = json.map_err(|reason| super::failure("->", &reason))?;
         Ok((json, Some(JSON_SUBTYPE)))
     })
 }
@@ -59,10 +60,8 @@ fn extract_text(session: &Session, context: &Context<'_>) -> Outcome {
     let standard;
     let whole = match validated(&text) {
         Ok(whole) => whole,
-        // SQLite's own `->` also reads JSON5 and its binary JSON.
         Err(reason) => {
-            let convert = |plain: Connection| plain.query_row("SELECT json(?)", [&json], |row| row.get::<_, String>(0));
-            standard = Connection::open_in_memory().and_then(convert).map_err(|_| reason)?;
+            standard = standardized(&json).ok_or(reason)?;
             validated(&standard)?
         }
     };
@@ -90,6 +89,17 @@ fn present<'a>(session: &Session, json: &'a str) -> Result<&'a str, String> {
         _ => return Err(format!("{message}. Skipping errors gives null for it")),
     };
     session.warn(warning).map(|()| json).map_err(|error| error.to_string())
+}
+
+/// SQLite's own functions also read JSON5 and its binary JSON.
+fn standardized(json: &Value) -> Option<String> {
+    let convert = |plain: Connection| plain.query_row("SELECT json(?)", [json], |row| row.get::<_, String>(0));
+    Connection::open_in_memory().and_then(convert).ok()
+}
+
+/// Whether SQLite's functions of JSON accept the text.
+pub(crate) fn is_json(text: &str) -> bool {
+    validated(text).is_ok() || standardized(&Value::Text(text.to_owned())).is_some()
 }
 
 fn validated(json: &str) -> Result<&str, String> {

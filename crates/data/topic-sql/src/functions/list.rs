@@ -52,6 +52,7 @@ pub const FUNCTIONS: &[Function] = &[
     scalar("julianday", "TIME [, MODIFIER…]", "The time as a Julian day number."),
     // Text
     scalar("split_part", "TEXT, SEPARATOR, N", "The Nth part of the text; a negative N counts from the end."),
+    scalar("from_base64", "TEXT", "The bytes that the text stands for."),
     scalar("regexp_like", "TEXT, PATTERN [, FLAGS]", "Whether the regular expression matches a part of the text."),
     scalar("regexp_matches", "TEXT, PATTERN [, FLAGS]", "The same as regexp_like."),
     scalar("regexp", "PATTERN, TEXT", "The same as regexp_like, for the operator in TEXT REGEXP PATTERN."),

@@ -1,14 +1,16 @@
 //! The functions of mathematics. They fail for a value for which they are not defined; SQLite's own would return null.
 
 use std::f64::consts::PI;
+use std::sync::Arc;
 
 use rusqlite::Connection;
 
 use super::Outcome;
 use super::numbers::{self, number, real};
 use crate::Value;
+use crate::session::Session;
 
-pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
+pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
     type Unary = fn(f64) -> f64;
     let unary: [(&str, Unary); 15] = [
         ("sqrt", f64::sqrt),
@@ -28,12 +30,16 @@ pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
         ("degrees", f64::to_degrees),
     ];
     for (name, function) in unary {
-        super::add(connection, name, 1..=1, move |arguments| defined(function(real(&arguments[0])?)))?;
+        super::add_tolerant(connection, session.clone(), name, 1..=1, move |arguments| {
+            defined(function(real(&arguments[0])?))
+        })?;
     }
 
-    super::add(connection, "log", 2..=2, logarithm)?;
+    super::add_tolerant(connection, session.clone(), "log", 2..=2, logarithm)?;
     for name in ["pow", "power"] {
-        super::add(connection, name, 2..=2, |arguments| defined(real(&arguments[0])?.powf(real(&arguments[1])?)))?;
+        super::add_tolerant(connection, session.clone(), name, 2..=2, |arguments| {
+            defined(real(&arguments[0])?.powf(real(&arguments[1])?))
+        })?;
     }
     super::add(connection, "atan2", 2..=2, |arguments| defined(real(&arguments[0])?.atan2(real(&arguments[1])?)))?;
     super::add(connection, "pi", 0..=0, |_| Ok(Value::Real(PI)))?;
@@ -46,7 +52,11 @@ pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
 }
 
 fn defined(real: f64) -> Outcome {
-    if real.is_nan() { Err("it is not defined for a value".to_owned()) } else { Ok(Value::Real(real)) }
+    if real.is_nan() {
+        Err("a value is not in its domain, so the result is not defined".to_owned())
+    } else {
+        Ok(Value::Real(real))
+    }
 }
 
 fn logarithm(arguments: &[Value]) -> Outcome {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use rusqlite::Connection;
 use rusqlite::functions::FunctionFlags;
 
+pub(crate) use self::json::is_json;
 pub use self::list::{FUNCTIONS, Function};
 pub(crate) use self::numbers::{Operation, without_noise};
 pub(crate) use self::times::{NOT_A_DURATION, NOT_A_TIME, TIME_COLLATION, nanos_of};
@@ -42,10 +43,10 @@ pub(crate) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
     })?;
     json::register(connection, session)?;
     numbers::register(connection, session)?;
-    mathematics::register(connection)?;
+    mathematics::register(connection, session)?;
     statistics::register(connection)?;
     extremes::register(connection)?;
-    text::register(connection)?;
+    text::register(connection, session)?;
     patterns::register(connection, session)?;
     times::register(connection, session)
 }
@@ -71,7 +72,7 @@ fn add(
     Ok(())
 }
 
-/// Like [`add`], for a function that reads JSON or a time. A value that is none gives null and a warning if the query
+/// Like [`add`], for a function that cannot take every value. Another value gives null and a warning if the query
 /// tolerates invalid values.
 fn add_tolerant(
     connection: &Connection,
@@ -80,7 +81,11 @@ fn add_tolerant(
     counts: std::ops::RangeInclusive<i32>,
     function: impl Fn(&[Value]) -> Outcome + Send + Sync + 'static,
 ) -> rusqlite::Result<()> {
-    add(connection, name, counts, move |arguments| match function(arguments) {
+    add(connection, name, counts, move |arguments| tolerated(&session, name, function(arguments)))
+}
+
+fn tolerated(session: &Session, name: &str, outcome: Outcome) -> Outcome {
+    match outcome {
         Err(reason) if session.options.is_tolerant() && reason.contains(INVALID_VALUE) => {
             // The rest of a reason can differ for each value.
             let summary = reason.split(": ").next().unwrap_or_default();
@@ -88,7 +93,7 @@ fn add_tolerant(
             session.warn(warning).map(|()| Value::Null).map_err(|error| error.to_string())
         }
         outcome => outcome,
-    })
+    }
 }
 
 fn failure(name: &str, reason: &str) -> rusqlite::Error {

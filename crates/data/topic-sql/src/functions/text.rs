@@ -1,13 +1,20 @@
 //! Functions of text, other than regular expressions.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use rusqlite::Connection;
 
 use super::Outcome;
 use crate::Value;
+use crate::conversion::ByteText;
+use crate::session::Session;
 
-pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
+pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
+    super::add_tolerant(connection, session.clone(), "from_base64", 1..=1, |arguments| {
+        let bytes = ByteText::Base64.decode_text(&text(&arguments[0])?);
+        bytes.map(Value::Bytes).ok_or_else(|| "a value is not in Base64".to_owned())
+    })?;
     super::add(connection, "split_part", 3..=3, split_part)
 }
 

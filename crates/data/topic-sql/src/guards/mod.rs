@@ -22,9 +22,10 @@ use self::numbers::compute;
 pub(crate) use self::numbers::{has_fraction, integer_division, try_cast};
 pub(crate) use self::place::Place;
 use crate::Value;
-use crate::functions::{NOT_A_DURATION, NOT_A_TIME, Operation};
-use crate::operand::{Operand, Origin, Sort, Usage};
-use crate::paths::SAMPLED_TEXTS;
+use crate::conversion::ByteText;
+use crate::functions::{NOT_A_DURATION, NOT_A_TIME, Operation, is_json};
+use crate::operand::{Operand, Origin, Usage};
+use crate::texts::Texts;
 use crate::tokens::is_among;
 use crate::units::Unit;
 
@@ -37,6 +38,10 @@ pub(crate) enum Guard {
     Number(Side, Need),
     /// Passes on the argument of the function with this name, unless it is text without a digit.
     Time(Side, String),
+    /// Passes on a value, unless it is text that is not JSON.
+    Json(Side),
+    /// Gives the bytes that a text stands for.
+    Bytes(ByteText),
     /// Gives the literal that means the same as the value, or else the value.
     Among(Side, Vec<Value>),
     /// Gives -1, 0 or 1 for the order of two values.
@@ -109,8 +114,8 @@ struct State {
     /// For each [`Guard::Among`] with only numbers as literals that has met a name or a number, whether it has met a
     /// number.
     has_numbers: BTreeMap<usize, bool>,
-    /// For each [`Guard::Sample`], the number of its sampled texts, and what they are.
-    samples: BTreeMap<usize, (u32, Option<Sort>)>,
+    /// For each [`Guard::Sample`], what its texts are.
+    samples: BTreeMap<usize, Texts>,
 }
 
 /// A guard has failed the query.
@@ -170,7 +175,7 @@ impl Guards {
 
     fn objection_to_order(&self, sampling: usize) -> Option<String> {
         let Guard::Sample(written) = &self.guards[sampling] else { return None };
-        let sort = self.state.lock().samples.get(&sampling)?.1.clone()?;
+        let sort = self.state.lock().samples.get(&sampling)?.sort()?;
         Operand { written: written.clone(), sort, origin: Origin::Computed }.objection(&Usage::Ordered)
     }
 
@@ -184,6 +189,8 @@ impl Guards {
         let changed = match self.guards.get(number).ok_or(Failed)? {
             Guard::Number(side, need) => check.number(side, need, value)?,
             Guard::Time(side, function) => check.time(side, function, value)?,
+            Guard::Json(side) => check.json(side, value)?,
+            Guard::Bytes(bytes) => value.as_str().ok().and_then(|text| bytes.decode_text(text)).map(Value::Bytes),
             Guard::Among(side, literals) => check.among(side, literals, value)?,
             Guard::Comparison(left, operator, right) => {
                 sign(check.order((left, value), operator, (right, argument(2)?))?)
@@ -263,15 +270,19 @@ impl Check<'_> {
         Ok(Some(Value::Null))
     }
 
-    fn sample(&self, value: ValueRef<'_>) {
-        let mut state = self.guards.state.lock();
-        let (count, texts) = state.samples.entry(self.number).or_default();
-        if *count < SAMPLED_TEXTS && !text_of(value).is_empty() {
-            *count += 1;
-            Sort::add_text(texts, text_of(value));
-        } else {
-            Sort::add_later_text(texts, text_of(value));
+    fn json(&self, side: &Side, value: ValueRef<'_>) -> Result<Option<Value>, Failed> {
+        if value.as_str().ok().is_none_or(is_json) {
+            return Ok(None);
         }
+        let name = &side.written;
+        self.reject_as_null(side, value, || {
+            format!("{name}: a value is not JSON; iif(json_valid({name}), {name}, NULL) gives null for such values")
+        })?;
+        Ok(Some(Value::Null))
+    }
+
+    fn sample(&self, value: ValueRef<'_>) {
+        self.guards.state.lock().samples.entry(self.number).or_default().add(text_of(value));
     }
 }
 

@@ -10,7 +10,7 @@ use crate::Value;
 use crate::collation::Measure;
 use crate::functions::{Operation, nanos_of};
 use crate::operand::{Operand, Scale, Sort, Usage};
-use crate::signatures::class_of_type;
+use crate::signatures::{class_of_type, domain};
 use crate::term::Class;
 use crate::units::Unit;
 
@@ -42,6 +42,12 @@ impl Check<'_> {
                 let operand =
                     Operand { written: name.clone(), sort: Sort::Number(Scale::Fractions), origin: side.origin };
                 self.warn(|| operand.objection(&Usage::Truncated).unwrap_or_default());
+            }
+            (Need::Argument(function), _) if domain(function).is_some_and(|all| !all.contains(&real_of(&number))) => {
+                self.reject_as_null(side, value, || {
+                    format!("{function} is not defined for a value of {name}; leave such values out with WHERE or CASE")
+                })?;
+                return Ok(Some(Value::Null));
             }
             // Only a warning, because a length of some weeks in milliseconds looks like a time in seconds.
             (Need::Difference(time, unit), _) => {

@@ -119,8 +119,17 @@ fn lines(result: &ResultTable, statement: &str, labels: &[usize], values: &[usiz
     }
 
     let title = values.iter().map(|column| result.columns[*column].as_str()).collect::<Vec<_>>().join(", ");
-    let chart = (points.len() > 1).then(|| Chart::at_points(&title, points, fmt::compact))?;
+    let chart = (points.len() > 1).then(|| Chart::at_points(&title, points, axis_text))?;
     Some(series.into_iter().fold(chart, |chart, (name, numbers)| chart.series(name, numbers)))
+}
+
+/// A rate such as 0.0004 keeps three significant digits too.
+fn axis_text(number: f64) -> String {
+    if number == 0.0 || number.abs() >= 1.0 || !number.is_finite() {
+        return fmt::compact(number);
+    }
+    let rounded: f64 = format!("{number:.2e}").parse().unwrap_or(number);
+    format!("{rounded:?}")
 }
 
 /// Puts a point into each empty interval. It gets no values, so every line breaks there.
@@ -141,6 +150,11 @@ fn with_gaps(labels: BTreeMap<i64, String>, statement: &str) -> Vec<(i64, String
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_small_rate_keeps_its_digits() {
+        assert_eq!([0.0, 0.000_412_3, 0.25, 1_500.0].map(axis_text), ["0", "0.000412", "0.25", "1.5k"]);
+    }
 
     #[test]
     fn a_number_that_rows_are_grouped_by_names_a_line() {
