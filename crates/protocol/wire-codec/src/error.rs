@@ -26,8 +26,8 @@ pub enum DecodeError {
     /// This many further elements would exceed the reader's limit.
     #[error("{0} more elements exceed the limit for this message")]
     TooManyElements(usize),
-    /// A text that is not UTF-8.
-    #[error("a string is not valid UTF-8")]
+    /// A text that is not UTF-8, and too long once the invalid bytes are replaced.
+    #[error("a string is not valid UTF-8, and exceeds 32767 bytes with its replacement characters")]
     NotUtf8,
     /// A field is null in a version that does not allow it.
     #[error("a non-nullable field is null")]

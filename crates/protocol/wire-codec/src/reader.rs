@@ -1,4 +1,5 @@
-//! `Reader`: walks over received bytes. Texts, bytes and records it returns share the buffer; nothing is copied.
+//! `Reader`: walks over received bytes. Texts, bytes and records it returns share the buffer. Only a text that is not
+//! valid UTF-8 is copied.
 //!
 //! Whether lengths are compact is a state of the reader, set for each message by `Message::decode`.
 
@@ -14,6 +15,9 @@ pub const MAX_TEXT_LENGTH: usize = i16::MAX as usize;
 
 /// The maximum initial allocation for an array. It grows beyond that only as its elements are decoded.
 const INITIAL_ARRAY_BYTES: usize = 64 * 1024;
+
+/// A copied text counts as one element for each so many bytes, so that the limits on elements also bound the copies.
+const COPIED_BYTES_PER_ELEMENT: usize = 512;
 
 /// A position in received bytes.
 #[derive(Clone, Debug)]
@@ -184,10 +188,28 @@ impl Reader {
         Ok((self.unsigned_varint()? as usize).checked_sub(1))
     }
 
-    /// A text of this length.
+    /// A text of this length. As in Kafka, U+FFFD replaces invalid UTF-8, so that one bad name does not fail the other
+    /// items of its request.
     #[inline]
     pub fn text(&mut self, length: usize) -> Result<Str, DecodeError> {
-        Str::from_utf8(self.take(length)?).map_err(|_| DecodeError::NotUtf8)
+        match Str::from_utf8(self.take(length)?) {
+            Ok(text) => Ok(text),
+            Err(_) => self.copy_invalid_text(length),
+        }
+    }
+
+    /// The `length` bytes before the position, with replacement characters.
+    #[cold]
+    #[inline(never)]
+    fn copy_invalid_text(&mut self, length: usize) -> Result<Str, DecodeError> {
+        let text = replace_invalid_utf8(&self.bytes[self.position - length..self.position]);
+
+        // A replacement takes three bytes. Every decoded text must fit into a response and into a stored record.
+        if text.len() > MAX_TEXT_LENGTH {
+            return Err(DecodeError::NotUtf8);
+        }
+        self.charge_memory::<[u8; COPIED_BYTES_PER_ELEMENT]>(text.len().div_ceil(COPIED_BYTES_PER_ELEMENT))?;
+        Ok(Str::from(text.as_str()))
     }
 
     /// Reads `count` elements. Fails if the remaining input cannot hold them, or if they would take many times its
@@ -272,6 +294,26 @@ fn fixed_length(length: i32) -> Result<Option<usize>, DecodeError> {
     }
 }
 
+/// Decodes as Java does, so that a group id or a transactional id has the same name and coordinator as in Kafka.
+/// Unlike `String::from_utf8_lossy`, Java replaces an encoded surrogate with one character, not one for each byte.
+fn replace_invalid_utf8(mut bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    while let Some(chunk) = bytes.utf8_chunks().next() {
+        text.push_str(chunk.valid());
+        bytes = &bytes[chunk.valid().len()..];
+
+        let invalid_length = match bytes {
+            [] => break,
+            [0xed, 0xa0..=0xbf, 0x80..=0xbf, ..] => 3,
+            [0xed, 0xa0..=0xbf, ..] => 2,
+            _ => chunk.invalid().len(),
+        };
+        text.push(char::REPLACEMENT_CHARACTER);
+        bytes = &bytes[invalid_length..];
+    }
+    text
+}
+
 /// The initial capacity of an array. It is capped, because an element can be far larger in memory than on the wire.
 fn initial_capacity(count: usize, element_size: usize) -> usize {
     count.min(INITIAL_ARRAY_BYTES / element_size.max(1))
@@ -318,13 +360,47 @@ mod tests {
     }
 
     #[test]
+    fn invalid_utf8_is_replaced_as_in_java() {
+        // A question mark stands for U+FFFD.
+        let cases: [(&[u8], &str); 9] = [
+            (b"b\xfcro", "b?ro"),
+            (b"\xff\xfe", "??"),
+            (b"\xc3\xbc\xc3", "\u{fc}?"),
+            (b"\xe2\x82x", "?x"),
+            (b"\xc0\x80", "??"),
+            (b"\xf0\x9f\x98", "?"),
+            (b"\xf4\x90\x80\x80", "????"),
+            (b"\xed\xa0\xbd\xed\xb8\x80", "??"),
+            (b"\xed\xa0x\xed\xbf", "?x?"),
+        ];
+        for (bytes, expected) in cases {
+            let mut input = Reader::new([b"<", bytes, b">"].concat().into());
+            assert_eq!(input.fixed(), Ok(*b"<"));
+            assert_eq!(input.text(bytes.len()), Ok(Str::from(expected.replace('?', "\u{fffd}"))));
+            assert_eq!(input.fixed(), Ok(*b">"));
+        }
+    }
+
+    #[test]
+    fn text_with_replacements_stays_within_the_limits() {
+        let invalid = || Reader::new(vec![0xff; MAX_TEXT_LENGTH].into());
+        let longest = MAX_TEXT_LENGTH / 3;
+        assert_eq!(invalid().text(longest).map(|text| text.len()), Ok(3 * longest));
+        assert_eq!(invalid().text(longest + 1), Err(DecodeError::NotUtf8));
+
+        let mut limited = invalid();
+        limited.limit_elements(5);
+        assert!(limited.text(COPIED_BYTES_PER_ELEMENT).is_ok());
+        assert_eq!(limited.text(COPIED_BYTES_PER_ELEMENT), Err(DecodeError::TooManyElements(3)));
+    }
+
+    #[test]
     fn invalid_lengths_are_rejected() {
         assert_eq!(reader(&[0xff, 0xfe]).get::<Str>(0), Err(DecodeError::NegativeLength(-2)));
         assert_eq!(reader(&[0xff, 0xff]).get::<Str>(0), Err(DecodeError::UnexpectedNull));
         assert_eq!(reader(&[0xff, 0xff]).get::<Option<Str>>(0), Ok(None));
         assert_eq!(reader(&[0x80, 0, 0, 0]).get::<Bytes>(0), Err(DecodeError::NegativeLength(i32::MIN)));
         assert_eq!(reader(&[0x7f, 0xff, 0xff, 0xff, 0]).get::<Bytes>(0), Err(DecodeError::Truncated));
-        assert_eq!(reader(&[0, 1, 0xff]).get::<Str>(0), Err(DecodeError::NotUtf8));
         let mut compact = reader(&[0x81, 0x80, 0x02]);
         compact.set_flexible(true);
         assert_eq!(compact.get::<Str>(0), Err(DecodeError::TextTooLong(0x8000)));

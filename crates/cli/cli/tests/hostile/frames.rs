@@ -111,7 +111,7 @@ pub const ROWS: &[Row] = &[
     row!("a client id that goes beyond the frame", "closed", async |it: &Stage| it
         .send(&frame(METADATA, 1, &[0x7f, 0xff, 0, 0, 0, 0]))
         .await),
-    row!("a client id that is no UTF-8", "closed", kafka("answered"), async |it: &Stage| it
+    row!("a client id that is no UTF-8", "answered", async |it: &Stage| it
         .send(&frame(METADATA, 1, &[0, 1, 0xff, 0, 0, 0, 0]))
         .await),
     row!("a client id that writes lines into the log", "answered", async |it: &Stage| {
