@@ -83,8 +83,10 @@ pub(super) enum Input {
 pub(super) enum Output {
     ControllerLost(NodeId, LeaderEpoch),
     Fence(FenceBroker),
-    /// The leader's lease ends at this moment.
-    Lease(Duration),
+    /// The leader's lease for taking writes has begun or ended.
+    Lease {
+        holds: bool,
+    },
 }
 
 #[derive(Debug, Default)]
@@ -124,6 +126,11 @@ pub(super) struct Detector {
     damped_until: BTreeMap<NodeId, Duration>,
     /// A lease that starts when this node has published the controller's metadata offset.
     offered_lease: Option<(Offset, Duration)>,
+    /// `None` while no controller can replace this node for its silence.
+    lease_end: Option<Duration>,
+    /// After a pause, the lease does not end before this moment.
+    lease_kept_until: Duration,
+    has_lost_lease: bool,
 }
 
 impl Machine for Detector {
@@ -138,20 +145,21 @@ impl Machine for Detector {
                 self.tick(now, view, is_blocked, out);
             }
             Input::Probed(role, request) => self.probed(now, role, &request, out),
-            Input::Responded { target, sent, response } => self.responded(now, target, sent, &response, out),
+            Input::Responded { target, sent, response } => self.responded(now, target, sent, &response),
             Input::Unsupported(target) => {
                 self.unsupported.insert(target);
                 self.end_check(target);
                 if Some(target) == self.controller_target() {
                     self.members.clear();
                     self.offered_lease = None;
-                    out.push(Output::Lease(Duration::MAX));
+                    self.lease_end = None;
                 }
             }
             Input::Check(broker) => self.begin_check(broker, self.awake_at(now)),
             Input::Reached(broker) if self.unprobed.contains(&broker) => {}
             Input::Reached(broker) => drop(self.checks.remove(&broker)),
         }
+        self.judge_lease(now, out);
     }
 
     fn deadline(&self) -> Option<Duration> {
@@ -185,15 +193,16 @@ impl Detector {
         self.is_blocked = is_blocked;
         if self.was_paused(now) {
             self.suspects_nobody_until = now + self.interval * REPORTED;
+            self.lease_kept_until = now + self.interval * LEASE;
         }
         (self.awake, self.last_tick) = (self.awake_at(now), now);
         self.apply(now, view);
         self.members.retain(|_, it| self.awake.saturating_sub(it.heard) < it.interval * FORGOTTEN);
         self.damped_until.retain(|_, until| now < *until);
         if self.view.is_active && (self.view.voters <= 1 || self.members.is_empty()) {
-            out.push(Output::Lease(Duration::MAX));
+            self.lease_end = None;
         }
-        self.take_lease(out);
+        self.take_lease();
         self.suspect(now, out);
     }
 
@@ -274,7 +283,7 @@ impl Detector {
                 is_suspected: false,
             };
             if self.view.voters > 1 && !self.is_recovering(now) {
-                out.push(Output::Lease(now + member.interval * LEASE));
+                self.lease_end = Some(now + member.interval * LEASE);
             }
             self.members.insert(from, member);
             if !request.silent_brokers.is_empty() {
@@ -283,14 +292,7 @@ impl Detector {
         }
     }
 
-    fn responded(
-        &mut self,
-        now: Duration,
-        from: Target,
-        sent: Duration,
-        response: &ProbeResponse,
-        out: &mut Vec<Output>,
-    ) {
+    fn responded(&mut self, now: Duration, from: Target, sent: Duration, response: &ProbeResponse) {
         self.end_check(from);
         if Some(from) != self.controller_target() {
             return;
@@ -300,13 +302,28 @@ impl Detector {
         response.brokers_to_check.iter().for_each(|&id| self.begin_check(id, heard));
         if response.metadata_offset != NO_OFFSET {
             self.offered_lease.get_or_insert((response.metadata_offset, sent + self.interval * LEASE));
-            self.take_lease(out);
+            self.take_lease();
         }
     }
 
-    fn take_lease(&mut self, out: &mut Vec<Output>) {
+    fn take_lease(&mut self) {
         let reached = self.offered_lease.take_if(|(offset, _)| *offset <= self.view.published_offset);
-        out.extend(reached.map(|(_, until)| Output::Lease(until)));
+        if let Some((_, end)) = reached {
+            self.lease_end = Some(end);
+        }
+    }
+
+    /// A node that wakes from a pause may still lead, so it gets the time to renew its lease. Otherwise it would reject
+    /// the writes that wait in its sockets. The lease of `grants.rs` delays their acknowledgement until that is known.
+    fn judge_lease(&mut self, now: Duration, out: &mut Vec<Output>) {
+        let holds = self.lease_end.is_none_or(|end| now < end);
+        let is_waking = self.was_paused(now) || now < self.lease_kept_until;
+        let has_lost_lease = !holds && (self.has_lost_lease || !is_waking);
+
+        if has_lost_lease != self.has_lost_lease {
+            self.has_lost_lease = has_lost_lease;
+            out.push(Output::Lease { holds });
+        }
     }
 
     fn is_unfenced(&self, broker: NodeId, epoch: i64) -> bool {

@@ -172,7 +172,7 @@ impl FailureDetector {
         self.lease.acks.renew(Duration::ZERO);
         let ticks = async {
             if let Err(error) = tasks::run_isolated("detector", Box::pin(self.clone().tick_forever())).await {
-                self.lease.renew_by_probe(Duration::MAX);
+                self.lease.set_by_probe(true);
                 self.lease.acks.renew(Duration::MAX);
                 tracing::error!(%error, "fast failure detection has stopped; restart this node");
             }
@@ -300,7 +300,7 @@ impl FailureDetector {
                     self.grants.lock().suspect_controller(self.clock.monotonic());
                     self.kraft.leader_lost(id, epoch);
                 }
-                Output::Lease(until) => self.lease.renew_by_probe(until),
+                Output::Lease { holds } => self.lease.set_by_probe(holds),
                 Output::Fence(hint) => {
                     let (kraft, grants) = (self.kraft.clone(), self.grants.clone());
                     grants.lock().begin_fencing(hint.broker_id);

@@ -36,7 +36,7 @@ impl Nodes {
         self.suspicions.extend(out.into_iter().filter_map(|output| match output {
             Output::ControllerLost(other, _) => Some((id, other)),
             Output::Fence(hint) => Some((id, hint.broker_id)),
-            Output::Lease(_) => None,
+            Output::Lease { .. } => None,
         }));
     }
 

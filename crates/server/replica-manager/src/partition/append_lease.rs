@@ -5,7 +5,7 @@
 //!
 //! This lease only redirects producers. The much shorter one in `ack_lease.rs` limits the loss of records.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use observe::RateLimitedLog;
@@ -14,12 +14,12 @@ use replication::{Follower, Leader};
 use super::Partition;
 use super::ack_lease::AckLease;
 
-/// The time until which the active controller guarantees this broker's leaderships, in milliseconds of the monotonic
-/// clock.
+/// Whether the active controller guarantees this broker's leaderships.
 #[derive(Debug)]
 pub struct Lease {
+    /// The end of the session, in milliseconds of the monotonic clock.
     by_heartbeat: AtomicU64,
-    by_probe: AtomicU64,
+    by_probe: AtomicBool,
     /// The acknowledgement lease. The two fields above are the append lease.
     pub acks: AckLease,
 }
@@ -34,7 +34,7 @@ impl Lease {
     /// A lease without a limit until its first renewal.
     pub fn new(follower_timeout: Duration) -> Lease {
         let acks = AckLease::new(follower_timeout);
-        Lease { by_heartbeat: AtomicU64::new(u64::MAX), by_probe: AtomicU64::new(u64::MAX), acks }
+        Lease { by_heartbeat: AtomicU64::new(u64::MAX), by_probe: AtomicBool::new(true), acks }
     }
 
     /// The broker's session lasts at least until this moment.
@@ -42,13 +42,13 @@ impl Lease {
         self.by_heartbeat.store(millis(until), Ordering::Relaxed);
     }
 
-    /// The failure detector's earlier limit; `Duration::MAX` if it has none.
-    pub fn renew_by_probe(&self, until: Duration) {
-        self.by_probe.store(millis(until), Ordering::Relaxed);
+    /// The failure detector ends the lease earlier. It decides when, because it can tell silence from its own pause.
+    pub fn set_by_probe(&self, holds: bool) {
+        self.by_probe.store(holds, Ordering::Relaxed);
     }
 
     fn holds(&self, now: Duration) -> bool {
-        millis(now) < self.by_heartbeat.load(Ordering::Relaxed).min(self.by_probe.load(Ordering::Relaxed))
+        millis(now) < self.by_heartbeat.load(Ordering::Relaxed) && self.by_probe.load(Ordering::Relaxed)
     }
 }
 
@@ -82,7 +82,7 @@ impl Partition {
             tracing::warn!(
                 partition = %self, follower = absent.node, left_out,
                 "rejecting writes: this broker hears neither from the controller nor from a follower that may lead by \
-                 now. A pause of this process causes this for a moment; if it lasts, check the network and the other nodes"
+                 now. A long pause of this process causes this for a moment; if it lasts, check the network and the other nodes"
             );
         });
         false

@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 
-use super::detection::{combined, separate};
+use super::detection::{DETECTION, combined, separate, with};
 use super::*;
 
 /// The time between two records.
@@ -101,6 +101,59 @@ fn late_probes_and_a_controller_failover_cause_no_errors() {
     traffic.run(&mut world, leader, 2_000);
     assert_eq!(traffic.lost(&mut world), []);
     assert_eq!(traffic.0.lock().iter().filter(|it| it.1.is_none()).count() as u64, 4_000 / PERIOD_MS);
+}
+
+/// Pauses these nodes for three seconds, and expects that the leader acknowledges and keeps every record.
+fn assert_pause_fails_no_write(world: &mut World, leader: NodeId, paused: &[NodeId], what: &str) {
+    let traffic = Traffic::default();
+    let owners: Vec<_> = paused.iter().map(|&id| world.machine(id).owner).collect();
+    for &owner in &owners {
+        world.executor.pause(owner);
+    }
+    traffic.run(world, leader, 3_000);
+    for &owner in &owners {
+        world.executor.resume(owner);
+    }
+    traffic.run(world, leader, 3_000);
+
+    assert_eq!(traffic.lost(world), [], "{what}");
+    let mut results = traffic.0.lock();
+    assert_eq!(results.len() as u64, 6_000 / PERIOD_MS, "{what}");
+    results.retain(|(_, code)| !code.is_none());
+    assert_eq!(*results, [], "{what}");
+}
+
+#[test]
+fn pause_of_three_seconds_that_replaces_no_leader_fails_no_write() {
+    for seed in types::test_size::seeds(0..8) {
+        let (mut world, leader, _) = combined(separate(), seed, seed & 2 == 0);
+        assert_pause_fails_no_write(&mut world, leader, &[1, 2, 3], &format!("seed {seed}"));
+    }
+}
+
+/// The manual recommends these two values for producers that do not retry.
+#[test]
+fn longer_detection_timeout_lets_no_pause_of_three_seconds_fail_a_write() {
+    for timeout in ["5000", "0"] {
+        for seed in types::test_size::seeds(0..4) {
+            let (mut world, leader, other) = combined(with(separate(), DETECTION, timeout), seed, seed & 1 == 0);
+            let controller = world.active_controller().unwrap();
+            for paused in [controller, leader, other] {
+                let what = format!("timeout {timeout}, seed {seed}, node {paused}");
+                assert_pause_fails_no_write(&mut world, leader, &[paused], &what);
+            }
+        }
+    }
+}
+
+#[test]
+fn longer_detection_timeout_does_not_delay_the_failover_after_a_kill() {
+    for (timeout, is_controller) in [("5000", false), ("5000", true), ("0", false), ("0", true)] {
+        let (mut world, leader, next) = combined(with(separate(), DETECTION, timeout), 0, is_controller);
+        world.kill(leader);
+        world.run_for(1_000);
+        assert!(world.replica(next).unwrap().is_leader(), "timeout {timeout}, controller: {is_controller}");
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::*;
 use crate::network::BROKER_PORT;
 
-const DETECTION: &str = "vltava.failure.detection.timeout.ms";
+pub(super) const DETECTION: &str = "vltava.failure.detection.timeout.ms";
 const FOREVER: Duration = Duration::from_millis(FOREVER_MS);
 
 /// One controller and three brokers with the default timeouts.
@@ -17,7 +17,7 @@ pub(super) fn separate() -> Shape {
     Shape { settings, ..shape(2) }
 }
 
-fn with(mut shape: Shape, key: &'static str, value: &'static str) -> Shape {
+pub(super) fn with(mut shape: Shape, key: &'static str, value: &'static str) -> Shape {
     shape.settings.push((key, value));
     shape
 }
