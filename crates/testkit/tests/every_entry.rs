@@ -222,7 +222,7 @@ fn about_configs() -> Vec<Row> {
                 AlterConfigsRequest { resources: replaced.into(), validate_only: true, ..Default::default() },
             ),
             3,
-            &TWO_UNKNOWN,
+            &[UnknownTopicOrPartition, InvalidTopicException],
         ),
         row(
             in_version(
@@ -230,7 +230,7 @@ fn about_configs() -> Vec<Row> {
                 IncrementalAlterConfigsRequest { resources: changed.into(), validate_only: true, ..Default::default() },
             ),
             3,
-            &TWO_UNKNOWN,
+            &[UnknownTopicOrPartition, InvalidTopicException],
         ),
     ]
 }

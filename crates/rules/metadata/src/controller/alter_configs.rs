@@ -55,14 +55,18 @@ pub(super) fn alter(draft: &mut Draft<'_>, command: AlterConfigs) -> Vec<AlterCo
     let entries: Vec<_> = command.resources.into_iter().map(|entry| (entry.resource, entry.configs)).collect();
     alter_each(draft, entries, command.validate_only, |draft, resource, configs| {
         let mut changes: Vec<Change> = Vec::with_capacity(configs.len());
+        let mut named = BTreeSet::new();
         for (name, value) in configs {
+            if !named.insert(name) {
+                let message = format!("Configuration '{name}' appears more than once.");
+                return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+            }
             if value.is_none() {
                 return Err(Refusal::new(ErrorCode::InvalidRequest, format!("Configuration '{name}' has no value.")));
             }
             changes.push((name.clone(), value.clone()));
         }
         if let Some(present) = draft.image().configs_of(resource) {
-            let named: BTreeSet<&Str> = configs.iter().map(|(name, _)| name).collect();
             // A tool that sets one key with this request does not mean to end the deletion protection.
             let is_removed = |name: &&Str| !named.contains(name) && name.as_str() != super::PROTECTION;
             changes.extend(present.keys().filter(is_removed).map(|name| (name.clone(), None)));
@@ -223,7 +227,13 @@ pub(super) fn check_value(name: &str, value: &str) -> Result<(), Refusal> {
 
 fn check_existence(draft: &Draft<'_>, resource: &ConfigResource) -> Result<(), Refusal> {
     match resource.kind {
+        ConfigResourceType::TOPIC if resource.name.is_empty() => {
+            Err(Refusal::new(ErrorCode::InvalidRequest, "Topics have no default resource: name a topic."))
+        }
         ConfigResourceType::TOPIC if draft.image().topic_id(&resource.name).is_none() => {
+            if let Err(error) = types::validate_topic_name(&resource.name) {
+                return Err(Refusal::new(ErrorCode::InvalidTopicException, error.to_string()));
+            }
             let message = format!("Topic '{}' does not exist.", resource.name);
             Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message))
         }

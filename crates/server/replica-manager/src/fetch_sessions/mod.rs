@@ -68,8 +68,9 @@ impl Wanted {
         Wanted {
             fetch_offset: partition.fetch_offset,
             max_bytes: partition.partition_max_bytes,
-            current_leader_epoch: partition.current_leader_epoch,
-            last_fetched_epoch: partition.last_fetched_epoch,
+            // As in Kafka, every negative epoch means none.
+            current_leader_epoch: partition.current_leader_epoch.max(types::NO_EPOCH),
+            last_fetched_epoch: partition.last_fetched_epoch.max(types::NO_EPOCH),
             log_start_offset: partition.log_start_offset,
         }
     }

@@ -36,7 +36,6 @@ pub(crate) async fn handle(context: Context, request: DescribeClusterRequest) ->
         return DescribeClusterResponse {
             error_code: code.code(),
             error_message: Some(message.into()),
-            endpoint_type: request.endpoint_type,
             ..DescribeClusterResponse::default()
         };
     }

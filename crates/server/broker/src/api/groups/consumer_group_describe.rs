@@ -44,6 +44,9 @@ async fn describe(context: &Context, group_id: Str) -> Group {
     if !context.allows(Operation::Describe, Resource::group(&group_id)) {
         return rejected(group_id, ErrorCode::GroupAuthorizationFailed, None);
     }
+    if group_id.is_empty() {
+        return rejected(group_id, ErrorCode::InvalidGroupId, None);
+    }
     let command = Command::DescribeConsumers(DescribeConsumerGroups { group_ids: vec![group_id.clone()] });
     match ask::ask(context, &group_id, command).await {
         Ok(Answer::DescribeConsumers(mut described)) => match described.pop() {

@@ -8,13 +8,16 @@ use types::{ErrorCode, Str};
 use wire::delete_groups_response::Result as Deleted;
 use wire::{DeleteGroupsRequest, DeleteGroupsResponse};
 
+use crate::api::once::once;
 use crate::api::share_groups;
 use crate::api::together::{AT_ONCE, together};
 
 pub(crate) async fn handle(context: Context, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
-    let mut results = Vec::with_capacity(request.groups_names.len());
-    for some in request.groups_names.chunks(AT_ONCE) {
-        let deletions: Vec<_> = some.iter().map(|group_id| delete(&context, group_id.clone())).collect();
+    // A second deletion of a group would fail, and a client would take that for the result.
+    let named = once(&request.groups_names, |group_id| group_id.as_str());
+    let mut results = Vec::with_capacity(named.len());
+    for some in named.chunks(AT_ONCE) {
+        let deletions: Vec<_> = some.iter().map(|&group_id| delete(&context, group_id.clone())).collect();
         results.extend(together(deletions).await);
     }
     DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() }

@@ -44,7 +44,8 @@ async fn respond(context: &Context, request: FindCoordinatorRequest) -> FindCoor
     let found = find(context, request.key_type, request.key).await;
     FindCoordinatorResponse {
         error_code: found.error_code,
-        error_message: found.error_message,
+        // In these versions, Kafka sends the name of the code after a success.
+        error_message: if found.error_code == 0 { Some(Str::from_static("NONE")) } else { found.error_message },
         node_id: found.node_id,
         host: found.host,
         port: found.port,

@@ -109,6 +109,7 @@ fn to_topic(context: &Context, result: CreateTopicsResult) -> Topic {
         return Topic {
             name: result.name,
             topic_id: created.topic_id,
+            error_message: None,
             topic_config_error_code: ErrorCode::TopicAuthorizationFailed.code(),
             ..Topic::default()
         };
@@ -124,6 +125,7 @@ fn to_topic(context: &Context, result: CreateTopicsResult) -> Topic {
     Topic {
         name: result.name,
         topic_id: created.topic_id,
+        error_message: None,
         num_partitions: created.num_partitions,
         replication_factor: created.replication_factor,
         configs: Some(configs.collect()),

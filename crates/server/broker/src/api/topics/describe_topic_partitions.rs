@@ -20,7 +20,7 @@ pub(crate) async fn handle(
     context: Context,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
-    if request.cursor.as_ref().is_some_and(|cursor| cursor.partition_index < 0) {
+    if !has_valid_cursor(&request) {
         let topics = request.topics.into_iter().map(|topic| rejected(topic.name, ErrorCode::InvalidRequest));
         return DescribeTopicPartitionsResponse { topics: topics.collect(), ..Default::default() };
     }
@@ -49,7 +49,8 @@ pub(crate) async fn handle(
         let Some(topic) = image.topic(&name) else {
             let invalid = types::validate_topic_name(&name).is_err();
             let code = if invalid { ErrorCode::InvalidTopicException } else { ErrorCode::UnknownTopicOrPartition };
-            answer.topics.push(rejected(name, code));
+            let topic_authorized_operations = context.allowed_bits(Resource::topic(&name));
+            answer.topics.push(response::Topic { topic_authorized_operations, ..rejected(name, code) });
             continue;
         };
         if remaining == 0 {
@@ -67,6 +68,13 @@ pub(crate) async fn handle(
         }
     }
     answer
+}
+
+/// A cursor must point into one of the requested topics.
+fn has_valid_cursor(request: &DescribeTopicPartitionsRequest) -> bool {
+    let Some(cursor) = &request.cursor else { return true };
+    let is_requested = request.topics.is_empty() || request.topics.iter().any(|topic| topic.name == cursor.topic_name);
+    is_requested && cursor.partition_index >= 0
 }
 
 fn cursor(topic_name: Str, partition_index: i32) -> response::NextCursor {

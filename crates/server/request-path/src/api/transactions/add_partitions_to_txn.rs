@@ -84,7 +84,7 @@ async fn transaction(context: &Context, asked: Asked) -> Results {
         });
     }
     let mut partitions = Partitions::new();
-    for (name, numbers) in &asked.topics {
+    for (name, numbers) in asked.topics.iter().filter(|(_, numbers)| !numbers.is_empty()) {
         partitions.entry(name.clone()).or_default().extend(numbers);
     }
     let (transactional_id, producer) = (id.clone(), asked.producer);

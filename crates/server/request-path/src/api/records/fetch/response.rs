@@ -96,8 +96,14 @@ fn aborted_transactions(transactions: Vec<(i64, Offset)>) -> Vec<AbortedTransact
 }
 
 fn without_offsets(partition_index: i32, code: ErrorCode) -> PartitionResponse {
+    // As in Kafka, the list is empty if no partition was found to read, and otherwise null.
+    let is_not_found = matches!(
+        code,
+        ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId | ErrorCode::TopicAuthorizationFailed
+    );
     PartitionResponse {
         partition_index,
+        aborted_transactions: is_not_found.then(Vec::new),
         error_code: code.code(),
         high_watermark: NO_OFFSET,
         last_stable_offset: NO_OFFSET,

@@ -4,7 +4,7 @@ use batch::BatchError;
 use observe::RateLimitedLog;
 use replica_manager::partition::{AppendError, AppendedBatch, Partition};
 use storage::StorageError;
-use types::{ErrorCode, NO_OFFSET, NO_TIMESTAMP, Str, Uuid};
+use types::{ErrorCode, NO_OFFSET, NO_TIMESTAMP, Offset, Str, Uuid};
 use wire::produce_response::{CurrentLeader, PartitionResponse, RecordError, Response};
 use wire::{ProduceRequest, ProduceResponse};
 
@@ -98,6 +98,7 @@ impl Results {
         let result = PartitionResponse {
             record_errors,
             error_message: Some(error.to_string().into()),
+            log_start_offset: log_start_offset(code, partition),
             current_leader: current_leader(context, code, partition),
             ..error_result(code)
         };
@@ -182,6 +183,20 @@ fn current_leader(context: &Context, code: ErrorCode, partition: &Partition) -> 
 
     let (leader_id, leader_epoch) = partition.current_leader();
     CurrentLeader { leader_id, leader_epoch, ..CurrentLeader::default() }
+}
+
+/// Kafka reports it if the log has rejected the batch's content or its producer. An idempotent producer can then tell
+/// whether retention has deleted its earlier batches.
+fn log_start_offset(code: ErrorCode, partition: &Partition) -> Offset {
+    match code {
+        ErrorCode::InvalidRecord
+        | ErrorCode::InvalidTimestamp
+        | ErrorCode::InvalidProducerEpoch
+        | ErrorCode::InvalidTxnState
+        | ErrorCode::OutOfOrderSequenceNumber
+        | ErrorCode::UnknownProducerId => partition.log_start(),
+        _ => NO_OFFSET,
+    }
 }
 
 fn record_errors(error: &AppendError, max_count: usize) -> Vec<RecordError> {

@@ -18,7 +18,7 @@ use crate::request::Context;
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const MAX_PAUSE: Duration = Duration::from_millis(50);
 /// Apache Kafka ignores the request's timeout with `acks=1`, so a client may have set none.
-const MIN_TIMEOUT_MS: i32 = 10_000;
+pub(super) const MIN_TIMEOUT_MS: i32 = 10_000;
 /// A write fails when the leader has been rejecting new ones for this many checks. They are counted instead of timed,
 /// so that a broker that wakes from a pause can renew its lease first.
 const MAX_REJECTING_CHECKS: u32 = 12;

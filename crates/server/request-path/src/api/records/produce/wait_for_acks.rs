@@ -12,6 +12,7 @@
 //! An error replaces the partition's result, although the batch may stay in the log:
 //!
 //! - REQUEST_TIMED_OUT. The first two waits share the request's timeout. The third has its own, of at least 10 s.
+//!   So has the second if the request's is 0 or less.
 //!   The high watermark stands still while the ISR is below `min.insync.replicas`, so that ends here too.
 //! - NOT_ENOUGH_REPLICAS_AFTER_APPEND, if the high watermark has passed the batch and the ISR is too small by then.
 //! - NOT_LEADER_OR_FOLLOWER, or the error of a failed fsync.
@@ -24,7 +25,7 @@ use types::ErrorCode;
 use wire::ProduceResponse;
 
 use super::results::{Results, Slot};
-use super::wait_for_ack_lease::{check_ack_lease, wait_for_ack_lease};
+use super::wait_for_ack_lease::{MIN_TIMEOUT_MS, check_ack_lease, wait_for_ack_lease};
 use crate::request::{Context, Outcome};
 
 /// A request whose batches are in the leader's log, or rejected.
@@ -77,7 +78,8 @@ impl AppendedRequest {
     }
 
     async fn wait(&mut self, context: &Context) {
-        let deadline = context.node.deadline_in(self.results.timeout_ms());
+        let timeout_ms = self.results.timeout_ms();
+        let deadline = context.node.deadline_in(timeout_ms);
         let purgatory = &context.node.metrics.produces;
         let _in_purgatory = purgatory.hold();
 
@@ -90,7 +92,11 @@ impl AppendedRequest {
             if pending.partition.is_safely_replicated(pending.records) {
                 continue;
             }
-            let code = pending.replicated_and_synced(context, deadline).await;
+            let code = if timeout_ms > 0 {
+                pending.replicated_and_synced(context, deadline).await
+            } else {
+                Box::pin(pending.synced_without_timeout(deadline)).await
+            };
             if code == ErrorCode::RequestTimedOut {
                 purgatory.expire();
             }
@@ -121,6 +127,16 @@ impl Pending {
             }
         }
         self.partition.wait_for_isr_and_disk(self.records, deadline).await
+    }
+
+    /// In Kafka, the timeout limits only the wait for followers. So a client that has set none must get its fsync.
+    async fn synced_without_timeout(&self, began: Instant) -> ErrorCode {
+        if self.records.needs_isr
+            && let Err(code) = self.partition.wait_for_commit(self.records.term, self.records.end, began).await
+        {
+            return code;
+        }
+        self.partition.wait_for_isr_and_disk(self.records, began + tasks::millis(MIN_TIMEOUT_MS)).await
     }
 }
 
