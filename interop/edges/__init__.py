@@ -1,0 +1,1 @@
+"""Sets each field of the common requests to its edge values, and compares Vltava with Apache Kafka."""
