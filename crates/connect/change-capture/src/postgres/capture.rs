@@ -122,9 +122,22 @@ impl Capture {
         };
         match outcome {
             // The task may be gone.
-            Err(error) => drop(self.batches.send(Err(error)).await),
+            Err(error) => drop(self.batches.send(Err(self.explain_missing_publication(error))).await),
             Ok(()) => self.batches.closed().await,
         }
+    }
+
+    /// A slot decodes with the catalog of its time. So it never passes a change from while the publication was missing,
+    /// and the server keeps reporting that publication as missing after a restart has created it again.
+    fn explain_missing_publication(&self, mut error: Error) -> Error {
+        if error.message.contains("publication \"") && error.message.contains("(SQLSTATE 42704)") {
+            error.message += &format!(
+                "; rows have changed while it was dropped, and the slot cannot pass them even if it exists again; run \
+                 SELECT pg_drop_replication_slot('{}'), and the next start says how to read the tables again",
+                self.settings.slot()
+            );
+        }
+        error
     }
 
     /// Reports patterns that select nothing, and tables that the lists have gained since their snapshot.

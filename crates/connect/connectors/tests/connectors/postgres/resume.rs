@@ -214,6 +214,22 @@ async fn slot_that_is_ahead_or_gone_is_fatal() {
 }
 
 #[tokio::test]
+async fn dropped_publication_names_the_slot_that_cannot_continue() {
+    let Some(mut fixture) = Fixture::new(TABLE, &[]).await else { return };
+    // From version 18 on, the stream continues, and the next start reports a gap.
+    if fixture.db.rows("SELECT current_setting('server_version_num')::int >= 180000").await == ["t"] {
+        return;
+    }
+    fixture.stream().await;
+    fixture.drain().await;
+    fixture.db.execute("DROP PUBLICATION dbz_publication").await;
+    fixture.db.execute("INSERT INTO t VALUES (1)").await;
+    let remedy = format!("pg_drop_replication_slot('{}')", fixture.db.name);
+    let error = fixture.failure().await;
+    assert!(error.message.contains(&remedy), "{error}");
+}
+
+#[tokio::test]
 async fn terminated_connection_fails_the_task_and_loses_nothing() {
     let Some(mut fixture) = Fixture::new(TABLE, &[]).await else { return };
     fixture.stream().await;
