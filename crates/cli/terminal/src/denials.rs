@@ -58,8 +58,7 @@ pub fn add(denial: Denial) {
 
 /// Records the denial in a printed error, if it has one.
 pub(crate) fn notice(error: &str) {
-    // A connector's error has the grant for its own principal, which is not the caller's.
-    if error.contains("`vltava acls add --principal ") {
+    if is_denial_of_another(error) {
         return;
     }
     if let Some(denial) = Denial::in_error(error) {
@@ -73,5 +72,24 @@ pub(crate) fn notice(error: &str) {
         noticed.of_services.insert(denial);
     } else if let Some((_, kind)) = CODES.iter().find(|(code, _)| error.contains(code.name())) {
         noticed.others.push((*kind, error.to_owned()));
+    }
+}
+
+/// Whether a denial in this error is that of a connector or a service. Granting that to the caller would not help, and
+/// could hand out a service's topic.
+fn is_denial_of_another(error: &str) -> bool {
+    // A connector's error has the grant for its own principal. The other text is the registry's error 50001.
+    error.contains("`vltava acls add --principal ") || error.contains("Error in the backend data store")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn denial_of_the_registry_itself_is_not_the_callers() {
+        let denied = "_schemas-0 rejected the batch: TOPIC_AUTHORIZATION_FAILED";
+        assert!(!is_denial_of_another(denied));
+        assert!(is_denial_of_another(&format!("error 50001: Error in the backend data store: {denied}")));
     }
 }
