@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "the helpers are test code")]
 
 use conditions::table::{self, logs, store};
-use conditions::{Listing, Owner, Report, Source, Subject};
+use conditions::{Listing, Owner, Report, Source, Subject, Unlisted};
 use security::{Operation, ResourceType};
 use testkit::{Client, TestBroker};
 use types::ErrorCode;
@@ -70,6 +70,12 @@ async fn report_needs_the_owner_and_is_shown_to_those_who_may_describe_it() {
     assert_eq!(report(&mut alice, json).await, ErrorCode::None);
     assert_eq!(names(&mut alice).await, [kind.name]);
     assert_eq!(names(&mut bob).await, [""; 0]);
+
+    // Whoever may ask for the cluster's health must not take it for healthy.
+    broker.allow("bob", Operation::Describe, ResourceType::Cluster, "kafka-cluster").await;
+    let listing = list(&mut bob, &Subject::default()).await;
+    assert_eq!(listing.conditions, []);
+    assert_eq!(listing.unlisted, [Unlisted { name: kind.name.to_owned(), count: 1 }]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,7 @@
 //! The conditions of this broker, and the reports of services. Both travel as JSON in tagged fields.
 //!
 //! Authorization: a caller sees the conditions of the subjects that it may describe. With Describe on the cluster, it
-//! also gets the number of the broker's others. A report needs Read on the service's group, or Write on its topic.
+//! also gets the number of the others. A report needs Read on the service's group, or Write on its topic.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +65,7 @@ fn listing(context: &Context, filter: &Subject) -> Listing {
     let mut visible: BTreeMap<String, Vec<Active>> = BTreeMap::new();
     for mut active in all.conditions.into_iter().filter(|it| it.subject.matches(filter)) {
         if !may_see(context, &active) {
-            *unlisted.entry(active.name).or_default() += usize::from(counts_hidden && active.owner.is_none());
+            *unlisted.entry(active.name).or_default() += usize::from(counts_hidden);
             continue;
         }
         if !may_see_configs && table::kind(&active.name).is_some_and(|kind| kind.has_private_cause) {
