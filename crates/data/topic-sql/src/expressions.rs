@@ -324,6 +324,7 @@ impl Walk<'_> {
         }
         let results = branches.iter().map(|(_, then)| then).chain(otherwise);
         let results: Vec<_> = results.map(|result| self.visit(result, scope)).collect();
+        self.use_as_choices(&results);
         Term { is_constant: false, ..one_of(results, scope) }
     }
 
@@ -383,6 +384,9 @@ impl Walk<'_> {
 
         let is_constant = !signatures::is_aggregate(name) && visited.iter().all(|argument| argument.term.is_constant);
         let passed = signatures::passed_arguments(name, visited.len());
+        if !passed.is_empty() {
+            self.use_as_choices(&visited);
+        }
         let result = match (name, &visited[..]) {
             ("json_extract", [json, path]) => self.extraction(json.term.clone(), "->>", path.expression),
             ("try_cast", [_, kind]) => {

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use crate::collation::{DATE_BYTES, Measure};
+use crate::functions::nanos_of;
 use crate::units::Unit;
 use crate::{Column, Type};
 
@@ -68,7 +69,7 @@ impl Sort {
     }
 
     pub(crate) fn of_text(text: &str) -> Sort {
-        if TIME.as_ref().is_some_and(|pattern| pattern.is_match(text)) {
+        if TIME.as_ref().is_some_and(|pattern| pattern.is_match(text)) || nanos_of(text).is_some() {
             // Times with different offsets do not sort by their text.
             let offset = text.rfind(['+', '-']).filter(|at| *at > DATE_BYTES).unwrap_or(text.len());
             Sort::Time(Some(zeroed(&text[..offset]) + &text[offset..]))
@@ -258,7 +259,8 @@ impl Operand {
         let (Sort::Time(form), Sort::Time(other_form)) = (&self.sort, &other.sort) else { return true };
         let length = |form: &Option<String>| form.as_ref().map_or(usize::MAX, String::len);
         // A day or a month sorts just before its first moment.
-        let starts = |short, long| length(short) <= DATE_BYTES && length(short) < length(long);
+        let has_slashes = [form, other_form].into_iter().flatten().any(|form| form.starts_with("0000/"));
+        let starts = |short, long| !has_slashes && length(short) <= DATE_BYTES && length(short) < length(long);
         let has_literal = [self.origin, other.origin].contains(&Origin::Literal);
         // A column's collation compares instants. It needs at least a date.
         let is_collated =

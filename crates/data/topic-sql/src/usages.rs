@@ -279,6 +279,19 @@ impl Walk<'_> {
         self.needs_rewriting = true;
     }
 
+    /// For values of which an expression gives one. A time or a duration in a literal may have another form than the
+    /// others, so it gets their collation, which SQLite passes on to the expression.
+    pub(crate) fn use_as_choices(&mut self, choices: &[Visited<'_>]) {
+        if !choices.iter().any(|choice| choice.term.is_nested || choice.term.is_ordered_by_time) {
+            return;
+        }
+        for choice in choices {
+            if matches!(&choice.term.literal, Some(Value::Text(text)) if Measure::of(text).is_some()) {
+                self.collate_by_time(choice.expression);
+            }
+        }
+    }
+
     pub(crate) fn use_as_text(&mut self, operand: &Visited<'_>) {
         self.found.warnings.extend(operand.objection(&Usage::AsText));
     }

@@ -358,6 +358,27 @@ fn durations_keep_their_order_after_a_function() {
 }
 
 #[test]
+fn a_literal_among_durations_equals_each_of_its_forms() {
+    let database = Database::of_values(&[r#""120s""#, "null"]);
+    for (text, expected) in [
+        ("SELECT count(nullif(data ->> 'v', '2m')) FROM t", "0"),
+        ("SELECT count(DISTINCT coalesce(data ->> 'v', '2m')) FROM t", "1"),
+        ("SELECT count(*) FROM t GROUP BY CASE WHEN _offset = 0 THEN data ->> 'v' ELSE '2m' END", "2"),
+    ] {
+        assert_eq!(database.answer(text, false), expected, "{text}");
+    }
+}
+
+#[test]
+fn the_times_of_logs_are_compared_by_their_instants() {
+    for time in ["2027/01/04 20:00:00", "2027-01-04T21:00:00+01:00[Europe/Prague]"] {
+        assert!(Sort::of_text(time).is_ordered_by_time(), "{time}");
+        let database = Database::of_values(&[&format!("\"{time}\"")]);
+        assert_eq!(database.answer("SELECT data ->> 'v' < '2027-01-04 21:00' FROM t", false), "1", "{time}");
+    }
+}
+
+#[test]
 fn a_day_matches_in_each_of_its_forms() {
     let database = Database::new(&["1, 1.0, 'a', '1', '2026-01-31T12:00:00Z', NULL, '{}'".to_owned()]);
     let tables = "WITH RECURSIVE days AS (SELECT date(at) AS day FROM t GROUP BY 1), \

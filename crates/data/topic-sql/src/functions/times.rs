@@ -105,9 +105,9 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
     Ok(())
 }
 
-/// The nanoseconds since 1970, if the text is a time in ISO 8601.
+/// The nanoseconds since 1970, if the text is a time that starts with its year.
 pub(crate) fn nanos_of(text: &str) -> Option<i128> {
-    let starts_with_date = matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _, ..]);
+    let starts_with_date = matches!(text.as_bytes(), [_, _, _, _, b'-' | b'/', _, _, b'-' | b'/', _, _, ..]);
     starts_with_date.then(|| WrittenTime::parse(text, &[])).flatten().map(|time| time.nanos)
 }
 
