@@ -334,7 +334,15 @@ impl Cluster {
     pub(crate) async fn connect(&self, broker: &Broker, deadline: Instant) -> Result<Connection, RequestError> {
         let began = Instant::now();
         match tokio::time::timeout_at(deadline, broker.connection()).await {
-            Ok(connected) => Ok(connected?),
+            Ok(Ok(connection)) => Ok(connection),
+            Ok(Err(error)) => {
+                // Nobody retries such a failure, so nobody else would learn that the node has left the cluster, as one
+                // with a revoked certificate does.
+                if error.reason.is_final() && broker.node().is_some() {
+                    self.refresh();
+                }
+                Err(error.into())
+            }
             Err(_) => Err(connect_timeout(broker, began)),
         }
     }

@@ -4,9 +4,13 @@ use std::time::Duration;
 
 use testkit::{TestBroker, TestCluster};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use vltava_client::{Admin, AdminConfig, AdminError, ClientConfig, ConnectFailure, RequestError};
+use types::TopicPartition;
+use vltava_client::{
+    Admin, AdminConfig, AdminError, ClientConfig, ConnectFailure, IsolationLevel, OffsetSpec, RequestError,
+};
 
 use crate::fixture::Fixture;
+use crate::scripted::ScriptedBroker;
 
 const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -93,6 +97,29 @@ async fn one_good_address_among_bad_ones_is_enough() {
     let servers = format!("127.0.0.1:1,{http},{}", fixture.servers);
     let admin = Admin::new(AdminConfig::new(servers.as_str())).expect("valid");
     admin.list_topics().await.expect("the third address is a broker's");
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_that_is_not_retried_still_refreshes_the_leader() {
+    testkit::simulate();
+    let broker = ScriptedBroker::start(&[]).await;
+    broker.advertise(&server_responding_with(b"HTTP/1.1 400 Bad Request\r\n\r\n").await);
+    let admin = Admin::new(AdminConfig::new(broker.address.as_str())).expect("valid");
+    let partition = TopicPartition::new("t", 0);
+    let end = async || {
+        let wanted = [(partition.clone(), OffsetSpec::Latest)];
+        admin.list_offsets(wanted, IsolationLevel::default()).await.remove(&partition).expect("a result")
+    };
+    let error = end().await.expect_err("the leader is no broker");
+    assert!(matches!(reason(&error), ConnectFailure::NotKafka(_)), "{error}");
+
+    // All attempts together take far less than `metadata.max.age.ms`.
+    broker.advertise(&broker.address);
+    for _ in 0..10 {
+        let _ = end().await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    end().await.expect("the client has found the new address");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

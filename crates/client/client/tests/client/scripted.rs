@@ -116,6 +116,11 @@ impl ScriptedBroker {
         access(&mut self.state.lock().log)
     }
 
+    /// Sets the port that its metadata names for it.
+    pub(crate) fn advertise(&self, address: &str) {
+        self.state.lock().port = address.parse::<std::net::SocketAddr>().expect("an address").port();
+    }
+
     /// Adds a partition 1 without a leader.
     pub(crate) fn add_leaderless_partition(&self) {
         self.state.lock().has_leaderless_partition = true;
