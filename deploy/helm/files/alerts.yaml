@@ -306,6 +306,17 @@ groups:
           details: '`vltava cluster conditions --name controller-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#controller-failing'
 
+      - alert: VltavaControllerUnreachable
+        expr: |
+          instance:vltava_problem:unexplained{name="controller-unreachable"}
+        for: 2m
+        labels: {condition: controller-unreachable, severity: warning}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''controller-unreachable''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}controller-unreachable on {{ $labels.instance }}{{ end }}'
+          description: 'Another controller runs and reaches the active one, but its own controller listener does not respond. So it cannot be asked for its vote, and cannot lead. The active controller tests this once a minute. Open that port to the other nodes, or correct that controller''s address; `vltava quorum describe` shows the voters. `vltava cluster conditions --name controller-unreachable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name controller-unreachable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#controller-unreachable'
+
       - alert: VltavaBrokerUnregistered
         expr: |
           instance:vltava_problem:unexplained{name="broker-unregistered"}
@@ -996,6 +1007,18 @@ groups:
           details: '`vltava cluster conditions --name backup-behind` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/bucket-outage.md'
 
+      - alert: VltavaBackupIncomplete
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="backup-incomplete",problem!=""})
+          or instance:vltava_problem:unexplained{name="backup-incomplete",problem=""}
+        for: 2m
+        labels: {condition: backup-incomplete, severity: warning}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''backup-incomplete''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}backup-incomplete on {{ $labels.instance }}{{ end }}'
+          description: 'The bucket has lost objects whose records the disks still have, and the leader has not uploaded them again. Correct what deletes objects, such as a lifecycle rule, and put copies of them back. `vltava cluster conditions --name backup-incomplete` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name backup-incomplete` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#backup-incomplete'
+
       - alert: VltavaRebuildStalled
         expr: |
           count by (namespace, job, cluster) (instance:vltava_condition:unexplained{name="rebuild-stalled"})
@@ -1066,7 +1089,7 @@ groups:
         labels: {condition: mirror-stalled, severity: warning}
         annotations:
           summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''mirror-stalled''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}mirror-stalled on {{ $labels.instance }}{{ end }}'
-          description: 'A mirror does not fetch. It keeps trying. Correct the cause. `vltava cluster conditions --name mirror-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'A mirror does not fetch. It keeps trying. If other brokers reach the source, the problem names the broker that does not. Correct the cause. `vltava cluster conditions --name mirror-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name mirror-stalled` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/fail-over.md'
 
@@ -1317,12 +1340,11 @@ groups:
 
       - alert: VltavaRegistryFailing
         expr: |
-          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="registry-failing",problem!=""})
-          or instance:vltava_problem:unexplained{name="registry-failing",problem=""}
+          count by (namespace, job, cluster) (instance:vltava_condition:unexplained{name="registry-failing"})
         for: 2m
         labels: {condition: registry-failing, severity: error}
         annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''registry-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}registry-failing on {{ $labels.instance }}{{ end }}'
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''registry-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with printf "vltava_condition_problem{namespace=%q,job=%q,cluster=%q,name=''registry-failing''}" $labels.namespace $labels.job $labels.cluster | query }}{{ . | sortByLabel "problem" | first | label "problem" }}{{ else }}registry-failing{{ end }}{{ if gt $value 1.0 }} ({{ $value | printf "%.0f" }} nodes report this){{ end }}'
           description: 'A Schema Registry cannot read its topic, or its last write has failed. It still serves the schemas that it has loaded. `vltava cluster conditions --name registry-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name registry-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#registry-failing'

@@ -96,7 +96,28 @@ pub fn too_few_brokers(snapshot: &Snapshot, expected: usize) -> Option<Finding> 
 fn findings(snapshot: &Snapshot, style: Style) -> Vec<Finding> {
     let checks = [no_redundancy, shared_racks, displaced_leaders, reassignments];
     let warnings = checks.iter().filter_map(|check| check(snapshot)).chain(snapshot.incompleteness(Severity::Warning));
-    faults(snapshot, style).into_iter().chain(warnings).collect()
+    faults(snapshot, style).into_iter().chain(blocked_by_full_followers(snapshot)).chain(warnings).collect()
+}
+
+/// The partitions whose ISR has its minimum only with followers that have a full disk. Such a follower rejoins whenever
+/// it has the last record, so the ISR looks large enough most of the time.
+fn blocked_by_full_followers(snapshot: &Snapshot) -> Option<Finding> {
+    let has_only_full_disk = |problem: &Problem| {
+        problem.cause == Cause::FullDisk && problem.stage == Stage::Confirmed && problem.directory == types::Uuid::ZERO
+    };
+    let is_full = |id: &NodeId| snapshot.unfit.get(id).into_iter().flatten().any(has_only_full_disk);
+    let is_blocked = |partition: &&Partition| {
+        let writable = partition.isr.iter().filter(|id| !is_full(id)).count();
+        let has_fit_leader = partition.leader.is_some_and(|leader| !is_full(&leader));
+        has_fit_leader && writable < partition.min_isr && partition.min_isr <= partition.isr.len()
+    };
+    let blocked = || snapshot.partitions.iter().filter(is_blocked);
+    let full: BTreeSet<NodeId> = blocked().flat_map(|partition| &partition.replicas).copied().filter(is_full).collect();
+    Finding::error("under-min-isr", "partitions need a replica on a full disk, so acks=all writes wait or fail")
+        .cause("without those replicas, the ISR is smaller than min.insync.replicas")
+        .remedy("free disk space on these brokers")
+        .nodes(full)
+        .affecting(blocked().map(|partition| partition.key.clone()))
 }
 
 /// Brokers, disks and replicas that do not work. The snapshot may omit the topics whose replicas are all in sync.
@@ -471,5 +492,20 @@ mod tests {
         let remedy = no_redundancy(&snapshot).unwrap().remedy;
         assert!(remedy.contains("`vltava partitions reassign t:1=2,1"), "{remedy}");
         assert!(remedy.contains("for topic strict, add replicas when 4 brokers run"), "{remedy}");
+    }
+
+    #[test]
+    fn full_disks_affect_clients_if_the_minimum_isr_needs_one_of_them() {
+        let mut snapshot = Snapshot::example(3, &[(&[1, 2, 3], &[1, 3], 2)]);
+        let mut clients_with_full = |id: NodeId| {
+            let directory = types::Uuid::ZERO;
+            let full = Problem { cause: Cause::FullDisk, stage: Stage::Confirmed, directory, path: "/data".into() };
+            snapshot.unfit.insert(id, vec![full]);
+            let mut found = findings(&snapshot);
+            found.iter_mut().for_each(|finding| note_leaderships(&snapshot, finding));
+            crate::problems::group(&found).iter().map(|problem| problem.clients).collect::<Vec<_>>()
+        };
+        assert_eq!(clients_with_full(2), [ClientImpact::Unaffected]);
+        assert_eq!(clients_with_full(3), [ClientImpact::Affected; 2]);
     }
 }

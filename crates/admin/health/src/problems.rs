@@ -233,4 +233,47 @@ mod tests {
             assert!(problems.is_sorted_by_key(|it| it.severity), "seed {seed}");
         }
     }
+
+    #[test]
+    fn effect_of_a_service_keeps_a_cause_that_adds_something() {
+        use table::services::{TASK_FAILED, TASK_STALLED, WORKER_STALLED};
+        let stall = TASK_STALLED.because("the topic t does not exist").connector("db");
+        for cause in [TASK_FAILED.because("an error code").connector("db"), WORKER_STALLED.because("no response")] {
+            let findings = reported(vec![cause, stall.clone()]);
+            let [problem] = &group(&findings)[..] else { panic!("{findings:?}") };
+            let [effect] = problem.effects_with_own_cause(&findings)[..] else { panic!("{findings:?}") };
+            assert_eq!(findings[effect].cause, stall.cause);
+        }
+
+        // One repeats its problem's cause, and the other follows from a broker's own finding.
+        let repeated = [raised("worker-stalled", 1), raised("task-stalled", 1)];
+        let of_quorum = [Finding::error("no-quorum", ""), raised("worker-stalled", 1)];
+        for findings in [repeated, of_quorum] {
+            assert_eq!(group(&findings)[0].effects_with_own_cause(&findings), [0; 0]);
+        }
+    }
+
+    #[test]
+    fn failed_reads_and_writes_of_all_registries_are_one_problem() {
+        let failing = |url: &str, key: &str| {
+            table::services::REGISTRY_FAILING.because("").topic("_schemas").key(key).describe(url, None, 1)
+        };
+        let conditions = vec![failing("a", "read"), failing("a", "write"), failing("b", "read"), failing("b", "write")];
+        let findings = crate::conditions::findings(Listing { conditions, ..Listing::default() });
+        assert_eq!((findings.len(), group(&findings).len()), (4, 1));
+    }
+
+    #[test]
+    fn unreachable_leader_explains_only_the_markers_that_wait_for_it() {
+        let markers = |topic| table::queues::TRANSACTION_MARKERS_FAILING.because("").partition(topic, 0);
+        let unreachable = table::logs::LEADER_UNREACHABLE.because("").node(3);
+        let findings = reported(vec![unreachable, markers("a").node(3), markers("b").node(1), markers("c")]);
+        let expected = [
+            "leader-unreachable transaction-markers-failing",
+            "transaction-markers-failing",
+            "transaction-markers-failing",
+        ];
+        assert_eq!(outline(&findings), expected);
+        assert_eq!(group(&findings)[0].clients, ClientImpact::Affected);
+    }
 }

@@ -15,7 +15,7 @@ use types::{NodeId, SharedSort, TopicPartition};
 use crate::condition::{INPUT, WAITS_FOR_STORE};
 use crate::finding::Finding;
 use crate::table::cluster::{NO_QUORUM, UNDER_REPLICATED};
-use crate::{Active, ClientImpact, Severity, table};
+use crate::{Active, ClientImpact, Severity, Source, table};
 
 /// One cause with its effects. The numbers are indexes into the findings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +42,8 @@ enum Scope {
     Replicas,
     /// The replicas on the nodes that report it.
     ReporterReplicas,
+    /// The network paths from the other brokers to the broker that each of its conditions is about.
+    Links,
     /// The free disk space of its nodes.
     Space,
     /// The access of its nodes to the object store.
@@ -88,6 +90,7 @@ enum Part<'a> {
     AnyBroker,
     Node(NodeId),
     Replicas(NodeId),
+    Links(NodeId),
     Space(NodeId),
     Store(NodeId),
     Bucket,
@@ -130,14 +133,15 @@ const RULES: &[Rule] = {
         (&["rebuild-stalled"], &[Store, Bucket], &[Logs]),
         (&["corrupt-log", "missing-records"], &[], &[Logs]),
         (&["replica-stuck"], &[Replicas, Logs], &[Logs]),
-        (&["leader-unreachable"], &[Nodes, Quorum], &[ReporterReplicas]),
+        (&["leader-unreachable"], &[Nodes, Quorum], &[ReporterReplicas, Links]),
         (&["offline", "under-min-isr"], &[Replicas, Logs], &[Partitions, Topics]),
         (&["under-replicated", "compaction-waits"], &[Replicas, Logs], &[]),
-        (&["coordinator-failing", "transaction-markers-failing"], &[Partitions, Quorum], &[]),
+        (&["coordinator-failing", "transaction-markers-failing"], &[Partitions, Links, Quorum], &[]),
         (&["share-state-failing"], &[Topic("__share_group_state")], &[]),
         (&["store-catalog-unavailable"], &[Topic("__remote_log_metadata"), Quorum, Space], &[]),
         (&["history-stalled"], &[Topic("__vltava_history"), Quorum, Space, AnyBroker], &[]),
-        (&["dead-letter-copy-failing", "registry-failing"], &[Topics], &[]),
+        (&["dead-letter-copy-failing"], &[Topics], &[]),
+        (&["registry-failing"], &[Topics, Check], &[Check]),
         (&["worker-stalled", "table-writer-stalled"], &[Topics, Quorum], &[Reporters]),
         (&["table-stalled"], &[Reporters, Topics, BucketIfAwaited], &[]),
         (&["table-unmaintained"], &[BucketIfAwaited], &[]),
@@ -161,6 +165,10 @@ fn parts(finding: &Finding, scope: Scope) -> Vec<Part<'_>> {
         Scope::Nodes => nodes.map(Part::Node).collect(),
         Scope::Replicas => nodes.map(Part::Replicas).collect(),
         Scope::ReporterReplicas => conditions.filter_map(|it| it.reporting_node).map(Part::Replicas).collect(),
+        Scope::Links => {
+            let links: Option<Vec<Part<'_>>> = subjects.map(|subject| subject.node.map(Part::Links)).collect();
+            links.unwrap_or_default()
+        }
         Scope::Space => nodes.map(Part::Space).collect(),
         Scope::Store => nodes.map(Part::Store).collect(),
         Scope::BucketIfAwaited if !awaits_store(finding) => Vec::new(),
@@ -246,6 +254,18 @@ pub fn group(findings: &[Finding]) -> Vec<Problem> {
 }
 
 impl Problem {
+    /// The effects whose cause adds to that of the problem. A service sees only symptoms, so one of its parts may know
+    /// more than another: a failed task has an error code, and its stall names the topic or the broker.
+    pub fn effects_with_own_cause(&self, findings: &[Finding]) -> Vec<usize> {
+        let cause = &findings[self.cause];
+        if table::kind(cause.check).is_none_or(|kind| kind.source != Source::Service) {
+            return Vec::new();
+        }
+
+        let mut known = BTreeSet::from([cause.cause.as_str()]);
+        self.effects.iter().copied().filter(|index| known.insert(&findings[*index].cause)).collect()
+    }
+
     /// The effects whose remedy offers a way to continue without the cause's repair. The remedy of any other effect
     /// assumes that it has a cause of its own, and could contradict the problem's.
     pub fn effects_with_own_remedy(&self, findings: &[Finding]) -> Vec<usize> {

@@ -26,8 +26,8 @@ pub(crate) fn command(template: &str, values: Values<'_>) -> String {
 
 /// Whether a command can lose records or cannot be undone. A reader must see the remedy's text before running it.
 pub fn is_last_resort(command: &str) -> bool {
-    const WORDS: [&str; 8] =
-        ["rm", "delete", "delete-records", "drain", "failover", "--accept-loss", "--truncate", "--unclean"];
+    const WORDS: [&str; 9] =
+        ["rm", "delete", "delete-records", "drain", "failover", "format", "--accept-loss", "--truncate", "--unclean"];
     command.split(' ').any(|word| WORDS.contains(&word))
 }
 
@@ -117,6 +117,7 @@ mod tests {
         let is_risky = |kind: &crate::Kind| is_last_resort(&command(kind.remedy, &|_| None));
         assert!([&store::STORE_LOST, &mirrors::MIRROR_FAILED].into_iter().all(is_risky));
         assert!(![&store::STORE_CATALOG_UNAVAILABLE, &mirrors::MIRROR_PAUSED].into_iter().any(is_risky));
+        assert!(is_last_resort("vltava format --config server.properties"));
     }
 
     proptest! {

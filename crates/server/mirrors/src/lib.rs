@@ -41,6 +41,7 @@ mod passwords;
 mod patterns;
 mod process_login;
 mod promote;
+mod reach;
 mod rejoin;
 mod resets;
 mod rewind;
@@ -151,6 +152,8 @@ struct Running {
     sync: Mutex<sync::Status>,
     /// The problems of the tasks that every broker runs, by task.
     local_problems: Mutex<BTreeMap<&'static str, Problem>>,
+    /// While this broker does not reach the source, some brokers that do.
+    witnesses: Mutex<Vec<types::NodeId>>,
     /// The lock orders the calls of [`Mirrors::review`].
     raiser: Mutex<Option<Raiser>>,
     skipped: holes::Unstored,
@@ -206,6 +209,7 @@ impl Mirrors {
         running.local_problems.lock().clear();
         let stop = CancellationToken::new();
         self.spawn(&stop, Box::pin(watch::run(self.clone(), running.clone())));
+        self.spawn(&stop, Box::pin(reach::run(self.clone(), running.clone())));
         self.spawn(&stop, Box::pin(holes::run(self.clone(), running.clone())));
         // A failover needs neither the source nor valid settings.
         self.spawn(&stop, Box::pin(switch::run(self.clone(), running.clone())));

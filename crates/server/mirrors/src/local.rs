@@ -15,6 +15,7 @@ use wire::mirror_report::Replica;
 use wire::{MirrorReport, MirrorTask};
 
 use super::discard::DISCARD;
+use super::reach::REACH;
 use super::resets::RESETS;
 use super::share_groups::{CARRY, CARRY_FINAL, DELETE_SHARES, LIST_SHARES};
 use super::view::STOPPED;
@@ -78,6 +79,7 @@ impl Mirrors {
             CARRY | CARRY_FINAL => report = Box::pin(self.carry_share_offsets(task)).await?,
             LIST_SHARES => report.group_ids = self.share_group_ids()?,
             DELETE_SHARES => report = Box::pin(self.delete_copied_shares(task)).await?,
+            REACH => Box::pin(self.reach_source(&task.mirror)).await?,
             RESETS => report.notes = self.describe_resets(&task.topics),
             COMPARE => report = self.find_deleted_offsets(task)?,
             GROUPS => report.group_ids = self.groups_with_offsets(&task.topics)?,

@@ -41,6 +41,13 @@ pub(super) struct Source {
     pub(super) config_warnings: BTreeMap<String, Str>,
 }
 
+const UNREACHABLE: &str = "cannot reach the source";
+
+/// Whether this message of a [`failure`] is about the network.
+pub(super) fn is_unreachable(message: &str) -> bool {
+    message.starts_with(UNREACHABLE)
+}
+
 pub(super) fn failure(address: &Address, error: &PeerError) -> Refusal {
     match error {
         PeerError::Misconfigured(reason) => super::invalid(format!("the source: {reason}")),
@@ -48,8 +55,8 @@ pub(super) fn failure(address: &Address, error: &PeerError) -> Refusal {
             ErrorCode::UnsupportedVersion,
             format!("the source does not support {api}: it must be Kafka 2.8 or later"),
         ),
-        PeerError::Unreachable(reason) => unavailable(format!("cannot reach the source: {reason}")),
-        error => unavailable(format!("cannot reach the source at {address}: {error}")),
+        PeerError::Unreachable(reason) => unavailable(format!("{UNREACHABLE}: {reason}")),
+        error => unavailable(format!("{UNREACHABLE} at {address}: {error}")),
     }
 }
 

@@ -358,7 +358,7 @@ impl Mirrors {
         for name in names {
             let mut leaders = status.leaders.range((name.clone(), 0)..=(name.clone(), i32::MAX));
             let problem = match leaders.all(|(_, it)| it.log_end_offset == 0) {
-                true => format!("{}: run `vltava mirrors resume {}`", uncopied::EXISTS_EMPTY, view.name),
+                true => uncopied::empty_conflict(view, &name),
                 false => uncopied::conflict(view, &name, "it already exists here with other records"),
             };
             plan.add_problem(&name, &problem);

@@ -36,8 +36,33 @@ pub(super) fn conflict(view: &View, name: &str, obstacle: &str) -> String {
     describe_conflict(&view.stored, name, &configs, obstacle)
 }
 
+/// The same for a topic that has no records here.
+pub(super) fn empty_conflict(view: &View, name: &str) -> String {
+    let configs = view.image.configs_of(&ConfigResource::topic(name)).cloned().unwrap_or_default();
+    describe_empty_conflict(&view.stored, &view.name, name, &configs)
+}
+
+/// A copy would make the topic read-only for its service, which only a standby wants.
+fn describe_empty_conflict(settings: &Configs, mirror: &str, name: &str, configs: &Configs) -> String {
+    match service_state(settings, name, configs) {
+        None => format!("{EXISTS_EMPTY}: run `vltava mirrors resume {mirror}`"),
+        Some(state) => format!(
+            "{name} is empty here, but is meant for {state}: add it to topics.exclude; only if this cluster is the \
+             source's standby, resume the mirror, which makes the topic a read-only copy"
+        ),
+    }
+}
+
 /// Deleting a service's topic would destroy its state, so only the exclusion is offered for it.
 fn describe_conflict(settings: &Configs, name: &str, configs: &Configs, obstacle: &str) -> String {
+    match service_state(settings, name, configs) {
+        None => format!("{obstacle}: delete it, or add it to topics.exclude"),
+        Some(state) => format!("{obstacle}, and {name} holds {state}: add it to topics.exclude"),
+    }
+}
+
+/// What a service of this cluster keeps in the topic.
+fn service_state(settings: &Configs, name: &str, configs: &Configs) -> Option<&'static str> {
     let schemas_topic = settings.get("schemas.topic").map_or(DEFAULT_SCHEMAS_TOPIC, Str::as_str);
     let kind = if name == schemas_topic { Some(StateTopic::Schemas) } else { StateTopic::of(name, configs) };
     let state = match kind {
@@ -45,9 +70,9 @@ fn describe_conflict(settings: &Configs, name: &str, configs: &Configs, obstacle
         Some(StateTopic::ConnectConfigs) => "this cluster's connectors",
         Some(StateTopic::ConnectOffsets) => "the offsets of this cluster's connectors",
         None if name == "connect-status" => "the statuses of this cluster's connectors",
-        _ => return format!("{obstacle}: delete it, or add it to topics.exclude"),
+        _ => return None,
     };
-    format!("{obstacle}, and {name} holds {state}: add it to topics.exclude")
+    Some(state)
 }
 
 /// The topics with their causes.
@@ -162,5 +187,13 @@ mod tests {
         }
         assert!(!describe_conflict(&defaults, "_schemas", &Configs::new(), "it exists").contains("delete"));
         assert_eq!(cause(&defaults, "types"), "it exists: delete it, or add it to topics.exclude");
+    }
+
+    #[test]
+    fn copy_into_an_empty_topic_is_the_remedy_unless_a_service_uses_it() {
+        let cause = |name: &str| describe_empty_conflict(&Configs::new(), "dr", name, &Configs::new());
+        assert!(cause("orders").starts_with(EXISTS_EMPTY));
+        let schemas = cause("_schemas");
+        assert!(!schemas.starts_with(EXISTS_EMPTY) && schemas.contains("add it to topics.exclude"), "{schemas}");
     }
 }

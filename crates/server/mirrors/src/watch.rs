@@ -5,18 +5,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use conditions::finding::{named, some_of};
 use conditions::table::mirrors::*;
 use conditions::{Condition, Kind};
 use metadata::Refusal;
 use metadata::image::mirror::{TopicState, key};
-use types::{ErrorCode, Str};
+use types::{ErrorCode, NodeId, Str};
 
 use super::describe::describe_topic;
 use super::gather::Gathered;
 use super::patterns::literal;
 use super::settings::LOCAL_PRINCIPALS;
 use super::view::{ACTIVE, FAILED_MS, LocalTopic, PAUSED, PAUSED_MS, STOPPED, View};
-use super::{Mirrors, Running, cleanup, gaps, holes, leftovers, passwords, rejoin, uncopied};
+use super::{Mirrors, Running, cleanup, gaps, holes, leftovers, passwords, reach, rejoin, source, uncopied};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A longer lag is a warning.
@@ -64,6 +65,14 @@ pub(super) fn is_lasting(error: &Refusal) -> bool {
 struct Found<'v> {
     view: &'v View,
     conditions: Vec<(Condition, bool)>,
+    cut_off: Option<CutOff>,
+}
+
+/// This broker does not reach the source, although others do.
+struct CutOff {
+    node: NodeId,
+    witnesses: Vec<NodeId>,
+    partitions: Vec<String>,
 }
 
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
@@ -79,7 +88,13 @@ impl Mirrors {
         let raiser = running.raiser.lock();
         let Some(raiser) = raiser.as_ref() else { return };
         let view = self.view(&running.name);
-        let mut found = Found { view: &view, conditions: Vec::new() };
+        let witnesses = running.witnesses.lock().clone();
+        let cut_off = (!witnesses.is_empty()).then(|| CutOff {
+            node: self.parts.logs.node,
+            witnesses,
+            partitions: reach::cut_off_partitions(running),
+        });
+        let mut found = Found { view: &view, conditions: Vec::new(), cut_off };
         if view.state() == ACTIVE {
             running.local_problems.lock().values().for_each(|problem| found.add_problem(problem));
         }
@@ -113,9 +128,12 @@ impl Mirrors {
             } else if view.state() != ACTIVE {
                 continue;
             } else if !progress.error.is_empty() {
-                let condition = match progress.is_source_down {
-                    true => stalled(view, &progress.error),
-                    false => of_topic(&MIRROR_STALLED, view, name, &cause()).with("flags", only(name)),
+                let is_cut_off = found.cut_off.is_some() && source::is_unreachable(&progress.error);
+                let condition = match progress.is_source_down || is_cut_off {
+                    true => found.stalled(&progress.error),
+                    false => {
+                        of_topic(&MIRROR_STALLED, view, name, &cause()).with("flags", only(name)).with("on_broker", "")
+                    }
                 };
                 add(condition, progress.is_lasting);
             } else if progress.lag_ms(partition.log_end(), self.now_ms()) > MAX_LAG_MS {
@@ -130,11 +148,27 @@ impl Mirrors {
 }
 
 impl Found<'_> {
+    /// The condition for a source that this broker cannot use at all.
+    fn stalled(&self, error: &str) -> Condition {
+        const CUT_OFF: &str = "correct the firewall, the network or the mirror's files on that broker; the source runs, so \
+            do not fail over; `vltava mirrors describe {mirror}` shows the topics that wait";
+
+        let stalled = |cause: &str| MIRROR_STALLED.because(cause).mirror(&self.view.name);
+        let Some(CutOff { node, witnesses, partitions }) = &self.cut_off else {
+            return stalled(error).with("flags", "").with("on_broker", "");
+        };
+        let mut cause = format!("the source responds to {}, but not to broker {node}", named("broker", witnesses));
+        if !partitions.is_empty() {
+            cause += &format!(", which leads {}", some_of(partitions));
+        }
+        stalled(&format!("{cause}: {error}")).with("on_broker", format!(" on broker {node}")).remedy(CUT_OFF)
+    }
+
     fn add_problem(&mut self, problem: &Problem) {
         let view = self.view;
         let sync = MIRROR_SYNC.because(&problem.text).mirror(&view.name);
         let condition = match &problem.about {
-            About::Source => stalled(view, &problem.text),
+            About::Source => self.stalled(&problem.text),
             // A topic that could not be added has a condition of its own.
             About::Topic(name) if view.topics.get(name).is_none_or(|it| it.stored.state() != TopicState::Mirroring) => {
                 return;
@@ -203,7 +237,7 @@ impl Found<'_> {
         if view.state() == ACTIVE {
             // A source that drops packets causes an error only after a timeout for each of its addresses.
             if status.asked_at.is_some_and(|at| tasks::now() - at >= MIRROR_STALLED.patience) {
-                self.conditions.push((stalled(view, "the source does not respond"), true));
+                self.conditions.push((self.stalled("the source does not respond"), true));
             }
             status.problems.iter().for_each(|problem| self.add_problem(problem));
         }
@@ -251,10 +285,6 @@ fn suspensions(view: &View) -> Vec<Condition> {
 
 fn of_topic(kind: &'static Kind, view: &View, topic: &str, cause: &str) -> Condition {
     kind.because(cause).mirror(&view.name).topic(topic).with("pattern", literal(topic))
-}
-
-fn stalled(view: &View, cause: &str) -> Condition {
-    MIRROR_STALLED.because(cause).mirror(&view.name).with("flags", "")
 }
 
 /// The flag that limits a command to one topic.

@@ -30,6 +30,7 @@ mod lake;
 mod maintenance;
 mod options;
 mod progress;
+mod recreated;
 mod rows;
 mod service_topics;
 #[cfg(test)]
@@ -146,6 +147,7 @@ impl Tables {
         let owner = Owner::Group(shared.config.group.clone());
         tasks.spawn(health::conditions::keep_reported(shared.admin.clone(), shared.conditions.clone(), owner));
         tasks.spawn(shared.clone().follow_topics());
+        tasks.spawn(recreated::watch(shared.clone()));
         tasks.spawn(group::run(shared.clone(), member.clone()));
         if shared.lake.maintenance.is_enabled {
             tasks.spawn(maintenance::run(shared.clone()));

@@ -38,6 +38,8 @@ pub(crate) struct Topic {
     pub(crate) id: Uuid,
     pub(crate) former_ids: Vec<String>,
     pub(crate) is_enabled: bool,
+    /// It has `vltava.table.enable=false`, or the service has that default.
+    pub(crate) is_turned_off: bool,
     /// Only the pattern `topics` enables it.
     pub(crate) is_matched: bool,
     /// It is matched, but its name is that of a service's topic. So it gets no new table.
@@ -123,6 +125,7 @@ impl Topic {
             id: description.id,
             former_ids: value(FORMER_IDS).unwrap_or_default().split_terminator(',').map(str::to_owned).collect(),
             is_enabled: is_enabled.unwrap_or(is_matched),
+            is_turned_off: is_enabled == Some(false),
             is_matched,
             has_service_name: is_matched && is_of_service,
             options: Options::new(&values),
@@ -145,7 +148,14 @@ fn is_unknown(error: &AdminError) -> bool {
 }
 
 fn unavailable(error: &AdminError) -> Error {
-    Error::Unavailable(format!("cannot describe the topic: {error}"))
+    let remedy = match error.code() {
+        Some(ErrorCode::TopicAuthorizationFailed) => {
+            "; the table service's own principal needs Describe and DescribeConfigs on it, as from `vltava acls add \
+             --service tables`"
+        }
+        _ => "",
+    };
+    Error::Unavailable(format!("cannot describe the topic: {error}{remedy}"))
 }
 
 impl Shared {

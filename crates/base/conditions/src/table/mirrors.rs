@@ -29,10 +29,11 @@ kinds! {
         .remedy("correct the pattern, or remove it with `vltava mirrors alter {mirror} --config {setting}`")
         .private_cause();
 
-    /// A mirror does not fetch. It keeps trying.
+    /// A mirror does not fetch. It keeps trying. If other brokers reach the source, the problem names the broker that
+    /// does not.
     MIRROR_STALLED = Kind::warning("mirror-stalled")
         .affects_clients_if(READS_COPY)
-        .problem("mirror {mirror} cannot copy from its source")
+        .problem("mirror {mirror} cannot copy from its source{on_broker}")
         .remedy("correct the cause; if the source is gone, run `vltava mirrors failover {mirror} {flags...}`")
         .after_seconds(5)
         .private_cause();

@@ -59,6 +59,17 @@ kinds! {
         )
         .after_seconds(5);
 
+    /// Another controller runs and reaches the active one, but its own controller listener does not respond. So it
+    /// cannot be asked for its vote, and cannot lead. The active controller tests this once a minute.
+    CONTROLLER_UNREACHABLE = Kind::warning("controller-unreachable")
+        .problem("the active controller cannot reach controller {node} at {address}")
+        .remedy(
+            "open that port to the other nodes, or correct that controller's address; `vltava quorum describe` shows the \
+             voters",
+        )
+        .private_cause()
+        .after_seconds(15);
+
     /// A broker runs although it has been unregistered. It leads no partitions, and only its log and metrics show this.
     BROKER_UNREGISTERED = Kind::error("broker-unregistered")
         .never_clears_by_itself()

@@ -129,7 +129,7 @@ kinds! {
         .affects_clients()
         .problem("transactions wait for their markers in {topic}")
         .remedy(
-            "start the replicas that `vltava topics describe {topic}` lacks; to write with fewer replicas, run \
-             `vltava configs alter --topic {topic} --set min.insync.replicas=1`",
+            "start the replicas that `vltava topics describe {topic}` lacks, or correct the network between the brokers; the \
+             coordinator keeps trying",
         );
 }

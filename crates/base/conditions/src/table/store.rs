@@ -139,6 +139,19 @@ kinds! {
         .private_cause()
         .after_seconds(8);
 
+    /// The bucket has [lost objects](restore.md#missing-or-corrupt-objects) whose records the disks still have, and the
+    /// leader has not uploaded them again.
+    BACKUP_INCOMPLETE = Kind::warning("backup-incomplete")
+        .repair("The leader uploads the records again, unless the segment was compacted in the bucket.")
+        .problem("the bucket lacks segments of {topic}, so a restore would lose records")
+        .remedy(
+            "correct what deletes objects, such as a lifecycle rule, and put copies of them back; `vltava restore {url} \
+             --dry-run` names them; or upload the topic again, by stopping its tiering as in docs/how-to/object-storage.md \
+             and turning it on again",
+        )
+        .private_cause()
+        .after_seconds(15);
+
     /// An elected replica cannot recover its records from the bucket, so its partition is unavailable.
     REBUILD_STALLED = Kind::error("rebuild-stalled")
         .affects_clients()

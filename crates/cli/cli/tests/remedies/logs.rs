@@ -250,21 +250,32 @@ async fn resend_rejects_what_could_repeat_or_revive_records_and_names_the_way_on
 #[tokio::test(start_paused = true)]
 async fn broker_that_the_others_cannot_reach_is_reported_although_it_leads_nothing() {
     testkit::simulate();
-    let cluster = TestCluster::combined(3).proxied().set("vltava.failure.detection.timeout.ms", "800").start().await;
+    assert_unreachable_broker_is_reported(TestCluster::combined(3)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn broker_that_the_others_cannot_reach_is_reported_with_a_dedicated_controller() {
+    testkit::simulate();
+    assert_unreachable_broker_is_reported(TestCluster::separate(1, 3)).await;
+}
+
+async fn assert_unreachable_broker_is_reported(nodes: testkit::ClusterBuilder) {
+    let cluster = nodes.proxied().set("vltava.failure.detection.timeout.ms", "800").start().await;
+    let last = *cluster.brokers().last().unwrap();
     let admin = vltava_client::Admin::new(vltava_client::AdminConfig::new(cluster.bootstrap_servers())).unwrap();
     admin.create_topics([vltava_client::NewTopic::new("t", 3, 3)], vltava_client::Execution::Apply).await;
     cluster.await_metadata().await;
     let style = health::Style { error: ToString::to_string, size: |bytes| bytes.to_string(), progress: |_, _, _| () };
     let examine = async || health::checks::examine(&admin, style).await.unwrap();
 
-    cluster.replication_proxy(3).pause();
+    cluster.replication_proxy(last).pause();
     tokio::time::sleep(std::time::Duration::from_secs(120)).await;
     let (findings, snapshot) = examine().await;
-    assert!(snapshot.partitions.iter().all(|partition| partition.leader != Some(3)));
-    assert!(findings.iter().any(|it| it.check == "leader-unreachable" && it.nodes == [3]), "{findings:?}");
+    assert!(snapshot.partitions.iter().all(|partition| partition.leader != Some(last)));
+    assert!(findings.iter().any(|it| it.check == "leader-unreachable" && it.nodes == [last]), "{findings:?}");
     assert!(findings.iter().all(|it| it.check != "not-preferred-leader"), "{findings:?}");
 
-    cluster.replication_proxy(3).resume();
+    cluster.replication_proxy(last).resume();
     tokio::time::sleep(std::time::Duration::from_secs(60)).await;
     assert!(examine().await.0.iter().all(|it| it.check != "leader-unreachable"));
 }

@@ -93,11 +93,15 @@ fn add_by_cause(report: &mut Report, findings: &[Finding]) {
             report.line(format!("  runbook  {page}"));
         }
 
+        let with_cause = problem.effects_with_own_cause(&sorted);
         let with_remedy = problem.effects_with_own_remedy(&sorted);
         for index in &problem.effects {
             let effect = &sorted[*index];
             let partitions = affected(effect).map(|text| format!(" ({text})")).unwrap_or_default();
             report.line(format!("  effect   {}{partitions}", effect.problem));
+            if with_cause.contains(index) {
+                report.line(format!("           cause: {}", effect.cause));
+            }
             if with_remedy.contains(index) {
                 report.line(format!("           remedy: {}", effect.remedy));
             }

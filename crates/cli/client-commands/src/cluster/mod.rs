@@ -119,18 +119,19 @@ impl Describe {
         let mut documents = Vec::new();
         // The requests for the load and the conditions record what a broker does not report.
         let unrecorded = admin.unrecorded();
-        let probed = if admin.is_for_controllers() { None } else { Nodes::read(&unrecorded, STYLE).await.ok() };
+        let probe = if admin.is_for_controllers() { None } else { Some(Nodes::read(&unrecorded, STYLE).await) };
+        let has_failed_probe = matches!(probe, Some(Err(_)));
+        if let Some(Err(error)) = &probe {
+            admin.unknowns().note(format!("cannot tell which brokers respond: {}", (STYLE.error)(error)));
+        }
+        let probed = probe.and_then(Result::ok);
         let unreachable = probed.as_ref().map(Nodes::unreachable).unwrap_or_default();
         // Brokers name an arbitrary broker as the controller, because each of them forwards requests.
         let controller = cluster.controller.filter(|_| admin.is_for_controllers() || cluster.nodes.len() == 1);
         let active: Vec<i32> = cluster.nodes.iter().filter(|it| !it.is_fenced).map(|it| it.node.id).collect();
         for it in cluster.nodes {
-            let role = match (it.is_fenced, controller == Some(it.node.id)) {
-                (true, _) => "fenced",
-                _ if unreachable.contains(&it.node.id) => "unreachable",
-                (_, true) => "controller",
-                _ => "alive",
-            };
+            let responds = (!has_failed_probe).then(|| !unreachable.contains(&it.node.id));
+            let role = state_of(it.is_fenced, responds, controller == Some(it.node.id));
             table.row([it.node.id.to_string(), it.node.address(), dash(it.node.rack.as_ref()), role.to_owned()]);
             documents.push(json!({
                 "id": it.node.id, "host": it.node.host, "port": it.node.port, "rack": it.node.rack,
@@ -168,6 +169,17 @@ impl Describe {
             crate::conditions::add(&mut report, &found);
         }
         Ok(report)
+    }
+}
+
+/// `responds` is `None` if the nodes could not be probed.
+fn state_of(is_fenced: bool, responds: Option<bool>, is_controller: bool) -> &'static str {
+    match responds {
+        _ if is_fenced => "fenced",
+        None => "unknown",
+        Some(false) => "unreachable",
+        Some(true) if is_controller => "controller",
+        Some(true) => "alive",
     }
 }
 
@@ -211,5 +223,16 @@ impl Unregister {
         if admin.describe_quorum().await.is_ok_and(|quorum| quorum.voters.iter().any(|it| it.id == id)) {
             terminal::warn(&format!("node {id} is still a voter: if it is gone, run `vltava quorum remove {id}`"));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn broker_is_alive_only_if_it_has_responded() {
+        let states = [Some(true), Some(false), None].map(|responds| state_of(false, responds, false));
+        assert_eq!(states, ["alive", "unreachable", "unknown"]);
     }
 }

@@ -1,6 +1,7 @@
 //! `vltava connect list|status|plugins`.
 
 use clap::Args;
+use conditions::table::services::TASK_STALLED;
 use reqwest::Method;
 use serde_json::Value;
 use terminal::exit::Failure;
@@ -40,6 +41,7 @@ impl List {
             let columns = ["CLUSTER", "NAME", "TYPE", "STATE", "TASKS", "RUNNING", "FAILED", "CLASS"];
             let mut table = Table::new(&columns[usize::from(is_single)..]);
             let mut statuses = Vec::new();
+            let mut stalled = Vec::new();
             for cluster in &rest.clusters {
                 let query = "expand=status&expand=info";
                 let connectors = match rest.call_at(&cluster.url, Method::GET, &["connectors"], query, None).await {
@@ -52,6 +54,9 @@ impl List {
                 for (name, connector) in connectors.as_object().into_iter().flatten() {
                     let cells = [cluster.name.clone(), name.clone()].into_iter().chain(summary(connector));
                     table.row(cells.skip(usize::from(is_single)));
+                    if is_stalled(&connector["status"]) {
+                        stalled.push(name.clone());
+                    }
                     let mut status = connector["status"].clone();
                     if let Some(fields) = status.as_object_mut().filter(|_| !is_single) {
                         fields.insert("cluster".to_owned(), cluster.name.as_str().into());
@@ -60,10 +65,19 @@ impl List {
                 }
             }
             report.table(&table, "There are no connectors.");
+            for name in stalled {
+                report.line(format_args!("tasks of {name} make no progress; `vltava connect status` shows the cause"));
+            }
             report.set("connectors", statuses);
             Ok(())
         })
     }
+}
+
+/// Whether a task is `RUNNING` for Kafka, but keeps retrying or waiting.
+fn is_stalled(status: &Value) -> bool {
+    let mut conditions = items(&status["tasks"]).iter().flat_map(|task| items(&task["conditions"]));
+    conditions.any(|condition| condition["name"] == TASK_STALLED.name)
 }
 
 /// The cells of a connector in the list, behind its name.
@@ -164,5 +178,16 @@ impl Plugins {
             report.set("keys", keys);
             Ok(())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connector_is_stalled_if_any_task_has_that_condition() {
+        let with = |name: &str| serde_json::json!({"tasks": [{"state": "RUNNING"}, {"conditions": [{"name": name}]}]});
+        assert!(is_stalled(&with("task-stalled")) && !is_stalled(&with("copy-differs")));
     }
 }

@@ -12,8 +12,8 @@ use conditions::table::cluster::{
 use conditions::{ClientImpact, Kind, table};
 use metadata::ClusterImage;
 use replica_manager::partition::Partition;
-use types::{NodeId, TopicPartition};
-use wire::fitness::{Cause, Stage};
+use types::{NodeId, TopicPartition, Uuid};
+use wire::fitness::{Cause, Problem, Stage};
 
 pub(super) fn findings(node: &Node, partitions: &[Arc<Partition>]) -> Vec<Finding> {
     let image = node.cluster.image();
@@ -24,7 +24,7 @@ pub(super) fn findings(node: &Node, partitions: &[Arc<Partition>]) -> Vec<Findin
         found.push(finding(&NO_QUORUM).nodes(down));
     }
     found.extend(disks(node));
-    found.extend(missing_replicas(&image, partitions));
+    found.extend(missing_replicas(&image, partitions, &full_brokers(node)));
     found
 }
 
@@ -58,6 +58,15 @@ fn stopped_nodes(node: &Node, image: &ClusterImage) -> Vec<Finding> {
     found
 }
 
+/// The other brokers whose only disk is full. They rejoin an ISR whenever they have the last record.
+fn full_brokers(node: &Node) -> BTreeSet<NodeId> {
+    let is_full = |problem: &Problem| {
+        problem.cause == Cause::FullDisk && problem.stage == Stage::Confirmed && problem.directory == Uuid::ZERO
+    };
+    let reports = node.fitness.describe().reports().into_iter();
+    reports.filter(|(id, report)| *id != node.id && report.problems.iter().any(is_full)).map(|(id, _)| id).collect()
+}
+
 fn disks(node: &Node) -> Vec<Finding> {
     let mut found = Vec::new();
     for directory in node.directories.iter() {
@@ -80,7 +89,7 @@ struct Damaged {
 }
 
 /// It follows the gauges: all offline partitions, and the others of this leader. So a partition can count twice.
-fn missing_replicas(image: &ClusterImage, partitions: &[Arc<Partition>]) -> Vec<Finding> {
+fn missing_replicas(image: &ClusterImage, partitions: &[Arc<Partition>], full: &BTreeSet<NodeId>) -> Vec<Finding> {
     let [mut offline, mut below_min_isr, mut under_replicated]: [Damaged; 3] = Default::default();
     let mut failed_disks = BTreeSet::new();
     let mut add = |damaged: &mut Damaged, topic: &str, number: i32| {
@@ -88,7 +97,7 @@ fn missing_replicas(image: &ClusterImage, partitions: &[Arc<Partition>]) -> Vec<
         damaged.partitions.push(TopicPartition::new(topic, number));
         // A replica that a reassignment is still copying is not missing.
         let origin = partition.replicas.iter().filter(|id| !partition.adding_replicas.contains(id));
-        for id in origin.filter(|id| !partition.has_leader() || !partition.isr.contains(id)) {
+        for id in origin.filter(|id| !partition.has_leader() || !partition.isr.contains(id) || full.contains(id)) {
             damaged.absent.insert(*id);
             let directory = image.broker(*id).zip(partition.directory_of(*id));
             failed_disks.extend(directory.filter(|(broker, it)| !broker.has_online_directory(*it)).map(|_| *id));
@@ -102,7 +111,10 @@ fn missing_replicas(image: &ClusterImage, partitions: &[Arc<Partition>]) -> Vec<
     }
     for partition in partitions {
         let Some(replicas) = partition.replicas() else { continue };
-        if replicas.in_sync < replicas.required {
+        let count_full =
+            || partition.as_leader(|leader| leader.in_sync().iter().filter(|id| full.contains(id)).count());
+        let unwritable = if full.is_empty() { 0 } else { count_full().unwrap_or(0) };
+        if replicas.in_sync < replicas.required + unwritable {
             add(&mut below_min_isr, partition.topic_name(), partition.number());
         }
         if super::partitions::lacks_replica(image, partition) {

@@ -16,8 +16,11 @@ mod unserved;
 use std::time::Duration;
 
 use conditions::table::logs::LEADER_UNREACHABLE;
-use conditions::table::nodes::{CERTIFICATE_EXPIRING, GROUP_DENIALS_IGNORED, INCOMPATIBLE_CLIENT, TOKEN_KEYS_FAILING};
+use conditions::table::nodes::{
+    CERTIFICATE_EXPIRING, CONTROLLER_UNREACHABLE, GROUP_DENIALS_IGNORED, INCOMPATIBLE_CLIENT, TOKEN_KEYS_FAILING,
+};
 use conditions::{Condition, Raiser};
+use controller::fitness::UnreachableController;
 
 use self::disks::Disks;
 pub(crate) use self::internal_topics::note_missing_topic;
@@ -76,6 +79,7 @@ impl Survey {
         let found = limits::conditions(node).into_iter().chain(certificates(node)).chain(token_keys(node));
         let found =
             found.chain(broken_links(node)).chain(ignored_group_denials(node)).chain(self.disks.conditions(node));
+        let found = found.chain(unreachable_controllers(node));
         let found = found.chain(self.passwords.conditions(node)).chain(self.unnamed_state.conditions(node));
         let found = found.chain(self.unserved.conditions(node)).chain(denied_services::conditions(node));
         let found = found.chain(incompatible_clients(node));
@@ -117,6 +121,13 @@ fn incompatible_clients(node: &Node) -> Vec<Condition> {
         found.push(INCOMPATIBLE_CLIENT.because(latest.text()).key(key));
     }
     found
+}
+
+fn unreachable_controllers(node: &Node) -> Vec<Condition> {
+    let condition = |controller: UnreachableController| {
+        CONTROLLER_UNREACHABLE.because(controller.error).node(controller.id).with("address", controller.address)
+    };
+    node.fitness.unreachable_controllers().into_iter().map(condition).collect()
 }
 
 /// Whether the node has an identity, so that only the cluster's own certificates can have the services' names.

@@ -421,6 +421,14 @@ impl Detector {
         BrokenLinks(Arc::new(links.collect()))
     }
 
+    /// The brokers that this one has long failed to reach, if the active controller is no broker.
+    pub(super) fn unreached_under_dedicated_controller(&self) -> Vec<NodeId> {
+        let is_dedicated = self.view.controller.is_some_and(|(id, _)| !self.view.brokers.contains_key(&id));
+        let lasting =
+            self.reports().filter(|(_, (_, silence))| is_dedicated && *silence >= self.interval * UNREACHABLE);
+        lasting.map(|(id, _)| id).collect()
+    }
+
     fn wants_probe(&self) -> bool {
         !self.is_broker && self.view.is_voter && self.reached_by.is_empty()
     }

@@ -155,10 +155,18 @@ impl FailureDetector {
         if self.is_enabled { self.machine.lock().not_reached_by(&brokers) } else { Vec::new() }
     }
 
-    /// On the active controller, the pairs of unfenced brokers of which the first has long failed to reach the second.
+    /// The pairs of unfenced brokers of which the first has long failed to reach the second.
+    ///
+    /// The active controller returns all of them if it is a broker too. Clients cannot query a dedicated controller for
+    /// its conditions, so each broker then returns its own pairs.
     pub fn lasting_broken_links(&self) -> Vec<(NodeId, NodeId)> {
+        if !self.settings.is_broker() {
+            return Vec::new();
+        }
         let (_, links) = self.broken_links.get();
-        links.0.iter().filter(|(_, lasts)| **lasts).map(|(link, _)| *link).collect()
+        let reported = links.0.iter().filter(|(_, lasts)| **lasts).map(|(link, _)| *link);
+        let own = self.machine.lock().unreached_under_dedicated_controller();
+        reported.chain(own.into_iter().map(|to| (self.id, to))).collect()
     }
 
     /// Runs as long as the node does, unless detection is disabled.

@@ -12,15 +12,18 @@
 
 mod judge;
 mod link;
+mod listeners;
 mod table;
 
 pub use judge::{Judge, Symptom};
+pub use listeners::UnreachableController;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use config::Settings;
+use parking_lot::Mutex;
 use replica_manager::cluster::MetadataCache;
 use replica_manager::peers::Peers;
 use runtime::Clock;
@@ -49,6 +52,7 @@ pub struct Fitness {
     own: ArcSwap<Report>,
     verdict: ArcSwap<Verdict>,
     table: table::Table,
+    unreachable: Mutex<Vec<UnreachableController>>,
     /// The own report is due.
     checked: Notify,
 }
@@ -91,6 +95,7 @@ impl Fitness {
             own: ArcSwap::default(),
             verdict: ArcSwap::default(),
             table: table::Table::default(),
+            unreachable: Mutex::default(),
             checked: Notify::new(),
         }
     }
@@ -101,7 +106,7 @@ impl Fitness {
 
     /// Sends the reports, and acts on those of all nodes while this one is the active controller.
     pub async fn run(self: Arc<Self>) {
-        tokio::join!(biased; self.clone().report_forever(), self.inform_controller());
+        tokio::join!(biased; self.clone().report_forever(), self.inform_controller(), self.test_listeners());
     }
 
     /// Stores the result of a self-check, and sends it.

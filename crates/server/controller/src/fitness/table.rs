@@ -47,6 +47,10 @@ impl Table {
         }
     }
 
+    pub(super) fn has_recent_report(&self, node: NodeId, now: Duration) -> bool {
+        self.reports.lock().get(&node).is_some_and(|(_, at)| now < *at + LIFETIME)
+    }
+
     /// The recent reports; none while no node has a problem.
     fn recent(&self, now: Duration) -> Reports {
         let mut reports = self.reports.lock();

@@ -74,7 +74,7 @@ enum Health {
     Loading(Duration, Option<String>),
     Working,
     /// Writes fail. That ends when the record at this offset is committed.
-    Failing(Failing, Offset),
+    Failing(Failing, Offset, ErrorCode),
 }
 
 #[derive(Debug)]
@@ -319,6 +319,7 @@ impl<L: Hosted> Host<L> {
                     self.note_failure(
                         Duration::ZERO,
                         self.partition.log_end(),
+                        code,
                         format!("writes fail with {code}: {error}"),
                     );
                     ErrorCode::CoordinatorNotAvailable
@@ -460,22 +461,23 @@ impl<L: Hosted> Host<L> {
             // Other errors concern one client's request, and that client gets them.
             if matches!(error.code(), ErrorCode::NotEnoughReplicas | ErrorCode::KafkaStorageError) {
                 let cause = format!("writes fail with {}: {error}", error.code());
-                self.note_failure(Duration::ZERO, self.partition.log_end(), cause);
+                self.note_failure(Duration::ZERO, self.partition.log_end(), error.code(), cause);
             }
             error.code()
         })
     }
 
     /// The record at `offset` was not written or not committed, in an attempt that took this long.
-    fn note_failure(&self, took: Duration, offset: Offset, cause: String) {
+    fn note_failure(&self, took: Duration, offset: Offset, code: ErrorCode, cause: String) {
         let now = self.clock.monotonic();
         let committed = self.safe_end();
         let mut health = self.health.lock();
         let earlier = match &*health {
-            Health::Failing(failing, offset) if committed <= *offset => Some(failing),
+            Health::Failing(failing, offset, _) if committed <= *offset => Some(failing),
             _ => None,
         };
-        *health = Health::Failing(Failing::after(earlier, now.saturating_sub(took), now, FAILURE_LASTS, cause), offset);
+        *health =
+            Health::Failing(Failing::after(earlier, now.saturating_sub(took), now, FAILURE_LASTS, cause), offset, code);
     }
 
     /// Why the coordinator rejects requests, if that lasts.
@@ -483,17 +485,19 @@ impl<L: Hosted> Host<L> {
         let now = self.clock.monotonic();
         let committed = self.safe_end();
         self.epoch()?;
+        let mut remedy = COORDINATOR_FAILING.remedy;
         let cause = match &*self.health.lock() {
             Health::Loading(_, Some(error)) => format!("the {} cannot be loaded: {error}", L::HOLDS),
             Health::Loading(since, None) if now > *since + SLOW_LOAD => format!("the {} are still loading", L::HOLDS),
-            Health::Failing(failing, offset)
+            Health::Failing(failing, offset, code)
                 if committed <= *offset && failing.is_lasting() && !failing.is_over(now) =>
             {
+                remedy = remedy_for(*code);
                 failing.cause.clone()
             }
             _ => return None,
         };
-        Some(COORDINATOR_FAILING.because(cause).partition(self.partition.topic_name(), self.number()))
+        Some(COORDINATOR_FAILING.because(cause).remedy(remedy).partition(self.partition.topic_name(), self.number()))
     }
 
     /// The offset before which all records are as durable as `acks=all` promises.
@@ -537,7 +541,13 @@ impl<L: Hosted> Host<L> {
             return self.resign();
         }
         if committed == Err(ErrorCode::RequestTimedOut) {
-            self.note_failure(self.commit_timeout, end - 1, "writes are not replicated in time".to_owned());
+            let lagging = self.partition.as_leader(|leader| {
+                let is_awaited = |node| leader.in_sync().contains(&node);
+                let behind = leader.followers().iter().filter(|follower| follower.log_end < end);
+                behind.map(|follower| follower.node).filter(|node| is_awaited(*node)).collect::<Vec<_>>()
+            });
+            let cause = late_replication(&lagging.unwrap_or_default());
+            self.note_failure(self.commit_timeout, end - 1, ErrorCode::RequestTimedOut, cause);
         }
         let mut state = self.lock_state();
         if committed == Err(ErrorCode::RequestTimedOut) {
@@ -669,5 +679,26 @@ impl<L: Hosted + PartialEq> Host<L> {
     pub(super) fn is_as_logged(&self) -> bool {
         let replayed = self.replay();
         matches!((&self.lock_state().phase, replayed), (Phase::Ready(ready), Ok((replayed, _))) if ready.0 == replayed)
+    }
+}
+
+/// The cause of a commit that has timed out. `lagging` are the followers in the ISR that lack the records.
+pub(super) fn late_replication(lagging: &[types::NodeId]) -> String {
+    match lagging {
+        [] => "writes are not replicated in time".to_owned(),
+        _ => format!("writes are not replicated in time to {}", conditions::finding::named("broker", lagging)),
+    }
+}
+
+/// A lower `min.insync.replicas` costs durability, and ends only a lack of replicas.
+pub(super) fn remedy_for(code: ErrorCode) -> &'static str {
+    match code {
+        ErrorCode::RequestTimedOut => {
+            "check the disks and the network of the followers that are late; `vltava topics describe {topic}` shows the ISR"
+        }
+        ErrorCode::KafkaStorageError => {
+            "repair the corrupt log, or the full or failed disk, that `vltava cluster health` finds"
+        }
+        _ => COORDINATOR_FAILING.remedy,
     }
 }

@@ -94,6 +94,28 @@ pub struct MarkerWriter {
     failing: Mutex<BTreeMap<Name, (Duration, Place, ErrorCode)>>,
 }
 
+/// The condition of a marker that the coordinator on `node` cannot write. A lower `min.insync.replicas` costs
+/// durability, so it is offered only for the errors that it ends.
+pub(super) fn failure((topic, number): &Place, code: ErrorCode, node: NodeId, leader: Option<NodeId>) -> Condition {
+    const UNREACHABLE: &str = "check that broker {node} runs, and correct the network to it from the other brokers; \
+        `vltava cluster describe` shows its address";
+    const TOO_FEW_REPLICAS: &str = "start the replicas that `vltava topics describe {topic}` lacks; to write with fewer \
+        replicas, run `vltava configs alter --topic {topic} --set min.insync.replicas=1`";
+
+    let rejected = TRANSACTION_MARKERS_FAILING.because(format_args!("the write fails with {code}"));
+    let condition = match (code, leader) {
+        (ErrorCode::NetworkException, Some(leader)) => {
+            let cause = format!("the coordinator on broker {node} gets no response from the leader, broker {leader}");
+            TRANSACTION_MARKERS_FAILING.because(cause).node(leader).remedy(UNREACHABLE)
+        }
+        (ErrorCode::NotEnoughReplicas | ErrorCode::NotEnoughReplicasAfterAppend, _) => {
+            rejected.remedy(TOO_FEW_REPLICAS)
+        }
+        _ => rejected,
+    };
+    condition.partition(topic, *number)
+}
+
 /// Increments a counter until it is dropped.
 struct Counted<'a>(&'a AtomicUsize);
 
@@ -173,8 +195,10 @@ impl MarkerWriter {
         let failing = self.failing.lock();
         let slow = failing.values().filter(|(began, ..)| now >= *began + SLOW_MARKERS);
         let codes: BTreeMap<_, _> = slow.map(|(_, place, code)| (place, code)).collect();
-        let condition = |((topic, number), code): (&Place, &ErrorCode)| {
-            TRANSACTION_MARKERS_FAILING.because(format_args!("the write fails with {code}")).partition(topic, *number)
+        let image = self.cluster.image();
+        let condition = |(place, code): (&Place, &ErrorCode)| {
+            let leader = image.leader_of(&place.0, place.1).filter(|&leader| leader >= 0);
+            failure(place, *code, self.node, leader)
         };
         codes.into_iter().map(condition).collect()
     }

@@ -163,6 +163,26 @@ async fn markers_that_wait_for_a_leader_raise_a_condition_until_it_is_there() {
     assert_eq!((world.state(&id).await, world.markers.conditions()), (TransactionState::CompleteCommit, Vec::new()));
 }
 
+#[test]
+fn late_commit_names_the_follower_and_offers_no_lower_minimum_isr() {
+    use super::host::{late_replication, remedy_for};
+    assert_eq!(late_replication(&[3]), "writes are not replicated in time to broker 3");
+    assert!(!remedy_for(ErrorCode::RequestTimedOut).contains("min.insync.replicas"));
+    assert!(remedy_for(ErrorCode::NotEnoughReplicas).contains("min.insync.replicas=1"));
+}
+
+#[test]
+fn lower_minimum_isr_is_offered_only_for_markers_that_lack_replicas() {
+    let described = |code| super::markers::failure(&(Str::from("t"), 0), code, 2, Some(3)).describe("", Some(2), 0);
+    let offers_it = |code| described(code).remedy.contains("min.insync.replicas=1");
+    assert!([ErrorCode::NotEnoughReplicas, ErrorCode::NotEnoughReplicasAfterAppend].into_iter().all(offers_it));
+    assert!(![ErrorCode::NetworkException, ErrorCode::NotLeaderOrFollower].into_iter().any(offers_it));
+
+    let unreachable = described(ErrorCode::NetworkException);
+    assert_eq!(unreachable.cause, "the coordinator on broker 2 gets no response from the leader, broker 3");
+    assert_eq!(unreachable.subject.node, Some(3));
+}
+
 #[tokio::test(start_paused = true)]
 async fn markers_are_written_if_the_new_epoch_starts_below_the_minimum_isr() {
     let world = World::on(&Disk::memory());

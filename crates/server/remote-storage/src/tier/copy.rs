@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use controller_client::live_config::is_enabled;
 use replica_manager::partition::{Diskless, Tiered};
 use storage::{LocalSegment, Tiering};
 use tiering::{Chain, RemoteSegment, State};
@@ -15,7 +16,7 @@ use super::upload::{Draft, read_local};
 use crate::remote::RemoteError;
 
 /// Limits the uploads to a store that keeps losing them.
-const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A WAL object stays until all its records are tiered, and with it the deleted records of other partitions.
 fn max_time_in_wal() -> Duration {
@@ -69,17 +70,29 @@ impl Leader<'_> {
     }
 
     /// Rolls the active segment of a diskless topic after an hour, whatever its `segment.ms`.
+    ///
+    /// A mirrored one has no WAL objects, so only its closed segments are in the backup. Its first segment rolls at
+    /// once, because a restore would otherwise return it empty.
     pub(super) async fn roll_if_old(&mut self) -> Result<bool, RemoteError> {
         let log = self.partition.log().clone();
         let base = log.closed_end();
         self.in_wal_since.take_if(|it| it.0 != base);
-        if Diskless::of(self.partition).is_on() && self.partition.log_end() > base {
+        let has_records = self.partition.log_end() > base;
+        let is_copy = has_records && self.is_diskless_copy();
+        if is_copy || has_records && Diskless::of(self.partition).is_on() {
             self.in_wal_since.get_or_insert((base, tasks::now()));
         }
-        if self.in_wal_since.is_some_and(|it| tasks::now() >= it.1 + max_time_in_wal()) {
+        let is_first = is_copy && base <= self.partition.log_start();
+        if is_first || self.in_wal_since.is_some_and(|it| tasks::now() >= it.1 + max_time_in_wal()) {
             self.remote.blocking(move || log.roll().map(drop)).await?;
         }
         Ok(false)
+    }
+
+    fn is_diskless_copy(&self) -> bool {
+        let image = self.remote.logs.cluster.image();
+        let Some(topic) = image.topic(self.partition.topic_name()) else { return false };
+        image.read_only_topic(&topic.name).is_some() && is_enabled(&image, &topic.name, "diskless.enable")
     }
 
     /// An offset to copy again. A local segment must not replace a compacted one, whose tombstones may be gone.

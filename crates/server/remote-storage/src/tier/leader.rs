@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use types::{LeaderEpoch, Offset, Uuid};
 
 use super::Manager;
+use super::audit::Audit;
 use super::gaps::GapCheck;
 use super::upload::{Draft, SegmentWriter};
 use crate::remote::{Remote, RemoteError};
@@ -41,8 +42,9 @@ pub(super) struct Leader<'m> {
     pub(super) next_gap_search: Instant,
     pub(super) next_repair: Instant,
     pub(super) next_compaction: Instant,
-    /// The base offset of the active segment, and since when it has had records in WAL objects.
+    /// The base offset of the active segment, and since when it has had records that no remote segment has.
     pub(super) in_wal_since: Option<(Offset, Instant)>,
+    pub(super) audit: Audit,
 }
 
 /// A segment whose batches are being uploaded.
@@ -70,6 +72,7 @@ impl<'m> Leader<'m> {
             next_repair: now,
             next_compaction: now,
             in_wal_since: None,
+            audit: Audit::new(remote),
         }
     }
 

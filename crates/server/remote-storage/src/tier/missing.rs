@@ -1,4 +1,4 @@
-//! Raises `store-object-missing` for as long as an offset that failed a read stays unreadable.
+//! Raises `store-object-missing` for as long as an offset that failed a read or an audit stays unreadable.
 
 use std::sync::Arc;
 

@@ -6,6 +6,7 @@
 //! | every replica | replaces remote segments that lack some of its records (`holes`) |
 //! | every replica of a compacted topic | downloads what local retention should have kept (`download`) |
 //! | leader | copies closed segments (`copy`, `gaps`), applies retention (`expire`), compacts (`clean`) |
+//! | leader, each hour | looks for segments that the store has lost (`audit`) |
 //! | new leader | compares the catalog with the store (`reconcile`) |
 //! | every replica, in a failback | downloads what a mirror truncates; the leader then deletes it (`rewind`) |
 //! | follower | skips the records that the leader has only in the store (`start`) |
@@ -13,6 +14,7 @@
 //!
 //! One further task frees a disk that runs short (`evict`, `overdue`).
 
+mod audit;
 mod clean;
 mod copy;
 mod deleted;
@@ -217,6 +219,7 @@ impl Manager {
             Box::pin(leader.check_claim()).await?;
             steps.push(Box::pin(leader.reconcile()).await);
             steps.push(Box::pin(leader.close_gap()).await);
+            steps.push(Box::pin(leader.audit()).await);
             steps.push(Box::pin(leader.roll_if_old()).await);
             steps.push(Box::pin(leader.copy()).await);
             steps.push(Box::pin(leader.expire()).await);

@@ -48,6 +48,7 @@ impl Leader<'_> {
             remote.register(&self.id, &stored).await?;
             let lost = missing.iter().rfind(|it| it.start < self.partition.local_start());
             *Tiered::of(self.partition).state().missing.lock() = lost.map(|it| it.start);
+            self.audit.hasten();
         }
         self.reconciled_at = Some(resets);
         Ok(false)

@@ -3,7 +3,7 @@
 //! One thread chooses the slices, and later moves the partitions' cursors past them. In between, several threads copy
 //! the slices and check their batches. A cursor passes only intact records, so the bucket never gets a gap.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -11,11 +11,9 @@ use std::time::Duration;
 
 use batch::Batches;
 use bytes::Bytes;
-use parking_lot::Mutex;
 use replica_manager::partition::{Diskless, Partition};
 use runtime::FileSlice;
 use storage::Isolation;
-use tiering::PartitionKey;
 use tiering::diskless::{NextUpload, Run};
 use tiering::wal::Section;
 use types::{LeaderEpoch, Offset};
@@ -98,14 +96,12 @@ pub(super) struct Collector {
     object_bytes: usize,
     /// The most threads that read one object.
     threads: usize,
-    /// The partitions whose last read has failed. Each gets one batch, so that it takes no space from the others.
-    unreadable: Arc<Mutex<BTreeSet<PartitionKey>>>,
 }
 
 impl Collector {
     pub(super) fn new(wal: Arc<Wal>, object_bytes: usize) -> Collector {
         let threads = runtime::worker_count();
-        Collector { wal, object_bytes, threads, unreadable: Arc::default() }
+        Collector { wal, object_bytes, threads }
     }
 
     /// Waits for the disk. A partition that has more records goes to the back of the queue.
@@ -129,8 +125,7 @@ impl Collector {
             let added = source.and_then(|it| it.map_or(Ok(()), |it| add_parts(&partition, &it, &slices, &mut parts)));
             if let Err(error) = added {
                 let cause = format!("cannot read {partition} ({error}); move its leadership to another replica");
-                *self.wal.watched.upload_error.lock() = Some(cause);
-                self.unreadable.lock().insert(partition.key());
+                self.wal.watched.read_errors.lock().insert(partition.key(), cause);
             }
             Diskless::of(&partition).resume_uploads();
         }
@@ -175,7 +170,8 @@ impl Collector {
     }
 
     fn plan_partition(&self, partition: &Arc<Partition>, plan: &mut Plan) -> Planned {
-        let has_failed = self.unreadable.lock().remove(&partition.key());
+        // After a failed read it gets one batch, so that it takes no space from the others.
+        let has_failed = self.wal.watched.read_errors.lock().remove(&partition.key()).is_some();
         let Some((run, first)) = self.first_offset(partition)? else { return Ok(None) };
         let (end_at, end) = (self.wal.logs.clock.monotonic(), partition.log_end());
         let template = Section {
@@ -229,7 +225,8 @@ impl Collector {
             diskless.update(|state, _| state.rewind_upload(&run, first));
         }
 
-        if first >= partition.log().closed_end() {
+        // DeleteRecords can move the log start past the cursor, also within the active segment.
+        if first >= partition.log().closed_end().max(partition.local_start()) {
             return Ok(Some((run, first)));
         }
         let tiered_end = self.wal.remote.stored_tiered_end(partition).unwrap_or(0);

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conditions::Condition;
+use conditions::finding::some_of;
 use conditions::table::state::{STATE_NOT_BACKED_UP, TOPIC_NOT_BACKED_UP};
 use controller_client::live_config::is_enabled;
 use metadata::image::Configs;
 use metadata::state::{StateKind, StateTopic, all_topics};
 use metadata::{ClusterImage, ConfigResource};
+use types::Str;
 
 use super::{Wal, first_active_broker};
 
@@ -54,7 +56,7 @@ fn forgotten(image: &ClusterImage, in_file: Option<&str>) -> Vec<Condition> {
     for name in image.topic_names() {
         let configs = image.configs_of(&ConfigResource::topic(name)).map_or(&no_configs, |it| &**it);
         // A state topic becomes diskless by itself, and has its own condition.
-        if StateTopic::of(name, configs).is_some() || image.read_only_topic(name).is_some() {
+        if StateTopic::of(name, configs).is_some() {
             continue;
         }
         if all_topics::is_undecided(name, configs) && !is_enabled(image, name, "remote.storage.enable") {
@@ -97,6 +99,17 @@ pub(super) fn not_carried(image: &ClusterImage, share_offsets: usize) -> Vec<Str
                  {name}"
             ));
         }
+    }
+
+    let is_backed_up_copy =
+        |name: &&Str| image.read_only_topic(name).is_some() && is_enabled(image, name, "diskless.enable");
+    let copies: Vec<&Str> = image.topic_names().filter(is_backed_up_copy).collect();
+    if !copies.is_empty() {
+        lines.push(format!(
+            "up to the last hour of the mirrored topics {}: the backup has only their closed segments, and the rest is \
+             only at their source",
+            some_of(&copies)
+        ));
     }
     lines
 }

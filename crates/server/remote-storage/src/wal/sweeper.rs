@@ -4,13 +4,14 @@
 //! the first active one also those of absent brokers and earlier incarnations.
 //!
 //! An object that has records of a deleted topic must not wait for its other partitions' segments, so these are rolled.
+//! So are the active segments when an object has vanished, because their upload replaces it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bucket_client::{Store, StoreError};
-use conditions::table::store::STORE_CLEANUP_FAILING;
-use replica_manager::partition::{AppendError, Tiered};
+use conditions::table::store::{BACKUP_INCOMPLETE, STORE_CLEANUP_FAILING};
+use replica_manager::partition::{AppendError, Diskless, Partition, Tiered};
 use tiering::wal::{Key, ObjectId};
 use types::{LeaderEpoch, Offset, SharedSort, Uuid, canary};
 
@@ -69,6 +70,23 @@ impl Wal {
         let Some(partition) = partition.filter(|it| it.is_leader() && it.log().closed_end() < section.next) else {
             return Ok(());
         };
+        self.roll(partition).await
+    }
+
+    /// Has the records of a lost object uploaded as segments. Its directory is lost too, so any partition may be in it.
+    async fn replace_lost(&self, object: &ObjectId) -> Result<(), Failure> {
+        for partition in self.logs.partitions.all() {
+            let has_records = partition.log().closed_end() < partition.log_end();
+            if has_records && partition.is_leader() && Diskless::of(&partition).is_on() {
+                self.roll(partition).await?;
+            }
+        }
+        let what = format!("the bucket has lost {object}; uploading the active segments. Check its lifecycle rules");
+        self.logs.conditions.repaired(&BACKUP_INCOMPLETE, what);
+        Ok(())
+    }
+
+    async fn roll(&self, partition: Arc<Partition>) -> Result<(), Failure> {
         self.blocking(move || {
             partition.log().roll().map_err(AppendError::from)?;
             Tiered::of(&partition).state().changed.notify_one();
@@ -91,6 +109,11 @@ impl Wal {
         }
         let mut listed = objects::list_wal(store, directories).await?;
         let found = listed.len();
+        let is_own = |id: &&ObjectId| id.broker == node && id.incarnation == incarnation;
+        let is_listed = |id: &&ObjectId| listed.binary_search_by_key(*id, |(listed, _)| *listed).is_ok();
+        if let Some(lost) = remembered.keys().filter(is_own).find(|id| !is_listed(id)) {
+            self.replace_lost(lost).await?;
+        }
         if found == 0 {
             remembered.clear();
             return Ok(0);

@@ -1,7 +1,7 @@
 //! What a broker checks in the bucket even while it writes nothing: that the cluster still owns it, that no restore is
 //! testing whether the owner runs, that the backup is still there, and that no records wait for too long.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use conditions::table::store::{BACKUP_BEHIND, DISKLESS_BACKLOG, STORE_RECORDS_LO
 use config::DirectMode;
 use parking_lot::Mutex;
 use replica_manager::partition::{Diskless, Partition};
+use tiering::PartitionKey;
 use tokio::sync::Notify;
 
 use super::takeover::CHALLENGE_INTERVAL;
@@ -31,6 +32,8 @@ pub(super) struct Watched {
     pub(super) has_loss: Notify,
     /// Why the last upload of records failed, unless one has succeeded since.
     pub(super) upload_error: Mutex<Option<String>>,
+    /// The partitions whose last read for an upload has failed, with the cause.
+    pub(super) read_errors: Mutex<BTreeMap<PartitionKey, String>>,
 }
 
 pub(super) fn start(wal: &Arc<Wal>) {
@@ -145,11 +148,13 @@ impl Wal {
             return None;
         }
         let error = self.remote.problem().map(|it| it.to_string()).or_else(|| self.watched.upload_error.lock().clone());
+        let error = self.watched.read_errors.lock().get(&partition.key()).cloned().or(error);
         let usual = match diskless.awaits_backup() {
             true => "the metadata backup must be written first",
             false => "the store or the link to it is slower than the producers",
         };
-        let cause = format!("records have waited {} s: {}", lag.as_secs(), error.as_deref().unwrap_or(usual));
+        let cause =
+            format!("records of {partition} have waited {} s: {}", lag.as_secs(), error.as_deref().unwrap_or(usual));
         Some(kind.because(cause).topic(partition.topic_name()))
     }
 

@@ -85,3 +85,25 @@ impl World {
         None
     }
 }
+
+#[test]
+fn closed_listener_of_a_running_controller_is_reported_until_it_opens() {
+    use super::transport::CLOSED_CONTROLLER;
+    const NAME: &str = "controller-unreachable";
+    let is_raised = |world: &World| (1..=3).any(|id| world.conditions(id).iter().any(|name| name == NAME));
+    let shape = super::shape::Shape { controllers: vec![1, 2, 3], ..super::scenarios::shape(2) };
+    let mut world = World::new(&shape);
+    world.outages.is_directed = true;
+    world.settle();
+    let leader = world.machine(1).node().unwrap().kraft.status().report().leader_id.unwrap();
+    let follower = leader % 3 + 1;
+
+    CLOSED_CONTROLLER.set(Some(follower));
+    assert!(world.run_until(90_000, is_raised));
+    let listing = world.machine(leader).node().unwrap().conditions.list();
+    let condition = listing.conditions.iter().find(|condition| condition.name == NAME).unwrap();
+    assert!(condition.problem.contains(&format!("controller {follower} at node-{follower}:")), "{}", condition.problem);
+
+    CLOSED_CONTROLLER.set(None);
+    assert!(world.run_until(15_000, |world| !is_raised(world)));
+}

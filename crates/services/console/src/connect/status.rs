@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use askama::Template;
+use conditions::table::services::TASK_STALLED;
 use futures_util::future::join3;
 use regex::Regex;
 use reqwest::{Method, StatusCode};
@@ -44,6 +45,9 @@ struct Job {
     /// Whether that record is deleted. Only the connector's own page checks it.
     #[serde(skip)]
     is_record_gone: bool,
+    /// It has the condition `task-stalled`.
+    #[serde(skip)]
+    is_stalled: bool,
     restart_count: Option<u64>,
     next_restart_ms: Option<i64>,
     details: Config,
@@ -75,6 +79,7 @@ impl Job {
             is_record_gone: false,
             record: position
                 .map(|it| (it[0].to_owned(), format!("records/{}/{}/{}", url::segment(&it[1]), &it[2], &it[3]))),
+            is_stalled: items(&status["conditions"]).iter().any(|condition| condition["name"] == TASK_STALLED.name),
             restart_count: status["restart_count"].as_u64(),
             next_restart_ms: status["next_restart_ms"].as_i64(),
             details: details.collect(),
@@ -186,6 +191,9 @@ impl Connector {
     /// A running connector has the state of its tasks.
     pub(crate) fn label(&self) -> String {
         match self.tasks_in(FAILED) {
+            0 if self.instance.state == "RUNNING" && self.tasks.iter().any(|task| task.is_stalled) => {
+                "stalled".to_owned()
+            }
             _ if self.instance.state != "RUNNING" || self.tasks_in("RUNNING") == self.tasks.len() => {
                 self.instance.label()
             }
@@ -197,7 +205,7 @@ impl Connector {
     pub(crate) fn tone(&self) -> &'static str {
         match self.label().as_str() {
             "failed" => "bad",
-            "degraded" => "warn",
+            "degraded" | "stalled" => "warn",
             _ => self.instance.tone(),
         }
     }

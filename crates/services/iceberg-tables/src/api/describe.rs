@@ -55,6 +55,8 @@ struct Stored {
     failure: Option<String>,
     /// The load was given up, which does not show that the writer fails too.
     is_late: bool,
+    /// Why the service cannot tell whether its topic exists and is enabled.
+    topic_failure: Option<String>,
 }
 
 impl Stored {
@@ -143,6 +145,7 @@ impl Stored {
         let stall = self.failure.clone().filter(|_| !self.is_late).or(stall);
         let (state, cause) = match (topic, obstacle, stall) {
             (_, _, None) if self.is_late => ("unknown", self.failure.clone()),
+            (None, ..) if self.topic_failure.is_some() => ("unknown", self.topic_failure.clone()),
             (None, ..) => ("disabled", self.failure.clone()),
             (_, Some(obstacle), _) => ("stopped", Some(obstacle)),
             (_, _, Some(stall)) => ("stalled", Some(stall)),
@@ -166,6 +169,8 @@ impl Stored {
 
         let mut unknown = Vec::new();
         unknown.extend(self.failure.as_ref().map(|cause| format!("the figures of tables could not be read: {cause}")));
+        unknown
+            .extend(self.topic_failure.as_ref().map(|cause| format!("the state of table {name} is unknown: {cause}")));
         let log_failure = topic.and_then(|topic| topic.log_failure.as_ref());
         unknown.extend(log_failure.map(|cause| format!("the lag of table {name} is unknown: {cause}")));
         unknown.extend(conditions.is_none().then(|| "the conditions of tables could not be read in time".to_owned()));
@@ -210,6 +215,27 @@ async fn read_cluster(
     Ok((topics, conditions.ok()))
 }
 
+/// Those of these topics that the service cannot describe, with the cause. A listing omits a denied topic, just as a
+/// deleted one.
+async fn undescribed(shared: &Shared, names: Vec<String>, deadline: Instant) -> BTreeMap<String, String> {
+    let failure = |names: Vec<String>| async move {
+        match timeout_at(deadline, shared.describe_without_logs(names)).await {
+            Ok(described) => described.err().map(|error| error.to_string()),
+            Err(_) => Some("the cluster has not responded in time".to_owned()),
+        }
+    };
+    let mut failures = BTreeMap::new();
+    if names.is_empty() || failure(names.clone()).await.is_none() {
+        return failures;
+    }
+    for name in names {
+        if let Some(cause) = failure(vec![name.clone()]).await {
+            failures.insert(name, cause);
+        }
+    }
+    failures
+}
+
 pub(super) async fn list(shared: &Shared, deadlines: Deadlines, is_visible: impl Fn(&str) -> bool) -> Result<Value> {
     let enabled = shared.topics.borrow().clone();
     let enabled: Vec<_> = enabled.values().filter(|topic| is_visible(&topic.name)).collect();
@@ -229,12 +255,24 @@ pub(super) async fn list(shared: &Shared, deadlines: Deadlines, is_visible: impl
         };
         (name, stored)
     });
-    let stored: BTreeMap<String, Stored> =
+    let mut stored: BTreeMap<String, Stored> =
         stream::iter(loads.collect::<Vec<_>>()).buffer_unordered(MAX_CONCURRENT_LOADS).collect().await;
 
     // By the names of the topic and of the table. The logs are described after the load, so that they are not behind it.
     let names = enabled.iter().map(|topic| topic.name.clone()).collect();
-    let (topics, conditions) = read_cluster(shared, names, None, deadlines.cluster).await?;
+    let mut others: BTreeSet<&String> = stored.values().filter_map(|table| table.topic.as_ref()).collect();
+    for topic in &enabled {
+        others.remove(&topic.name);
+    }
+    let others = others.into_iter().filter(|name| is_visible(name)).cloned().collect();
+    let (read, failures) = tokio::join!(
+        read_cluster(shared, names, None, deadlines.cluster),
+        undescribed(shared, others, deadlines.cluster)
+    );
+    let (topics, conditions) = read?;
+    for table in stored.values_mut() {
+        table.topic_failure = table.topic.as_ref().and_then(|topic| failures.get(topic)).cloned();
+    }
     let owners =
         stored.iter().map(|(name, it)| ((it.topic.clone().unwrap_or_else(|| name.clone()), name.clone()), None));
     let mut entries: BTreeMap<(String, String), Option<&Topic>> =

@@ -99,6 +99,7 @@ impl World {
             former_ids: Vec::new(),
             is_enabled: true,
             is_matched: false,
+            is_turned_off: false,
             has_service_name: false,
             options: options(keys),
             tombstone_retention_ms: None,

@@ -485,3 +485,60 @@ async fn partition_without_a_leader_is_named_and_stalls_a_table_whose_other_part
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn table_whose_topic_the_service_may_not_describe_is_unknown_and_not_disabled() {
+    let broker = TestBroker::secured_with(&QUICK_GROUPS).await;
+    let directory = tempfile::tempdir().unwrap();
+    let servers = broker.sasl_address().to_string();
+    let login = |user, password| {
+        [
+            ("bootstrap.servers", servers.as_str()),
+            ("security.protocol", "SASL_PLAINTEXT"),
+            ("sasl.mechanism", "PLAIN"),
+            ("sasl.username", user),
+            ("sasl.password", password),
+            ("topics", "orders"),
+        ]
+    };
+    let client = AdminConfig::from_properties(login("admin", "admin-secret")).unwrap().0.client;
+    fill(client, &["orders".to_owned()], 5).await;
+    let allowed = start(&directory, &login("admin", "admin-secret")).await;
+    wait_for_rows(&allowed, Some("admin"), 1, 5).await;
+
+    broker.allow("bob", Operation::Describe, ResourceType::Cluster, "kafka-cluster").await;
+    broker.allow("admin", Operation::Read, ResourceType::Topic, "orders").await;
+    let denied = start(&directory, &login("bob", "bob-secret")).await;
+    let (status, listed) = call(&denied, Some("admin"), "GET /tables", "").await;
+    assert_eq!((status, &listed[0]["state"]), (200, &json!("unknown")), "{listed}");
+    assert!(listed[0]["unknown"].to_string().contains("the table service's own principal"), "{listed}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn table_of_a_topic_that_is_created_again_without_its_key_is_reported_until_the_operator_decides() {
+    let broker = TestBroker::in_memory_with(&QUICK_GROUPS).await;
+    let directory = tempfile::tempdir().unwrap();
+    let servers = broker.address().to_string();
+    let admin = Admin::new(AdminConfig::new(servers.as_str())).unwrap();
+    let enable = async |value: &str| {
+        let changes = [(ConfigResource::topic("users"), vec![ConfigChange::set("vltava.table.enable", value)])];
+        admin.alter_configs(changes, Execution::Apply).await.into_values().for_each(|changed| changed.unwrap());
+    };
+    fill(servers.as_str().into(), &["users".to_owned()], 5).await;
+    enable("true").await;
+    let tables = start(&directory, &[("bootstrap.servers", servers.as_str())]).await;
+    wait_for_rows(&tables, None, 1, 5).await;
+
+    admin.delete_topics(["users"]).await.remove("users").unwrap().unwrap();
+    fill(servers.as_str().into(), &["users".to_owned()], 1).await;
+    let is_reported = async || {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        let raised = health::conditions::read(&admin, &Default::default()).await;
+        raised
+            .iter()
+            .any(|condition| condition.name == "table-stopped" && condition.cause.contains("created again without"))
+    };
+    eventually_eq("the table is reported", is_reported, true).await;
+    enable("false").await;
+    eventually_eq("the report ends", is_reported, false).await;
+}

@@ -6,9 +6,9 @@ use conditions::table::services::REGISTRY_FAILING;
 use conditions::{Condition, Conditions, Owner, Raiser};
 use runtime::{Clock, Random};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
-use vltava_client::{Admin, AdminConfig};
+use vltava_client::{Admin, AdminConfig, ErrorCode};
 
 use crate::RegistryConfig;
 use crate::error::{Code, Result};
@@ -16,12 +16,31 @@ use crate::error::{Code, Result};
 /// Only requests write, and a trial write would fence the writer. So a failed write is reported for this long, unless a later
 /// one succeeds.
 const WRITE_FAILURE_LIFETIME: Duration = Duration::from_secs(60);
+/// The same for a failure that is not known to pass: a rejected write, or one that fails again after that time. It
+/// outlasts the wait of the alert.
+const LASTING_FAILURE_LIFETIME: Duration = Duration::from_secs(300);
+
+#[derive(Clone)]
+struct FailedWrite {
+    condition: Condition,
+    cause: Cause,
+}
+
+#[derive(Clone, Copy)]
+enum Cause {
+    /// The registry lacks an ACL. It cannot report that to a broker before the ACL is back, so a long lifetime would
+    /// alert only after the repair. The broker raises `service-denied` meanwhile.
+    Denied,
+    Rejected,
+    /// A timeout, or a writer that cannot be reached.
+    Unavailable,
+}
 
 pub(crate) struct Monitor {
     pub(crate) conditions: Conditions,
     topic: String,
-    /// The condition of the last write, if it has failed.
-    last_write: watch::Sender<Option<Condition>>,
+    /// The last write, if it has failed.
+    last_write: watch::Sender<Option<FailedWrite>>,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -49,7 +68,15 @@ impl Monitor {
         match outcome {
             Ok(_) => _ = self.last_write.send_if_modified(|last| last.take().is_some()),
             Err(error) if of_store.contains(&error.code) => {
-                self.last_write.send_replace(Some(failing(&self.topic, "write", &error.message)));
+                let condition = failing(&self.topic, "write", &error.message);
+                let cause = if error.message.contains(ErrorCode::TopicAuthorizationFailed.name()) {
+                    Cause::Denied
+                } else if error.code == Code::StoreFailed as u32 {
+                    Cause::Rejected
+                } else {
+                    Cause::Unavailable
+                };
+                self.last_write.send_replace(Some(FailedWrite { condition, cause }));
             }
             Err(_) => {}
         }
@@ -61,16 +88,55 @@ pub(super) fn failing(topic: &str, operation: &str, cause: &str) -> Condition {
     REGISTRY_FAILING.because(cause).topic(topic).key(operation)
 }
 
-async fn follow_writes(raiser: Raiser, mut writes: watch::Receiver<Option<Condition>>) {
+async fn follow_writes(raiser: Raiser, mut writes: watch::Receiver<Option<FailedWrite>>) {
+    let mut lifetime = WRITE_FAILURE_LIFETIME;
+    // The first failure since the last successful write.
+    let mut failing_since = None;
     loop {
-        let failure = match timeout(WRITE_FAILURE_LIFETIME, writes.changed()).await {
-            Ok(Ok(())) => writes.borrow_and_update().clone(),
+        match timeout(lifetime, writes.changed()).await {
+            Ok(Ok(())) => {}
             Ok(Err(_)) => return,
-            Err(_) => None,
-        };
-        match failure {
-            Some(condition) => raiser.raise_now(condition),
-            None => raiser.clear(),
+            Err(_) => {
+                raiser.clear();
+                continue;
+            }
         }
+
+        let Some(FailedWrite { condition, cause }) = writes.borrow_and_update().clone() else {
+            failing_since = None;
+            raiser.clear();
+            continue;
+        };
+        let has_lasted = failing_since.get_or_insert_with(Instant::now).elapsed() > WRITE_FAILURE_LIFETIME;
+        lifetime = match cause {
+            Cause::Rejected => LASTING_FAILURE_LIFETIME,
+            Cause::Unavailable if has_lasted => LASTING_FAILURE_LIFETIME,
+            Cause::Unavailable | Cause::Denied => WRITE_FAILURE_LIFETIME,
+        };
+        raiser.raise_now(condition);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn rejected_or_repeated_write_failure_outlasts_the_wait_of_its_alert() {
+        let conditions = Conditions::new("a registry", Clock::system(), Random::seeded(0));
+        let (last_write, writes) = watch::channel(None);
+        let _task = AbortOnDropHandle::new(tokio::spawn(follow_writes(conditions.raiser(), writes)));
+        let alerts = async |cause: Option<Cause>| {
+            let condition = failing("_schemas", "write", "a cause");
+            last_write.send_replace(cause.map(|cause| FailedWrite { condition, cause }));
+            tokio::time::sleep(REGISTRY_FAILING.alert_wait() + WRITE_FAILURE_LIFETIME).await;
+            conditions.count() == 1
+        };
+
+        assert!(!alerts(Some(Cause::Unavailable)).await, "a single timeout");
+        assert!(alerts(Some(Cause::Unavailable)).await, "the next timeout");
+        assert!(!alerts(None).await, "a successful write");
+        assert!(alerts(Some(Cause::Rejected)).await, "a rejection");
+        assert!(!alerts(Some(Cause::Denied)).await, "a denial");
     }
 }

@@ -179,3 +179,39 @@ fn catalog_that_needs_more_brokers_is_named() {
     let mut world = cluster(&shape, &[A], &[("remote.storage.enable", "true")]);
     world.await_condition("store-catalog-unavailable");
 }
+
+#[test]
+fn records_of_a_lost_wal_object_are_uploaded_again() {
+    let mut world = diskless(DISKLESS);
+    world.run_for(11_000);
+    let lost = world.wal_objects();
+    assert!(!lost.is_empty());
+    lost.iter().for_each(|name| world.bucket.remove(name));
+
+    world.run_for(20_000);
+    let mut restored = world.restored_as(&with_store(shape(2)), "second", false);
+    restored.settle();
+    assert_eq!(restored.values(), ["first"]);
+}
+
+#[test]
+fn backup_continues_after_a_deletion_of_records_that_were_not_uploaded() {
+    let mut world = diskless(&[("diskless.enable", "true"), ("vltava.diskless.direct", "always")]);
+    world.run_for(6_000);
+    for round in 0..3 {
+        // The first write may start an upload at once, and the second then waits for the next one.
+        world.write(A, "deleted");
+        world.write(A, "deleted too");
+        let node = world.executor.enter(world.machine(A).owner);
+        let leader = world.replica(A).unwrap();
+        leader.delete_records(leader.high_watermark()).unwrap();
+        drop((node, leader));
+        world.write(A, "kept");
+        world.run_for(20_000);
+        assert!(!world.has_condition("backup-behind"), "round {round}");
+    }
+
+    let mut restored = world.restored_as(&with_store(shape(2)), "second", false);
+    restored.settle();
+    assert_eq!(restored.values(), ["kept"]);
+}

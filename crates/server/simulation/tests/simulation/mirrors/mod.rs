@@ -46,6 +46,8 @@ const OLD_PROTOCOL: &str = "-old";
 
 thread_local! {
     static NETWORKS: RefCell<Vec<Network>> = const { RefCell::new(Vec::new()) };
+    /// A firewall keeps this broker from opening connections to the other cluster.
+    static CUT_OFF: std::cell::Cell<Option<NodeId>> = const { std::cell::Cell::new(None) };
     static WORLDS: RefCell<Vec<Rc<RefCell<World>>>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -60,12 +62,12 @@ pub(super) fn run_both(world: &mut World, ms: u64) -> bool {
     true
 }
 
-/// The transport of the mirror with this client id.
+/// The transport of the mirror with this client id, on this broker.
 #[derive(Debug)]
-struct Foreign(String);
+struct Foreign(String, NodeId);
 
-pub(super) fn transport(config: &ClientConfig) -> Arc<dyn Transport> {
-    Arc::new(Foreign(config.client_id.clone()))
+pub(super) fn transport(config: &ClientConfig, broker: NodeId) -> Arc<dyn Transport> {
+    Arc::new(Foreign(config.client_id.clone(), broker))
 }
 
 impl Transport for Foreign {
@@ -73,7 +75,7 @@ impl Transport for Foreign {
         let network = NETWORKS.with_borrow(|all| all.get(usize::from(self.0.contains(BACK))).cloned());
         Box::pin(async move {
             // A restored cluster has its mirrors, but no other cluster.
-            let network = network.ok_or(PeerError::TimedOut)?;
+            let network = network.filter(|_| CUT_OFF.get() != Some(self.1)).ok_or(PeerError::TimedOut)?;
             let mut dialed = Dialer { network: network.links, node: FOREIGN_HOST }.dial(role, address).await?;
             for (api, version) in [(Api::Fetch, 11), (Api::Metadata, 9)] {
                 let keys = dialed.api_versions.api_keys.iter_mut();

@@ -530,6 +530,23 @@ fn segment_whose_objects_are_lost_is_copied_again_before_it_leaves_the_disk() {
 }
 
 #[test]
+fn lost_segments_that_nothing_reads_are_copied_again_while_the_disk_has_them() {
+    let mut world = start(&[A], &[("remote.storage.enable", "true"), ("segment.ms", "1000")]);
+    write_segments(&mut world, &["a", "b", "c"]);
+    let names: Vec<String> = segment_objects(&world).into_keys().collect();
+    names.iter().for_each(|name| world.bucket.remove(name));
+    world.wait_for("the segments stay lost", 150_000, |world| segment_objects(world).len() >= names.len());
+    world.wait_for("the condition stays", 15_000, |world| world.conditions(A).is_empty());
+}
+
+#[test]
+fn lost_segment_that_nothing_reads_is_reported_if_only_the_store_had_it() {
+    let mut world = tiered(&[A]);
+    world.bucket.remove(segment_objects(&world).keys().next().unwrap());
+    world.wait_for("the loss is not reported", 150_000, |world| world.conditions(A) == ["store-object-missing"]);
+}
+
+#[test]
 fn committed_records_before_a_lost_segment_stay_readable() {
     let mut world = start(&[A], TIERED);
     transact(&mut world, 1, Ok(("key", "committed")));

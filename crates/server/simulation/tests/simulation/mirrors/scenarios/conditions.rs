@@ -33,6 +33,35 @@ fn restart_of_the_source_raises_nothing_and_its_silence_is_reported_until_it_end
 }
 
 #[test]
+fn failover_is_offered_only_if_no_broker_reaches_the_source() {
+    let pair = pair_of(&single(), &shape(1), &[]).copy(&[]);
+    let leader = pair.target().registration().leader;
+    let stall = |world: &World| {
+        let listing = world.machine(leader).node().unwrap().conditions.list();
+        listing.conditions.into_iter().find(|condition| condition.name == "mirror-stalled")
+    };
+
+    CUT_OFF.set(Some(leader));
+    pair.source().kill(1);
+    pair.source().restart(1);
+    pair.target().run_for(15_000);
+    let partial = stall(&pair.target()).unwrap();
+    assert!(partial.problem.ends_with(&format!("its source on broker {leader}")), "{}", partial.problem);
+    assert!(partial.cause.contains(&format!("but not to broker {leader}, which leads t-0")), "{}", partial.cause);
+    assert!(!partial.remedy.contains("mirrors failover"), "{}", partial.remedy);
+
+    pair.source().kill(1);
+    pair.target().run_for(15_000);
+    let whole = stall(&pair.target()).unwrap();
+    assert_eq!(whole.problem, "mirror forth cannot copy from its source");
+    assert_eq!(whole.command, "vltava mirrors failover forth");
+
+    CUT_OFF.set(None);
+    pair.source().restart(1);
+    pair.target().until_conditions(30_000, &[]);
+}
+
+#[test]
 fn controller_of_apache_kafka_prevents_a_mirror_and_is_reported_when_it_comes_later() {
     use crate::transport::CONTROLLERS_ARE_KAFKA;
     let pair = pair_of(&single(), &shape(1), &[]);

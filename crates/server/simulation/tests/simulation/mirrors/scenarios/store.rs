@@ -108,3 +108,22 @@ fn rehearsal_of_a_diskless_topic_leaves_nothing_that_a_restore_would_find() {
     let restored = restored_values(pair, 1);
     assert!(restored.len() >= 5 && expected.starts_with(&restored), "{:?}", &restored[4..]);
 }
+
+#[test]
+fn idle_mirrored_topic_reaches_the_backup() {
+    let mut shape = with_store(single());
+    shape.settings.push(("vltava.backup.all.topics", "true"));
+    let pair = pair_of(&single(), &shape, &[]).copy(&[]);
+    let segment_count = |world: &World| {
+        let manifests = world.bucket.objects().into_keys().filter(|name| name.ends_with(tiering::MANIFEST_SUFFIX));
+        manifests.count()
+    };
+    assert!(pair.target().run_until(15_000, |world| segment_count(world) == 1));
+
+    // Later records wait as long as those of a diskless topic wait for their segment.
+    pair.source().append_each(&["d"]);
+    pair.target().until_copied(FORTH, 4);
+    assert!(pair.target().run_until(110_000, |world| segment_count(world) == 2));
+    pair.target().run_for(15_000);
+    assert_eq!(restored_values(pair, 1), ["a", "b", "c", "d"]);
+}

@@ -1,0 +1,64 @@
+//! The active controller tests whether it reaches the listeners of the other controllers. A follower opens its own
+//! connections, so a closed port shows only in the next election, or when that controller leads.
+
+use std::time::Duration;
+
+use replica_manager::peers::{Address, PeerError, Role};
+use types::NodeId;
+
+use super::Fitness;
+use crate::kraft::ActiveController;
+
+const INTERVAL: Duration = Duration::from_secs(60);
+/// The pause after an election, and after a failed test.
+const SHORT_INTERVAL: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A controller that runs, and whose listener does not respond.
+#[derive(Clone, Debug)]
+pub struct UnreachableController {
+    pub id: NodeId,
+    pub address: Address,
+    pub error: PeerError,
+}
+
+impl Fitness {
+    /// The failures of the last test. It is empty unless this node is the active controller.
+    pub fn unreachable_controllers(&self) -> Vec<UnreachableController> {
+        let mut all = self.unreachable.lock().clone();
+        // One that has stopped is reported as down.
+        all.retain(|controller| self.table.has_recent_report(controller.id, self.clock.monotonic()));
+        all
+    }
+
+    pub(super) async fn test_listeners(&self) {
+        loop {
+            self.kraft.active().wait_for(|active| matches!(active, ActiveController::Here(_))).await;
+            tokio::select! {
+                biased;
+                _ = self.kraft.active().wait_for(|active| !matches!(active, ActiveController::Here(_))) => {}
+                () = self.keep_testing() => {}
+            }
+            self.unreachable.lock().clear();
+        }
+    }
+
+    async fn keep_testing(&self) {
+        let mut pause = SHORT_INTERVAL;
+        loop {
+            tasks::sleep(pause).await;
+            let mut failures = Vec::new();
+            for (id, address) in self.controllers() {
+                if !self.table.has_recent_report(id, self.clock.monotonic()) {
+                    continue;
+                }
+                let connected = tasks::timeout(CONNECT_TIMEOUT, self.peers.connect(Role::Controller, &address)).await;
+                if let Err(error) = connected.unwrap_or(Err(PeerError::TimedOut)) {
+                    failures.push(UnreachableController { id, address, error });
+                }
+            }
+            pause = if failures.is_empty() { INTERVAL } else { SHORT_INTERVAL };
+            *self.unreachable.lock() = failures;
+        }
+    }
+}
