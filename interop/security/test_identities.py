@@ -290,3 +290,15 @@ def test_services_without_acls_fail_health_until_their_remedies_are_pasted(tmp_p
         condition = wait_for("the denied worker", lambda: denied().get("connect"))
         explained = platform.try_as_admin(*shlex.split(condition["command"])[1:])
         assert "connect-configs" in explained.stdout, explained
+
+
+def test_broker_validates_schema_ids_with_the_nodes_certificate(platform):
+    platform.as_admin("topics", "create", "validated", "--config", "confluent.value.schema.validation=true")
+    url = f"POST {platform.urls['proxy']}/topics/validated"
+    records = {"value_schema": SCHEMA, "records": [{"value": {"item": "pear"}}]}
+    assert succeeds(platform, url, records, media_type=AVRO)["offsets"][0]["offset"] == 0
+
+    # The id 9999 in front of an empty payload.
+    unknown = {"records": [{"value": "AAAAJw8="}]}
+    _, body = platform.call(url, unknown, media_type="application/vnd.kafka.binary.v2+json")
+    assert "schema id 9999, which is not registered" in str(body)

@@ -245,7 +245,7 @@ fn each_crate_has_one_test_binary_with_all_its_test_files() {
 type Layers = &'static [&'static [&'static str]];
 
 const REPLICA_MANAGER: Layers = &[
-    &["memory", "metrics", "mirror_state", "quotas"],
+    &["memory", "metrics", "mirror_state", "quotas", "schemas"],
     &["cluster", "partition"],
     &["peers", "directories", "fetch_sessions"],
     &["fetchers"],

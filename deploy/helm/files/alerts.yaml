@@ -1349,6 +1349,40 @@ groups:
           details: '`vltava cluster conditions --name registry-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#registry-failing'
 
+      - alert: VltavaSchemaLookupsFailing
+        expr: |
+          instance:vltava_problem:unexplained{name="schema-lookups-failing"}
+        for: 2m
+        labels: {condition: schema-lookups-failing, severity: error}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''schema-lookups-failing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}schema-lookups-failing on {{ $labels.instance }}{{ end }}'
+          description: 'A broker cannot look up a schema id, so the producers of a validated topic must retry. Records with ids that it has already accepted still pass. Start the registry, which `vltava schemas list` tests, and the producers continue; if it runs, check the broker''s confluent.schema.registry.url, its credentials and its permission to describe the topics. `vltava cluster conditions --name schema-lookups-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name schema-lookups-failing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#schema-lookups-failing'
+
+      - alert: VltavaSchemaIdsRejected
+        expr: |
+          instance:vltava_problem:unexplained{name="schema-ids-rejected"}
+        for: 2m
+        labels: {condition: schema-ids-rejected, severity: warning}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''schema-ids-rejected''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}schema-ids-rejected on {{ $labels.instance }}{{ end }}'
+          description: 'A broker has rejected records of a validated topic within the last minute, because they have no schema id that is registered under the topic''s subject. Correct the producer''s serializer, or register its schema. `vltava cluster conditions --name schema-ids-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name schema-ids-rejected` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#schema-ids-rejected'
+
+      - alert: VltavaSchemaValidationMissing
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="schema-validation-missing",problem!=""})
+          or instance:vltava_problem:unexplained{name="schema-validation-missing",problem=""}
+        for: 2m
+        labels: {condition: schema-validation-missing, severity: error}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''schema-validation-missing''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}schema-validation-missing on {{ $labels.instance }}{{ end }}'
+          description: 'A topic has schema validation, but a broker cannot do it. As a leader, Apache Kafka or an older Vltava accepts every record, and a broker without a registry accepts none. Run this version of Vltava on it, with confluent.schema.registry.url or vltava.registry.listener. `vltava cluster conditions --name schema-validation-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name schema-validation-missing` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#schema-validation-missing'
+
       - alert: VltavaProxyFailing
         expr: |
           max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="proxy-failing",problem!=""})

@@ -12,6 +12,7 @@ pub(crate) mod quorum;
 pub(crate) mod quotas;
 pub(crate) mod replication;
 pub(crate) mod sasl;
+pub(crate) mod schemas;
 pub(crate) mod security;
 pub(crate) mod share_groups;
 pub(crate) mod store;

@@ -17,7 +17,7 @@
 //! | Java's regular expressions and `$1` | `java_pattern.rs` |
 //! | which keys and values are secrets | `secrets/` |
 //! | changes at run time | `dynamic.rs`, and which value wins in `resolve.rs` |
-//! | a topic's or a group's values, typed | `topic_options.rs`, `group_options.rs` |
+//! | a topic's or a group's values, typed | `topic_options.rs`, `schema_options.rs`, `group_options.rs` |
 
 mod advice;
 mod broker;
@@ -44,6 +44,7 @@ mod quorum_voters;
 mod reason;
 mod remote_options;
 mod resolve;
+mod schema_options;
 pub mod secrets;
 pub mod service;
 mod settings;
@@ -74,6 +75,7 @@ pub use providers::{Elsewhere, Lookup, has_variable, is_about_providers, resolve
 pub use quorum_voters::Voter;
 pub use remote_options::{DirectMode, RemoteOptions, validate_topic_change};
 pub use resolve::{BrokerLayers, Resolved, Source, SourcedValue, resolve_broker, resolve_group, resolve_topic};
+pub use schema_options::{SchemaOptions, SubjectNameStrategy};
 pub use secrets::is_sensitive;
 pub use settings::Settings;
 pub use store::aiven::AIVEN_STORAGE_MANAGER;

@@ -272,8 +272,12 @@ impl Settings {
         self.store.is_some()
     }
 
-    /// Whether lists of a topic's keys include this one while it is not set. Without a store, they equal Kafka's.
+    /// Whether lists of keys include this one while no topic sets it. Without a store, a topic's list equals Kafka's.
     pub fn lists(&self, key: &Key) -> bool {
+        // Tools take these keys for a sign of Confluent's server.
+        if key.name.starts_with("confluent.") {
+            return key.scope == Scope::Broker && self.explicit(key.name).is_some();
+        }
         self.has_store() || key.scope != Scope::Topic || ![DISKLESS, DIRECT].contains(&key.name)
     }
 
@@ -423,9 +427,9 @@ fn examine(name: &str, value: &str, errors: &mut Vec<ConfigError>) -> Option<War
     }
 }
 
-/// A service inside the node checks its own keys.
+/// A service inside the node checks its own keys, and so does the broker's client of the Schema Registry.
 fn is_key_of_a_service(name: &str) -> bool {
-    ["vltava.connect.", "vltava.console.", "vltava.proxy.", "vltava.registry.", "vltava.tables."]
+    ["vltava.connect.", "vltava.console.", "vltava.proxy.", "vltava.registry.", "vltava.tables.", "confluent.ssl."]
         .iter()
         .any(|prefix| name.starts_with(prefix))
 }

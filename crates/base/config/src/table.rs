@@ -90,6 +90,12 @@ pub const FAMILIES: &[Family] = &[
         keys: broker::store::KEYS,
     },
     Family {
+        title: "Schema validation",
+        words: "The registry with which a broker [validates schema ids](../how-to/validate-schemas.md). Kafka's `ssl.*` \
+                keys apply to it with the prefix `confluent.`. Apache Kafka has none of these keys.",
+        keys: broker::schemas::KEYS,
+    },
+    Family {
         title: "TLS",
         words: "Certificates and protocols. Prefix a key with `listener.name.<name>.` to set it for one listener.",
         keys: broker::tls::KEYS,
@@ -156,7 +162,7 @@ mod tests {
 
     #[test]
     fn every_key_of_kafka_has_a_row_and_names_are_unique() {
-        let own = |key: &&Key| key.name.starts_with("vltava.");
+        let own = |key: &&Key| key.name.starts_with("vltava.") || key.name.starts_with("confluent.");
         let live = broker::live::KEYS.len();
         assert_eq!(keys(Scope::Broker).filter(|key| !own(key)).count() - live - AUTHORIZER_KEYS, 379);
         assert_eq!(keys(Scope::Topic).filter(|key| !own(key) && key.name != "diskless.enable").count(), 38);

@@ -1,6 +1,7 @@
 //! Keys of a topic. One that is not set falls back to the broker keys after `from`, in that order.
 
 use crate::key::row::*;
+use crate::schema_options::{STRATEGIES, TOPIC_NAME};
 
 pub(crate) const KEYS: &[Key] = rows! { Topic;
     "cleanup.policy" List = Is("delete"), EachOf(&["compact", "delete"]), Medium, PerResource, Yes,
@@ -101,6 +102,14 @@ pub(crate) const KEYS: &[Key] = rows! { Topic;
         from [same("vltava.diskless.direct")];
         "When a diskless topic replicates directly and uploads afterwards: `never`, `always`, or `auto` for when that \
          is cheaper or the store is slow."
+    "confluent.key.schema.validation" Bool = Is("false"), Any, Medium, PerResource, Yes;
+        "Whether the leader rejects a batch with a key whose schema id is not registered under the topic's subject."
+    "confluent.value.schema.validation" Bool = Is("false"), Any, Medium, PerResource, Yes;
+        "Whether the leader rejects a batch with a value whose schema id is not registered under the topic's subject."
+    "confluent.key.subject.name.strategy" Str = Is(TOPIC_NAME), OneOf(STRATEGIES), Medium, PerResource, Yes;
+        "How the subject for the validation of keys is named. It must be the strategy of the producers' serializers."
+    "confluent.value.subject.name.strategy" Str = Is(TOPIC_NAME), OneOf(STRATEGIES), Medium, PerResource, Yes;
+        "How the subject for the validation of values is named. It must be the strategy of the producers' serializers."
     "vltava.deletion.protection.enable" Bool = Is("false"), Any, Medium, PerResource, Yes;
         "Whether the controller rejects the deletion of the topic, from any client. Only a request that names this \
          key changes it. Retention and DeleteRecords still delete records."

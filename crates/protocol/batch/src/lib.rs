@@ -25,6 +25,7 @@ mod header;
 mod legacy;
 mod record;
 mod retain;
+mod schema_ids;
 mod validate;
 mod varint;
 mod view;
@@ -39,5 +40,8 @@ pub use header::{
 };
 pub use record::{Record, RecordHeader, RecordView, Records, first_record, walk_records};
 pub use retain::{KeyedRecord, Retained, UnpackedRecords, walk_keys, write_emptied};
-pub use validate::{ProduceRules, ValidatedBatch, validate_produce, validate_produce_streaming};
+pub use schema_ids::{RecordPart, SchemaRef, SchemaScan, SchemaUse};
+pub use validate::{
+    ProduceRules, ValidatedBatch, validate_produce, validate_produce_scanning, validate_produce_streaming,
+};
 pub use view::{BatchView, Batches};

@@ -59,6 +59,7 @@ impl<'a> RecordView<'a> {
     }
 
     /// The headers: key and value.
+    #[inline]
     pub fn headers(&self) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone {
         let mut rest = self.headers;
         (0..self.header_count).map_while(move |_| Some((take_bytes(&mut rest)??, take_bytes(&mut rest)?)))

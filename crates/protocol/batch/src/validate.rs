@@ -15,6 +15,7 @@ use crate::convert::rebuild;
 use crate::error::{BatchError, RecordError};
 use crate::header::{HEADER_LENGTH, Header, TimestampType};
 use crate::record::{RecordView, walk_and_check_portable, walk_directly};
+use crate::schema_ids::SchemaScan;
 use crate::view::BatchView;
 
 /// A topic's requirements for a produced batch.
@@ -124,11 +125,24 @@ pub fn validate_produce(records: &Bytes, rules: &ProduceRules, now_ms: i64) -> R
 
 /// Like [`validate_produce`], but a batch that needs no recompression may decompress to `max_streamed_bytes`.
 /// `rules.max_unpacked_bytes` then limits only what is in memory at once: a record, a block and the codec's window.
+#[inline]
 pub fn validate_produce_streaming(
     records: &Bytes,
     rules: &ProduceRules,
     now_ms: i64,
     max_streamed_bytes: u64,
+) -> Result<ValidatedBatch, BatchError> {
+    validate_produce_scanning(records, rules, now_ms, max_streamed_bytes, None)
+}
+
+/// Like [`validate_produce_streaming`], and passes each record to the scan in the same walk. If the result is `Ok`, the
+/// scan has seen all records. What its judge decides does not change the result.
+pub fn validate_produce_scanning(
+    records: &Bytes,
+    rules: &ProduceRules,
+    now_ms: i64,
+    max_streamed_bytes: u64,
+    mut scan: Option<&mut SchemaScan<'_>>,
 ) -> Result<ValidatedBatch, BatchError> {
     let batch = only_batch(records)?;
     let codec = batch.codec().map_err(BatchError::UnknownCodec)?;
@@ -141,9 +155,14 @@ pub fn validate_produce_streaming(
     let by_ratio = DecompressionLimit::for_packed(batch.body().len());
     let at_most = |bytes| by_ratio.min(DecompressionLimit::bytes(bytes));
     let limit = at_most(rules.max_unpacked_bytes);
-    let found = match accept_records(&batch, rules, at_most(max_streamed_bytes), now_ms) {
+    // The walk is compiled twice, so that a topic without schema validation has no branch for it in each record.
+    let accepted = match scan.as_deref_mut() {
+        None => accept_records(&batch, rules, at_most(max_streamed_bytes), now_ms, |_, _| {}),
+        Some(scan) => accept_and_scan_records(&batch, rules, at_most(max_streamed_bytes), now_ms, scan),
+    };
+    let found = match accepted {
         Some(found) => found,
-        None => check_records(&batch, rules, limit, now_ms)?,
+        None => check_records(&batch, rules, limit, now_ms, scan)?,
     };
 
     if codec != Codec::None && rules.max_record_bytes < NO_RECORD_LIMIT {
@@ -270,13 +289,26 @@ fn accept_records(
     rules: &ProduceRules,
     limit: DecompressionLimit,
     now_ms: i64,
+    mut visit: impl FnMut(i32, &RecordView<'_>),
 ) -> Option<Found> {
     let (mut found, max_buffered) = (Found::EMPTY, usize::try_from(rules.max_unpacked_bytes).unwrap_or(usize::MAX));
     walk_directly(batch, limit, max_buffered, |index, record| {
+        visit(index, &record);
         let timestamp = found.add(index, &record, batch);
         refuse(&record, timestamp, batch, rules, now_ms).is_none().then_some(())
     })?;
     Some(found)
+}
+
+#[inline(never)]
+fn accept_and_scan_records(
+    batch: &BatchView<'_>,
+    rules: &ProduceRules,
+    limit: DecompressionLimit,
+    now_ms: i64,
+    scan: &mut SchemaScan<'_>,
+) -> Option<Found> {
+    accept_records(batch, rules, limit, now_ms, |index, record| scan.visit(index, record))
 }
 
 #[cold]
@@ -285,11 +317,15 @@ fn check_records(
     rules: &ProduceRules,
     limit: DecompressionLimit,
     now_ms: i64,
+    mut scan: Option<&mut SchemaScan<'_>>,
 ) -> Result<Found, BatchError> {
     let mut found = Found::EMPTY;
     let mut errors = Vec::new();
     let (mut has_timestamp_error, mut without_key) = (false, 0);
     found.is_portable = walk_and_check_portable(batch, limit, |index, record, _| {
+        if let Some(scan) = &mut scan {
+            scan.visit(index, &record);
+        }
         let timestamp = found.add(index, &record, batch);
         if let Some(refusal) = refuse(&record, timestamp, batch, rules, now_ms) {
             match refusal {
@@ -348,5 +384,7 @@ fn refuse(
 mod direct_tests;
 #[cfg(test)]
 mod portability_tests;
+#[cfg(test)]
+mod schema_tests;
 #[cfg(test)]
 mod tests;

@@ -35,6 +35,7 @@ use replica_manager::metrics::Metrics;
 use replica_manager::partition::{Partition, Partitions};
 use replica_manager::peers::{BrokerClient, LostBrokers, Peers};
 use replica_manager::quotas::{Connections, Quotas, Throttles};
+use replica_manager::schemas::SchemaValidator;
 use runtime::{Clock, Random};
 use state_machine::limits::Rejections;
 use storage::StorageError;
@@ -167,6 +168,7 @@ pub struct Broker {
     /// `fetch.max.bytes`.
     pub max_fetch_bytes: i32,
     pub producer_ids: ProducerIds,
+    pub schemas: Arc<SchemaValidator>,
     /// A controlled shutdown is moving the leaderships away, and Produce requests wait for that.
     pub handing_over: Watched<bool>,
 }

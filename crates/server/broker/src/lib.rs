@@ -25,6 +25,7 @@ pub use metadata_files::format_scram::scram_user;
 pub use remote_storage::wal::{Claim, ClaimError, Claimed, Orphan, dismiss_loss, orphans, owning_cluster};
 pub use remote_storage::wal::{LostOffsets, SilentOwner, reported_losses, silent_owner};
 pub use remote_storage::wal::{Restore, RestoreError, Restored, RestoredPartition};
+pub use replica_manager::schemas::{SchemaRegistry, Subject};
 
 /// What the crate `simulation` needs to run a node without sockets and threads.
 #[doc(hidden)]

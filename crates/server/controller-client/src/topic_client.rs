@@ -10,8 +10,9 @@ use metadata::controller::{CreateTopics, NewTopic};
 use metadata::{Answer, Command};
 use replica_manager::cluster::MetadataCache;
 use replica_manager::memory::WorkScheduler;
-use replica_manager::partition::{Partitions, Precedence, ProduceFrom, Unacknowledged};
+use replica_manager::partition::{AppendError, Partitions, Precedence, ProduceFrom, Unacknowledged};
 use replica_manager::peers::BrokerClient;
+use replica_manager::schemas::{MAX_WAIT, SchemaError};
 use runtime::{Clock, Random};
 use types::{ErrorCode, NodeId, Offset, Str, Uuid};
 use wire::produce_request::{PartitionData, TopicData};
@@ -105,7 +106,16 @@ impl TopicClient {
         let topic = self.partitions.topic_by_id(topic_id).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let partition = topic.partition(number).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let from = ProduceFrom { acks: -1, allows_zstd: true, now_ms: self.clock.now_ms() };
-        let queued = partition.queue(batch, &from, &self.work, None).map_err(|error| error.code())?;
+        // A dead letter topic can have schema validation.
+        let deadline = tasks::now() + MAX_WAIT;
+        let queued = loop {
+            match partition.queue(batch, &from, &self.work, None) {
+                Err(AppendError::Schema(SchemaError::Unknown(unknown))) => {
+                    unknown.look_up(deadline).await.map_err(|error| error.code())?;
+                }
+                result => break result.map_err(|error| error.code())?,
+            }
+        };
         partition.write_queued(&Precedence::default());
         let appended = queued.written().map_err(|error| error.code())?;
         topic.counts().messages_in.add(appended.records as u64);

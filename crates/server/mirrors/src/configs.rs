@@ -30,7 +30,13 @@ const ALWAYS: &[(&str, &str)] = &[
 ];
 /// Copied also from the source brokers' settings and from another vendor's defaults, because applications depend on
 /// them.
-const INHERITED: &[&str] = &["message.timestamp.type", "min.compaction.lag.ms", "max.compaction.lag.ms"];
+const INHERITED: &[&str] = &[
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "max.compaction.lag.ms",
+    config::SchemaOptions::STRATEGY_KEYS[0],
+    config::SchemaOptions::STRATEGY_KEYS[1],
+];
 /// Copied wherever it comes from, because this cluster must accept every record that the source does.
 const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 /// The starts of the keys that depend on a cluster's brokers and storage.
@@ -206,6 +212,17 @@ mod tests {
         let keys = [("vltava.table.enable", "true"), ("vltava.diskless.direct", "always")];
         let (configs, _) = translated(SET_FOR_TOPIC, &keys);
         assert_eq!(keys.map(|(name, _)| configs.contains_key(name)), [true, false]);
+    }
+
+    #[test]
+    fn keys_of_schema_validation_are_copied() {
+        let strategy = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
+        let keys = [("confluent.value.schema.validation", "true"), ("confluent.value.subject.name.strategy", strategy)];
+        let (configs, _) = translated(SET_FOR_TOPIC, &keys);
+        assert_eq!(keys.map(|(name, _)| configs[name].as_str()), ["true", strategy]);
+
+        // Confluent's brokers can set the strategy for all topics.
+        assert_eq!(translated(DEFAULT, &keys[1..]).0[keys[1].0], strategy);
     }
 
     #[test]

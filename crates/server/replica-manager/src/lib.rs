@@ -14,3 +14,4 @@ pub mod mirror_state;
 pub mod partition;
 pub mod peers;
 pub mod quotas;
+pub mod schemas;

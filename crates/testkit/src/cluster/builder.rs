@@ -1,7 +1,9 @@
 //! The shape and the settings of a [`TestCluster`].
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use broker::SchemaRegistry;
 use types::{NodeId, Uuid};
 use vltava_client::environment;
 
@@ -36,6 +38,7 @@ pub struct ClusterBuilder {
     pub(super) quorum: Quorum,
     pub(super) is_on_disk: bool,
     pub(super) is_proxied: bool,
+    pub(super) schema_registry: Option<Arc<dyn SchemaRegistry>>,
     /// Keys and values for one node, or for all. Later entries win.
     set: Vec<(Option<NodeId>, String, String)>,
 }
@@ -49,23 +52,30 @@ impl ClusterBuilder {
             false => [&extended_defaults()[..], &real_time_settings()].concat(),
         };
         let set = timing.into_iter().map(|(key, value)| (None, key.to_owned(), value)).collect();
-        ClusterBuilder { roles, quorum: Quorum::Static, is_on_disk: false, is_proxied: false, set }
-            .set("default.replication.factor", &replicas)
-            .set("offsets.topic.num.partitions", "3")
-            .set("offsets.topic.replication.factor", &replicas)
-            .set("transaction.state.log.num.partitions", "3")
-            .set("transaction.state.log.replication.factor", &replicas)
-            .set("transaction.state.log.min.isr", &min_isr)
-            .set("share.coordinator.state.topic.num.partitions", "3")
-            .set("share.coordinator.state.topic.replication.factor", &replicas)
-            .set("share.coordinator.state.topic.min.isr", &min_isr)
-            .set("transaction.abort.timed.out.transaction.cleanup.interval.ms", "1")
-            .set("group.initial.rebalance.delay.ms", "0")
-            .set("group.consumer.assignment.interval.ms", "0")
-            .set("group.streams.initial.rebalance.delay.ms", "0")
-            .set("group.streams.assignment.interval.ms", "0")
-            // The records of `produce_request` have old timestamps.
-            .set("log.retention.ms", "-1")
+        ClusterBuilder {
+            roles,
+            quorum: Quorum::Static,
+            is_on_disk: false,
+            is_proxied: false,
+            schema_registry: None,
+            set,
+        }
+        .set("default.replication.factor", &replicas)
+        .set("offsets.topic.num.partitions", "3")
+        .set("offsets.topic.replication.factor", &replicas)
+        .set("transaction.state.log.num.partitions", "3")
+        .set("transaction.state.log.replication.factor", &replicas)
+        .set("transaction.state.log.min.isr", &min_isr)
+        .set("share.coordinator.state.topic.num.partitions", "3")
+        .set("share.coordinator.state.topic.replication.factor", &replicas)
+        .set("share.coordinator.state.topic.min.isr", &min_isr)
+        .set("transaction.abort.timed.out.transaction.cleanup.interval.ms", "1")
+        .set("group.initial.rebalance.delay.ms", "0")
+        .set("group.consumer.assignment.interval.ms", "0")
+        .set("group.streams.initial.rebalance.delay.ms", "0")
+        .set("group.streams.assignment.interval.ms", "0")
+        // The records of `produce_request` have old timestamps.
+        .set("log.retention.ms", "-1")
     }
 
     /// Uses a dynamic quorum: one voter is formatted as standalone, several as initial controllers.
@@ -82,6 +92,11 @@ impl ClusterBuilder {
     /// detection is off, so that a leader behind a paused proxy keeps its partitions.
     pub fn proxied(self) -> ClusterBuilder {
         ClusterBuilder { is_proxied: true, ..self }.set("vltava.failure.detection.timeout.ms", "0")
+    }
+
+    /// Gives the brokers a registry for schema validation.
+    pub fn schema_registry(self, registry: Arc<dyn SchemaRegistry>) -> ClusterBuilder {
+        ClusterBuilder { schema_registry: Some(registry), ..self }
     }
 
     /// Sets a key on every node.

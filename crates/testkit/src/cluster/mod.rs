@@ -69,7 +69,9 @@ impl TestCluster {
 
     async fn insert(&mut self, id: NodeId, role: Role) {
         let proxy = if self.options.is_proxied && role.is_broker() { Some(Proxy::start().await) } else { None };
-        let replaced = self.nodes.insert(id, Node::new(id, role, self.options.is_on_disk, proxy));
+        let mut node = Node::new(id, role, self.options.is_on_disk, proxy);
+        node.schema_registry = self.options.schema_registry.clone();
+        let replaced = self.nodes.insert(id, node);
         assert!(replaced.is_none(), "node {id} exists already");
     }
 
@@ -112,6 +114,11 @@ impl TestCluster {
     /// Sets a key of one node for its next start.
     pub fn set(&mut self, id: NodeId, key: &str, value: &str) {
         self.node_mut(id).set(key, value);
+    }
+
+    /// From its next start on, a broker has no Schema Registry.
+    pub fn remove_schema_registry(&mut self, id: NodeId) {
+        self.node_mut(id).schema_registry = None;
     }
 
     /// Starts these nodes concurrently. Returns when all serve, and every running broker knows that.

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use broker::{Format, Server, ServerOptions, StartError};
+use broker::{Format, SchemaRegistry, Server, ServerOptions, StartError};
 use config::Settings;
 use runtime::Disk;
 use tempfile::TempDir;
@@ -46,6 +47,7 @@ pub(super) struct Node {
     pub(super) proxy: Option<Proxy>,
     pub(super) disk: Disk,
     pub(super) data: PathBuf,
+    pub(super) schema_registry: Option<Arc<dyn SchemaRegistry>>,
     properties: BTreeMap<String, String>,
     starting: Option<oneshot::Receiver<Result<Server, StartError>>>,
     server: Option<Server>,
@@ -99,6 +101,7 @@ impl Node {
             proxy,
             disk,
             data,
+            schema_registry: None,
             properties,
             starting,
             server,
@@ -139,7 +142,8 @@ impl Node {
 
     pub(super) fn begin_start(&mut self) {
         assert!(self.runner.is_none(), "node {} is running", self.id);
-        let options = ServerOptions { disk: self.disk.clone(), ..ServerOptions::new(self.settings()) };
+        let schema_registry = self.schema_registry.clone();
+        let options = ServerOptions { disk: self.disk.clone(), schema_registry, ..ServerOptions::new(self.settings()) };
         let runner = Runner::new(self.thread_name());
         self.starting = Some(runner.start(options));
         self.runner = Some(runner);

@@ -27,6 +27,7 @@ mod removed_replicas;
 mod removed_versions;
 mod replayed_history;
 mod replication;
+mod schemas;
 pub(crate) mod secured;
 mod silent_brokers;
 mod support;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use config::SchemaOptions;
 use health::snapshot::THROTTLE_LISTS;
 use types::Uuid;
 use vltava_client::{ConfigChange, ConfigValueKind, CreatedTopic, NewTopic};
@@ -173,7 +174,9 @@ fn set_keys(step: &mut Step, desired: &Topic, state: &TopicState, request: &Requ
         if old.is_some_and(|old| old.is_override && is_same(old, value)) {
             continue;
         }
-        let risk = old.and_then(|old| risk(key, &old.value, Some(value)));
+        // Brokers list the keys of schema validation only while they are set.
+        let unlisted = SchemaOptions::SWITCHES.contains(&key.as_str()).then_some("false");
+        let risk = old.map(|old| old.value.as_str()).or(unlisted).and_then(|old| risk(key, old, Some(value)));
         // An inherited value is shown only if the change is marked.
         let shown = old.filter(|old| old.is_override || risk.is_some()).map(|old| old.value.as_str());
         step.add_value(key, shown, Some(value), risk);
@@ -227,10 +230,11 @@ fn note_on_kept_storage(old: &Setting, desired: &Topic, state: &TopicState) -> O
     }
 }
 
-/// Whether an override stays if its topic's document lacks it. An administrator may have protected the topic, and a
-/// reassignment may have throttled it.
+/// Whether an override stays if its topic's document lacks it. An administrator may have protected the topic or its
+/// consumers, and a reassignment may have throttled it.
 pub fn outlasts_runs(key: &str) -> bool {
-    key == PROTECTION || THROTTLE_LISTS.contains(&key)
+    let is_of_schemas = SchemaOptions::SWITCHES.contains(&key) || SchemaOptions::STRATEGY_KEYS.contains(&key);
+    key == PROTECTION || is_of_schemas || THROTTLE_LISTS.contains(&key)
 }
 
 /// Whether the cluster has set this override. Removing it would end the topic's backup.
@@ -317,6 +321,11 @@ fn risk(key: &str, old: &str, new: Option<&str>) -> Option<&'static str> {
         (REMOTE, new) if old == "true" && !new.is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) => {
             Some("deletes the records in the object store")
         }
+        (_, Some(new)) => match (SchemaOptions::is_turned_on_by(key, old), SchemaOptions::is_turned_on_by(key, new)) {
+            (false, true) => Some("rejects records without a registered schema"),
+            (true, false) => Some("accepts records without a registered schema"),
+            _ => None,
+        },
         _ => None,
     }
 }

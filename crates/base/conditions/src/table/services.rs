@@ -113,6 +113,39 @@ kinds! {
         )
         .after_seconds(5);
 
+    /// A broker cannot look up a schema id, so the producers of a [validated topic](../how-to/validate-schemas.md) must
+    /// retry. Records with ids that it has already accepted still pass.
+    SCHEMA_LOOKUPS_FAILING = Kind::error("schema-lookups-failing")
+        .affects_clients()
+        .problem("{reporter} cannot look up schema ids in the Schema Registry")
+        .remedy(
+            "start the registry, which `vltava schemas list` tests, and the producers continue; if it runs, check the \
+             broker's confluent.schema.registry.url, its credentials and its permission to describe the topics",
+        )
+        .private_cause();
+
+    /// A broker has rejected records of a [validated topic](../how-to/validate-schemas.md) within the last minute,
+    /// because they have no schema id that is registered under the topic's subject.
+    SCHEMA_IDS_REJECTED = Kind::warning("schema-ids-rejected")
+        .affects_clients()
+        .problem("{reporter} rejects records of {topic} that have no registered schema")
+        .remedy(
+            "correct the producer's serializer, or register its schema; `vltava topics describe {topic} --long` shows the \
+             producers and the subject name strategy; to accept any record, run \
+             `vltava configs alter --topic {topic} --set {setting}`",
+        );
+
+    /// A topic has [schema validation](../how-to/validate-schemas.md#mixed-clusters), but a broker cannot do it. As a
+    /// leader, Apache Kafka or an older Vltava accepts every record, and a broker without a registry accepts none.
+    SCHEMA_VALIDATION_MISSING = Kind::error("schema-validation-missing")
+        .affects_clients()
+        .problem("broker {key} cannot validate the schema ids of topics")
+        .remedy(
+            "run this version of Vltava on it, with confluent.schema.registry.url or vltava.registry.listener; or do \
+             without the validation: `vltava configs alter --topic {example} --set confluent.key.schema.validation=false \
+             --set confluent.value.schema.validation=false`",
+        );
+
     /// A REST proxy cannot deliver records, or cannot join the group in which proxies find each other.
     PROXY_FAILING = Kind::error("proxy-failing")
         .affects_clients_if(USES_SERVICE)

@@ -214,6 +214,9 @@ impl Layout {
         if let Some(address) = self.registry.as_ref().filter(|_| id == 1) {
             pairs::set(&mut pairs, REGISTRY_KEY, address);
         }
+        if let Some(url) = self.registry_url().filter(|_| id != 1) {
+            pairs::set(&mut pairs, "confluent.schema.registry.url", &url);
+        }
         if let Some(address) = self.proxy.as_ref().filter(|_| id == 1) {
             pairs::set(&mut pairs, PROXY_KEY, address);
         }

@@ -12,7 +12,7 @@ use terminal::pairs;
 use super::services;
 use crate::service::{Setup, exposure};
 
-fn identity_of(node: &Settings) -> Option<Identity> {
+pub(super) fn identity_of(node: &Settings) -> Option<Identity> {
     Identity::at(node.get_str(config::key!("vltava.identity.dir")))
 }
 
@@ -57,6 +57,14 @@ pub(super) fn add_to_service(service: Service, setup: &mut Setup) -> Result<Expa
     }
     expansion.keys.iter().for_each(|(key, value)| pairs::set(&mut setup.properties, key, value));
     Ok(expansion)
+}
+
+/// The URLs under which the node itself reaches one of its services.
+pub(super) fn own_urls(node: &Settings, addresses: &[(String, SocketAddr)], urls: &str) -> String {
+    let address_of = |name: &str| address_of(node, addresses, name);
+    let host = identity_of(node).and_then(|_| HostNode { settings: node, address_of: &address_of }.host());
+    let urls = host.map_or_else(|| urls.to_owned(), |host| under_host(urls, &host));
+    urls.replace("//0.0.0.0:", "//localhost:")
 }
 
 /// Gives the https URLs on all interfaces the host that their certificate names.

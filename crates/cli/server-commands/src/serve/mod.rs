@@ -1,6 +1,8 @@
 //! `vltava serve [FILE] [--set KEY=VALUE]…`: a node, until Ctrl-C or SIGTERM.
 
 mod addresses;
+#[cfg(feature = "registry")]
+mod broker_registry;
 mod check;
 #[cfg(feature = "console")]
 mod console;
@@ -180,6 +182,10 @@ impl Serve {
         let inherited = identity::add_to_node(&mut options.settings)?;
         let settings = options.settings.clone();
         services::check_features(&settings)?;
+        #[cfg(feature = "registry")]
+        let on_registry_start = broker_registry::add_to_node(&mut options, &mut warnings);
+        #[cfg(not(feature = "registry"))]
+        let on_registry_start = None;
         warnings.extend(settings.held_down());
         warnings.extend(settings.internal_topics_warning());
         warnings.extend(roles::replication_warning(&settings, 1).filter(|_| !self.has_file() && is_alone(&settings)));
@@ -235,8 +241,9 @@ impl Serve {
                 terminal::tell(environment::STARTED_LINE);
             }
             crate::service::certificates::watch_in_node(&server);
+            let is_requested = |key: &str| self.is_requested(key);
             let services =
-                services::Services::start(&server, &settings, self.file.as_deref(), |key| self.is_requested(key));
+                services::Services::start(&server, &settings, self.file.as_deref(), is_requested, on_registry_start);
             self.announce(&server, &settings, &warnings, &services.addresses);
             if let Some(store) = server.store().filter(|_| settings.store().is_some_and(|it| !it.uses_environment)) {
                 tokio::spawn(store_keys::keep_renewed(self.clone(), store.clone()));

@@ -35,6 +35,9 @@ const RETRIES: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_sec
 /// The most threads that run the tasks of one service.
 const MAX_THREADS: usize = 4;
 
+/// Takes the URLs of the node's Schema Registry when that listens.
+pub(super) type OnRegistryStart = Arc<dyn Fn(String) + Send + Sync>;
+
 /// Reads a service's keys.
 type Configure = fn(Setup) -> Result<Configured, Failure>;
 
@@ -178,6 +181,7 @@ impl Services {
         settings: &Settings,
         file: Option<&Path>,
         is_requested: impl Fn(&str) -> bool,
+        on_registry_start: Option<OnRegistryStart>,
     ) -> Services {
         let raiser = Arc::new(server.conditions().raiser());
         let mut services = Services { addresses: Vec::new(), stops: Vec::new(), ends: Vec::new(), raiser };
@@ -187,17 +191,23 @@ impl Services {
         for (name, configure) in SERVICES {
             let Some(setup) = node.setup(name, &started) else { continue };
             let is_requested = is_requested(&format!("vltava.{name}.listener"));
-            let launch = Launch { name, configure: *configure, setup, raiser: services.raiser.clone(), is_requested };
+            let on_start = on_registry_start.clone().filter(|_| *name == "registry");
+            let raiser = services.raiser.clone();
+            let launch = Launch { name, configure: *configure, setup, raiser, is_requested, on_start };
             let (attempt, address) = launch.attempt();
             services.stops.push(attempt.stop);
             services.ends.push(attempt.ended);
             match address.recv_timeout(STOP_TIMEOUT) {
                 Ok(listening) => {
+                    launch.note_start(&listening);
                     services.addresses.push((*name, listening.urls.clone()));
                     started.push((*name, listening));
                 }
                 Err(mpsc::RecvTimeoutError::Disconnected) if is_requested => services.keep_trying(launch, server),
-                Err(_) => {}
+                Err(mpsc::RecvTimeoutError::Timeout) => {
+                    tokio::task::spawn_blocking(move || address.recv().map(|listening| launch.note_start(&listening)));
+                }
+                Err(mpsc::RecvTimeoutError::Disconnected) => {}
             }
         }
 
@@ -250,6 +260,7 @@ struct Launch {
     setup: Setup,
     raiser: Arc<Raiser>,
     is_requested: bool,
+    on_start: Option<OnRegistryStart>,
 }
 
 /// A service's thread. Dropping `stop` ends it.
@@ -259,6 +270,12 @@ struct Attempt {
 }
 
 impl Launch {
+    fn note_start(&self, listening: &Listening) {
+        if let Some(on_start) = &self.on_start {
+            on_start(identity::own_urls(&self.setup.node, &self.setup.addresses, &listening.urls));
+        }
+    }
+
     /// The receiver gets the service's URLs, or is disconnected if the service does not start.
     fn attempt(&self) -> (Attempt, mpsc::Receiver<Listening>) {
         let ((listening, address), (stop, stopped), (end, ended)) =
@@ -294,7 +311,8 @@ impl Launch {
             }
             let (attempt, address) = self.attempt();
             *running = Some(attempt);
-            if matches!(tokio::task::spawn_blocking(move || address.recv()).await, Ok(Ok(_))) {
+            if let Ok(Ok(listening)) = tokio::task::spawn_blocking(move || address.recv()).await {
+                self.note_start(&listening);
                 break;
             }
         }

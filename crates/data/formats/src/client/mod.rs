@@ -1,6 +1,7 @@
 //! A client of the Schema Registry's REST API. It caches nothing: [`crate::Decoder`] and [`crate::Encoder`] do.
 
 mod options;
+mod registration;
 mod resolve;
 mod transport;
 mod types;

@@ -12,10 +12,10 @@ use crate::codec::{Unpacker, direct, pack};
 const LIMIT: DecompressionLimit = DecompressionLimit::bytes(8 << 20);
 const CODECS: [Codec; 4] = [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
-struct Seeded(u64);
+pub(super) struct Seeded(pub(super) u64);
 
 impl Seeded {
-    fn below(&mut self, bound: usize) -> usize {
+    pub(super) fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) as usize % bound
     }
@@ -91,8 +91,8 @@ fn compare(header: &[u8], codec: Codec, body: &[u8], seed: u64) -> bool {
     bytes[8..12].copy_from_slice(&length.to_be_bytes());
     bytes[22] |= codec.id();
     let (batch, rules) = (BatchView::parse(&bytes).unwrap(), ProduceRules { compacted: true, ..Default::default() });
-    let Some(found) = accept_records(&batch, &rules, LIMIT, 0) else { return false };
-    assert_eq!(check_records(&batch, &rules, LIMIT, 0), Ok(found), "seed {seed}, {codec}");
+    let Some(found) = accept_records(&batch, &rules, LIMIT, 0, |_, _| {}) else { return false };
+    assert_eq!(check_records(&batch, &rules, LIMIT, 0, None), Ok(found), "seed {seed}, {codec}");
     true
 }
 

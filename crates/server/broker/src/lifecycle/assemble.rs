@@ -46,6 +46,7 @@ use replica_manager::metrics::Metrics;
 use replica_manager::partition::{Durability, Partition, PartitionContext, Partitions, SyncTurns};
 use replica_manager::peers::{BrokerClient, LostBrokers, Peers, Transport};
 use replica_manager::quotas::{Connections, Quotas, Throttles};
+use replica_manager::schemas::{SchemaRegistry, SchemaValidator};
 use runtime::Random;
 use storage::LogDirectories;
 use tasks::{TaskGroup, Watched};
@@ -133,7 +134,8 @@ pub fn assemble(
         settings,
     };
     let (background, (proposals, isr_changes)) = (TaskGroup::default(), mpsc::unbounded_channel());
-    node.broker = node.settings.is_broker().then(|| broker(&node, &options.disk, &peers, &background));
+    node.broker =
+        node.settings.is_broker().then(|| broker(&node, &options.disk, &peers, &background, options.schema_registry));
     let mirror_guard = MirrorGuard::open(options.disk.clone(), node.settings.metadata_log_dir().as_ref());
     let failed = node.failed.clone();
     let driver = Driver::open(DriverParts {
@@ -178,7 +180,13 @@ fn durability(settings: &Settings) -> Durability {
     Durability::named(settings.get_str(key!("vltava.durability")))
 }
 
-fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &TaskGroup) -> Broker {
+fn broker(
+    node: &Node,
+    disk: &runtime::Disk,
+    peers: &Peers,
+    background: &TaskGroup,
+    registry: Option<Arc<dyn SchemaRegistry>>,
+) -> Broker {
     let (settings, clock, cluster) = (&node.settings, &node.clock, &node.cluster);
     let partitions = Arc::new(Partitions::default());
     let commit_timeout = tasks::millis(settings.get_int(key!("offsets.commit.timeout.ms")));
@@ -306,6 +314,7 @@ fn broker(node: &Node, disk: &runtime::Disk, peers: &Peers, background: &TaskGro
             node.random.clone(),
         ),
         producer_ids: ProducerIds::new(node.id, node.controller.clone()),
+        schemas: Arc::new(SchemaValidator::new(registry, clock.clone(), background.clone(), &node.metrics.registry)),
         handing_over: Watched::new(false),
     }
 }
@@ -350,6 +359,7 @@ fn publisher(
         share_state: broker.persister.coordinators.clone(),
         log_memory: node.memory.logs.clone(),
         wal: broker.wal.clone(),
+        schemas: broker.schemas.clone(),
     });
     Publisher {
         node: node.id,

@@ -17,6 +17,7 @@ use metadata::private_features::{self, OLD_PASSWORDS, REVOCATION_LISTS};
 use metadata::{Answer, ClusterImage, Command, Refusal};
 use metadata_files::format::controller_endpoints;
 use replica_manager::directories::is_electable;
+use replica_manager::schemas;
 use types::{Backoff, ErrorCode, Uuid};
 
 use super::advertised::advertised;
@@ -48,7 +49,7 @@ pub(super) async fn register_controller(node: &Node) -> Result<(), String> {
             .cluster
             .supported_features()
             .cloned()
-            .chain([balancer_feature()])
+            .chain([balancer_feature(), private_features::range(schemas::FEATURE)])
             .chain(security_features(node))
             .collect(),
     });
@@ -94,7 +95,8 @@ pub(super) fn registration(
     });
     let fitness = node.fitness.is_enabled().then(metadata::controller::FitnessReports::feature);
     let groups = node.authorization.groups_claim.is_some().then(broker_state::authorization::groups::feature);
-    let private = [LogReport::feature(), balancer_feature()].into_iter().chain(fitness).chain(groups);
+    let validates = node.broker().schemas.has_registry().then(|| private_features::range(schemas::FEATURE));
+    let private = [LogReport::feature(), balancer_feature()].into_iter().chain(fitness).chain(groups).chain(validates);
     RegisterBroker {
         broker_id: node.id,
         cluster_id: node.cluster_id.clone(),

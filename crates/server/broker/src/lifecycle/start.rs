@@ -13,6 +13,7 @@ use net::ListenerError;
 use observe::Loggers;
 use replica_manager::memory::Memory;
 use replica_manager::peers::Tcp;
+use replica_manager::schemas::SchemaRegistry;
 use runtime::{Clock, Disk, Random};
 use storage::DirectoryError;
 
@@ -76,6 +77,8 @@ pub struct ServerOptions {
     pub metrics_port_is_default: bool,
     /// The argument with which the commands in remedies find this configuration: its file, `--from-env`, or none.
     pub config_argument: String,
+    /// Where a broker looks up schema ids. Without it, no topic can turn on schema validation.
+    pub schema_registry: Option<Arc<dyn SchemaRegistry>>,
 }
 
 impl ServerOptions {
@@ -91,6 +94,7 @@ impl ServerOptions {
             loggers: Loggers::default(),
             formats_itself: false,
             initial_format: None,
+            schema_registry: None,
         }
     }
 }

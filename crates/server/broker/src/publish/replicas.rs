@@ -22,6 +22,7 @@ use replica_manager::directories::{Directories, LogPlacement, is_electable};
 use replica_manager::fetchers::Fetchers;
 use replica_manager::partition::{Diskless, Mirrored, Partition, PartitionContext, Partitions, Tiered};
 use replica_manager::quotas::Throttles;
+use replica_manager::schemas::SchemaValidator;
 use replication::LeaderView;
 use storage::LogAccounts;
 use types::{
@@ -44,6 +45,7 @@ pub(crate) struct ReplicaPublisher {
     pub(crate) share_state: Arc<ShareCoordinators>,
     pub(crate) log_memory: LogAccounts,
     pub(crate) wal: Option<Arc<Wal>>,
+    pub(crate) schemas: Arc<SchemaValidator>,
 }
 
 impl ReplicaPublisher {
@@ -430,7 +432,7 @@ impl ReplicaPublisher {
     }
 
     fn topic_config(&self, topic: &str, live: &LiveConfig, image: &ClusterImage) -> TopicConfig {
-        TopicConfig::of(topic, live, image, &self.settings, &self.log_memory)
+        TopicConfig::of(topic, live, image, &self.settings, &self.log_memory, &self.schemas)
     }
 }
 

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use batch::ProduceRules;
-use config::{Settings, TimestampType, TopicOptions, key};
+use config::{SchemaOptions, Settings, TimestampType, TopicOptions, key};
 use controller_client::live_config::{LiveConfig, set_for};
 use metadata::state::StateTopic;
 use metadata::{ClusterImage, ConfigResource};
 use remote_storage::catalog_topic::{self, CATALOG_TOPIC};
 use replica_manager::partition::{Mirrored, Partition, TierRules, TopicRules};
+use replica_manager::schemas::{SchemaRules, SchemaValidator};
 use storage::{LogAccounts, LogOptions};
 use types::NodeId;
 
@@ -59,6 +60,7 @@ impl TopicConfig {
         image: &ClusterImage,
         settings: &Settings,
         memory: &LogAccounts,
+        validator: &Arc<SchemaValidator>,
     ) -> TopicConfig {
         let layers = live.layers(settings);
         let mut set: BTreeMap<String, String> = set_for(image, &ConfigResource::topic(topic));
@@ -79,9 +81,11 @@ impl TopicConfig {
         remote.diskless = remote.diskless && !image.store_claim().is_some_and(|it| it.is_read_only);
         // WAL sections need this cluster's leader epochs, so a mirrored topic is only tiered until its switch.
         remote.diskless = remote.diskless && image.read_only_topic(topic).is_none();
+        let schemas = SchemaRules::of(topic, SchemaOptions::resolve(&set), validator);
+        let schemas = schemas.filter(|_| !is_exempt_from_schemas(topic, settings));
         TopicConfig {
             options: Arc::new(options_of_log),
-            rules: Arc::new(rules(&options)),
+            rules: Arc::new(TopicRules { schemas, ..rules(&options) }),
             tier: tier_rules(topic, &set, &options, remote),
             allows_unclean_election: options.unclean_leader_election_enable,
             copied_retention,
@@ -98,6 +102,12 @@ impl TopicConfig {
         let number = partition.number();
         partition.set_throttled(self.throttled_as_leader.includes(number), self.throttled_as_follower.includes(number));
     }
+}
+
+/// The cluster and the registry must be able to write their own topics, whose records have no schema ids.
+fn is_exempt_from_schemas(topic: &str, settings: &Settings) -> bool {
+    let of_own_registry = settings.explicit("vltava.registry.kafkastore.topic").map(str::trim);
+    types::is_internal(topic) || [CATALOG_TOPIC, "_schemas"].contains(&topic) || of_own_registry == Some(topic)
 }
 
 /// A compacted state topic that sets a local retention of -2 keeps all its records on the disks. Its `retention.*`,
@@ -180,6 +190,7 @@ fn rules(options: &TopicOptions) -> TopicRules {
         min_in_sync: options.min_insync_replicas.max(1) as usize,
         // Without any policy everything is kept until a client deletes it.
         deletes: options.cleanup_policy.delete || !options.cleanup_policy.compact,
+        schemas: None,
     }
 }
 

@@ -9,6 +9,7 @@ mod logs;
 mod losses;
 mod passwords;
 mod rejections;
+mod schemas;
 mod transactions;
 mod unnamed_state;
 mod unserved;
@@ -83,6 +84,7 @@ impl Survey {
         let found = found.chain(self.passwords.conditions(node)).chain(self.unnamed_state.conditions(node));
         let found = found.chain(self.unserved.conditions(node)).chain(denied_services::conditions(node));
         let found = found.chain(incompatible_clients(node));
+        let found = found.chain(schemas::conditions(node));
         // A rejection comes last, so its cause replaces that of a limit which is only near.
         self.raiser.set(found.chain(self.transactions.conditions(node)).chain(self.rejections.conditions(node, now)));
         if node.broker.is_some() {

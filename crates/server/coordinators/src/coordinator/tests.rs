@@ -86,7 +86,7 @@ impl World {
 
 /// The only replica of a partition.
 pub(crate) fn replica(log: Arc<Log>, topic_id: Uuid, clock: &Clock, durability: Durability) -> Arc<Partition> {
-    let rules = TopicRules { produce: ProduceRules::default(), min_in_sync: 1, deletes: true };
+    let rules = TopicRules { produce: ProduceRules::default(), min_in_sync: 1, deletes: true, schemas: None };
     let (isr_changes, _) = tokio::sync::mpsc::unbounded_channel();
     let context = PartitionContext {
         clock: clock.clone(),
@@ -187,7 +187,12 @@ fn lower_minimum_isr_is_offered_only_for_markers_that_lack_replicas() {
 async fn markers_are_written_if_the_new_epoch_starts_below_the_minimum_isr() {
     let world = World::on(&Disk::memory());
     let (state, written, id) = commit_without_markers(&world).await;
-    state.set_rules(Arc::new(TopicRules { produce: ProduceRules::default(), min_in_sync: 2, deletes: true }));
+    state.set_rules(Arc::new(TopicRules {
+        produce: ProduceRules::default(),
+        min_in_sync: 2,
+        deletes: true,
+        schemas: None,
+    }));
     state.become_leader(LeaderView { replicas: vec![1, 2], ..view(2) });
     sleep(PAUSES).await;
     state.become_leader(LeaderView { partition_epoch: 3, ..view(2) });
@@ -367,7 +372,12 @@ async fn transactions_are_described_below_the_minimum_isr() {
     let (state, id) = (world.partition(TRANSACTION_STATE), Str::from("id"));
     world.transactions.lead(state.clone(), lead(&state, 1));
     world.begin(&id, 7).await;
-    state.set_rules(Arc::new(TopicRules { produce: ProduceRules::default(), min_in_sync: 2, deletes: true }));
+    state.set_rules(Arc::new(TopicRules {
+        produce: ProduceRules::default(),
+        min_in_sync: 2,
+        deletes: true,
+        schemas: None,
+    }));
     state.become_leader(LeaderView { replicas: vec![1, 2], ..view(2) });
     assert_eq!(world.state(&id).await, TransactionState::Empty);
 }
@@ -400,7 +410,7 @@ async fn a_late_order_for_markers_does_not_end_the_next_transaction() {
 
 fn allow_batches_of(partition: &Arc<Partition>, max_message_bytes: usize) {
     let produce = ProduceRules { max_message_bytes, ..ProduceRules::default() };
-    partition.set_rules(Arc::new(TopicRules { produce, min_in_sync: 1, deletes: true }));
+    partition.set_rules(Arc::new(TopicRules { produce, min_in_sync: 1, deletes: true, schemas: None }));
 }
 
 #[tokio::test(start_paused = true)]

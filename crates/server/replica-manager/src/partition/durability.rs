@@ -224,7 +224,7 @@ mod tests {
         LogDirectory::format(&disk, path, "c", 1).unwrap();
         let directory = LogDirectory::open(&disk, path, "c", 1, clock.clone()).unwrap();
         let log = directory.create_log(TopicPartition::new("t", 0), Uuid::ZERO, Arc::new(options));
-        let rules = TopicRules { produce: ProduceRules::default(), min_in_sync: 1, deletes: true };
+        let rules = TopicRules { produce: ProduceRules::default(), min_in_sync: 1, deletes: true, schemas: None };
         let (isr_changes, _) = tokio::sync::mpsc::unbounded_channel();
         let context = PartitionContext {
             clock,

@@ -4,12 +4,17 @@ use batch::{BatchError, RecordError};
 use storage::StorageError;
 use types::{ErrorCode, LeaderEpoch, Offset};
 
+use crate::schemas::SchemaError;
+
 /// Why records were not appended.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
     /// The client's batch is invalid.
     #[error(transparent)]
     Batch(#[from] BatchError),
+    /// The batch has not passed the topic's schema validation.
+    #[error(transparent)]
+    Schema(#[from] SchemaError),
     /// The log has rejected the batch, or cannot be written.
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -40,6 +45,7 @@ impl AppendError {
     pub fn code(&self) -> ErrorCode {
         match self {
             AppendError::Batch(error) => error.code(),
+            AppendError::Schema(error) => error.code(),
             AppendError::Storage(error) => error.code(),
             AppendError::Mirrored(_) => ErrorCode::PolicyViolation,
             AppendError::NotLeader => ErrorCode::NotLeaderOrFollower,
@@ -51,6 +57,7 @@ impl AppendError {
     pub fn record_errors(&self) -> &[RecordError] {
         match self {
             AppendError::Batch(error) => error.record_errors(),
+            AppendError::Schema(SchemaError::Invalid { errors, .. }) => errors,
             _ => &[],
         }
     }

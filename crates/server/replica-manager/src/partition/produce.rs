@@ -3,9 +3,12 @@
 //! [`Partition::queue`] validates a batch, checks the role and assigns offsets. [`Partition::write_queued`] then writes
 //! all queued batches, so the requests that arrive together on a connection cost one write for each partition.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use batch::{BatchError, BatchView, Compression, Header, ProduceRules, ValidatedBatch, validate_produce_streaming};
+use batch::{
+    BatchError, BatchView, Compression, Header, ProduceRules, SchemaScan, ValidatedBatch, validate_produce_scanning,
+};
 use bytes::Bytes;
 use parking_lot::MutexGuard;
 use replication::Leader;
@@ -15,6 +18,7 @@ use types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 use super::{AppendError, Partition, Precedence, Role, Term};
 use crate::memory::WorkScheduler;
 use crate::metrics::Conversion;
+use crate::schemas::SchemaRules;
 
 /// Validating a batch of this size costs about as much as checking the role a second time.
 const SMALL_BATCH_BYTES: usize = 1024;
@@ -26,6 +30,8 @@ pub struct TopicRules {
     pub min_in_sync: usize,
     /// Records may be deleted by request.
     pub deletes: bool,
+    /// `None` without schema validation.
+    pub schemas: Option<Arc<SchemaRules>>,
 }
 
 /// What the request says about an append.
@@ -92,6 +98,8 @@ impl QueuedBatch {
 
 impl Partition {
     /// Queues a producer's batch. [`Partition::write_queued`] must follow. A transaction's first batch needs a guard.
+    ///
+    /// After `SchemaError::Unknown`, the caller must look the schemas up and call this again.
     #[inline]
     pub fn queue(
         &self,
@@ -109,9 +117,12 @@ impl Partition {
         let rules = self.rules.load();
         // Without a `compression.type`, only a batch with wrong offsets is recompressed, which is not worth the clock.
         let began = rules.produce.compression.is_some().then(|| self.context.clock.monotonic());
-        let batch = match validate(records, &rules, from, work, work.small_limit().decompressed_bytes()) {
-            Ok(batch) => batch,
-            Err(error) => self.validate_again(error, records, &rules, from, work)?,
+        let batch = match &rules.schemas {
+            None => match validate(records, &rules, from, work, work.small_limit().decompressed_bytes(), None) {
+                Ok(batch) => batch,
+                Err(error) => self.validate_again(error, records, &rules, from, work, None)?,
+            },
+            Some(schemas) => self.validate_with_schemas(schemas, records, &rules, from, work)?,
         };
         let conversion = began.filter(|_| batch.is_repacked()).map(|began| Conversion {
             took: self.context.clock.monotonic().saturating_sub(began),
@@ -120,6 +131,29 @@ impl Partition {
 
         let mut append = Append { batch, leader_epoch: types::NO_EPOCH, origin: Origin::Client, guard };
         self.queue_batch(None, needs_isr, &mut append, conversion)
+    }
+
+    /// The same steps for a topic with schema validation.
+    #[inline(never)]
+    fn validate_with_schemas(
+        &self,
+        schemas: &Arc<SchemaRules>,
+        records: &Bytes,
+        rules: &TopicRules,
+        from: &ProduceFrom,
+        work: &WorkScheduler,
+    ) -> Result<ValidatedBatch, AppendError> {
+        let checked = schemas.validate(from.now_ms, |scan| {
+            validate(records, rules, from, work, work.small_limit().decompressed_bytes(), Some(scan))
+                .or_else(|error| self.validate_again(error, records, rules, from, work, Some(scan)))
+        })?;
+
+        checked.or_else(|error| {
+            // A follower or a mirror's copy reports that first, and starts no lookup.
+            self.check_role_early(records, from.acks == -1)?;
+            self.check_writable(false)?;
+            Err(error.into())
+        })
     }
 
     /// Follows a failed validation. A batch that decompresses to more than the usual limit gets a second one.
@@ -131,13 +165,16 @@ impl Partition {
         rules: &TopicRules,
         from: &ProduceFrom,
         work: &WorkScheduler,
+        scan: Option<&mut SchemaScan<'_>>,
     ) -> Result<ValidatedBatch, AppendError> {
         // An error of the role goes before an error of the batch.
         self.check_role_early(records, from.acks == -1)?;
 
         match error {
             BatchError::UnpacksTooLarge { limit } if limit == work.small_limit().decompressed_bytes() => {
-                Ok(work.run_large(|| validate(records, rules, from, work, work.large_limit().decompressed_bytes()))?)
+                Ok(work.run_large(|| {
+                    validate(records, rules, from, work, work.large_limit().decompressed_bytes(), scan)
+                })?)
             }
             error => Err(error.into()),
         }
@@ -288,9 +325,10 @@ fn validate(
     from: &ProduceFrom,
     work: &WorkScheduler,
     max_unpacked_bytes: u64,
+    scan: Option<&mut SchemaScan<'_>>,
 ) -> Result<ValidatedBatch, BatchError> {
     let rules = ProduceRules { allow_zstd: from.allows_zstd, max_unpacked_bytes, ..rules.produce.clone() };
-    validate_produce_streaming(records, &rules, from.now_ms, work.large_limit().decompressed_bytes())
+    validate_produce_scanning(records, &rules, from.now_ms, work.large_limit().decompressed_bytes(), scan)
 }
 
 #[cold]

@@ -27,6 +27,7 @@ use super::changes::Routines;
 use super::peer::PeerState;
 use super::pending_writes::PendingWrites;
 use super::rejected_batches::RejectedBatches;
+use super::retry_order::RetryOrder;
 
 /// About how much memory a group takes beside its name.
 const GROUP_BYTES: usize = 64;
@@ -77,6 +78,7 @@ pub struct Session {
     alarm: Alarm,
     share_sessions: ConnectionSessions,
     rejected_batches: RejectedBatches,
+    retry_order: RetryOrder,
     usage: ClientUsage,
     _registration: Registration,
 }
@@ -129,6 +131,7 @@ impl Session {
             alarm: Alarm::default(),
             share_sessions: ConnectionSessions::default(),
             rejected_batches: RejectedBatches::default(),
+            retry_order: RetryOrder::default(),
         })
     }
 
@@ -196,6 +199,10 @@ impl Session {
 
     pub fn peer(&self) -> &PeerState {
         &self.peer
+    }
+
+    pub(crate) fn retry_order(&self) -> &RetryOrder {
+        &self.retry_order
     }
 
     pub fn rejected_batches(&self) -> &RejectedBatches {

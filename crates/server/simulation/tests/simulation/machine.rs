@@ -113,6 +113,7 @@ impl Machine {
         let settings = Arc::new(self.settings.clone());
         let options = ServerOptions {
             config_argument: String::new(),
+            schema_registry: None,
             settings: self.settings.clone(),
             disk: self.simulated.disk(),
             clock: self.clock.clone(),

@@ -86,6 +86,9 @@ fn only_changes_that_delete_records_or_lower_a_limit_are_marked() {
         ("min.insync.replicas=2", json!({ "min.insync.replicas": 1 }), true),
         ("vltava.deletion.protection.enable=true", json!({ "vltava.deletion.protection.enable": false }), true),
         ("message.timestamp.type=LogAppendTime", json!({}), true),
+        ("confluent.key.schema.validation=true", json!({ "confluent.key.schema.validation": false }), true),
+        ("", json!({ "confluent.value.schema.validation": true }), true),
+        ("", json!({ "confluent.value.schema.validation": false }), false),
         ("cleanup.policy=compact", json!({ "cleanup.policy": "compact,delete" }), true),
         ("cleanup.policy=compact,delete", json!({ "cleanup.policy": "compact" }), false),
     ] {
@@ -176,6 +179,14 @@ fn deletion_protection_stays_unless_the_document_names_it() {
     let differs = |spec| only_step(&as_shop(vec![document(Kind::Topic, spec)]), &snapshot).differs();
     assert!(!differs(json!({})));
     assert!(differs(json!({ "config": { key: false } })));
+}
+
+#[test]
+fn schema_validation_stays_unless_the_document_names_it() {
+    let snapshot = with_topic("confluent.value.schema.validation=true confluent.value.subject.name.strategy=a.B");
+    let differs = |spec| only_step(&as_shop(vec![document(Kind::Topic, spec)]), &snapshot).differs();
+    assert!(!differs(json!({})));
+    assert!(differs(json!({ "config": { "confluent.value.schema.validation": false } })));
 }
 
 #[test]

@@ -138,7 +138,7 @@ impl CopyTopic {
         }
 
         let subjects = subjects.copy(&self.source, &self.target, has_schemas).await;
-        target.restore_time_keys(&admin, &source).await?;
+        target.restore_keys(&admin, &source).await?;
         progress.delete().await;
 
         let mut report = Report::new();

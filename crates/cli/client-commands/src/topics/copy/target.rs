@@ -1,7 +1,9 @@
 //! The target of a copy. It is created like the source, but takes the records' own times until the copy is complete.
+//! Its schema validation starts only then too, because it gets its subjects last, and the source can have older records.
 
 use std::time::Duration;
 
+use config::SchemaOptions;
 use terminal::exit::Failure;
 use types::{ErrorCode, TopicPartition, Uuid};
 use vltava_client::{Admin, ConfigChange, ConfigResource, Execution, IsolationLevel, OffsetSpec};
@@ -24,6 +26,8 @@ pub(super) struct Target {
     relaxed: Vec<(&'static str, &'static str)>,
     /// Whether one of them still has to be changed.
     needs_change: bool,
+    /// The keys that turn on the source's schema validation. A target that has them already keeps them.
+    validation_keys: Vec<&'static str>,
 }
 
 impl Target {
@@ -34,11 +38,14 @@ impl Target {
         };
         let relaxed = strict_keys(source);
         let request = relaxed.iter().fold(source.new_topic(name), |topic, (key, value)| topic.config(*key, *value));
+        let validates = |key: &&str| SchemaOptions::is_turned_on_by(key, source.value(key));
+        let validation_keys: Vec<&str> = SchemaOptions::SWITCHES.into_iter().filter(validates).collect();
+        let request = validation_keys.iter().fold(request, |topic, key| topic.config(*key, "false"));
         for outcome in admin.create_topics([request], Execution::Apply).await.into_values() {
             match outcome {
                 Ok(_) => {}
                 Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {
-                    for (key, _) in &relaxed {
+                    for key in relaxed.iter().map(|(key, _)| key).chain(&validation_keys) {
                         terminal::warn(&format!("{name} gets the source's {key} when the copy is complete"));
                     }
                 }
@@ -69,7 +76,7 @@ impl Target {
                 "{name} would not keep the records' times; run `vltava configs alter --topic {name} --set {key}={keeping}`"
             )));
         }
-        warn_of_differences(name, &own, source);
+        warn_of_differences(name, &own, source, &validation_keys);
         let retention_ms = |layout: &Layout| {
             let is_deleted = layout.value("cleanup.policy").contains("delete");
             layout.value("retention.ms").parse::<u64>().ok().filter(|_| is_deleted).unwrap_or(u64::MAX)
@@ -88,6 +95,7 @@ impl Target {
             is_compacted: own.value("cleanup.policy").contains("compact"),
             needs_change: !own_strict.is_empty(),
             relaxed,
+            validation_keys,
         })
     }
 
@@ -100,16 +108,14 @@ impl Target {
         Ok(())
     }
 
-    pub(super) async fn restore_time_keys(&self, admin: &Admin, source: &Layout) -> Result<(), Failure> {
+    pub(super) async fn restore_keys(&self, admin: &Admin, source: &Layout) -> Result<(), Failure> {
         let restore = |(key, _): &(&str, &str)| match source.overrides.get(*key) {
             Some(value) => ConfigChange::set(*key, value),
             None => ConfigChange::delete(*key),
         };
-        if self.relaxed.is_empty() {
-            Ok(())
-        } else {
-            self.alter(admin, self.relaxed.iter().map(restore).collect()).await
-        }
+        let mut changes: Vec<ConfigChange> = self.relaxed.iter().map(restore).collect();
+        changes.extend(self.validation_keys.iter().map(|key| ConfigChange::set(*key, "true")));
+        if changes.is_empty() { Ok(()) } else { self.alter(admin, changes).await }
     }
 
     async fn alter(&self, admin: &Admin, changes: Vec<ConfigChange>) -> Result<(), Failure> {
@@ -136,10 +142,10 @@ async fn await_layout(admin: &Admin, name: &str) -> Result<Layout, Failure> {
     Layout::of(admin, name).await
 }
 
-fn warn_of_differences(name: &str, own: &Layout, source: &Layout) {
+fn warn_of_differences(name: &str, own: &Layout, source: &Layout, set_later: &[&str]) {
     let is_time_key = |key: &str| TIME_KEYS.iter().any(|(time_key, _)| *time_key == key);
     let mut keys: Vec<&str> = source.overrides.keys().chain(own.overrides.keys()).map(String::as_str).collect();
-    keys.retain(|key| !is_time_key(key) && own.value(key) != source.value(key));
+    keys.retain(|key| !is_time_key(key) && !set_later.contains(key) && own.value(key) != source.value(key));
     keys.sort_unstable();
     keys.dedup();
     if !keys.is_empty() {

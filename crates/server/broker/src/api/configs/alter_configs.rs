@@ -13,6 +13,7 @@ use wire::{AlterConfigsRequest, AlterConfigsResponse};
 use super::refusal::{
     Refused, as_broker_error, authorize, check_alterable, check_group_value, check_node, check_tiering,
 };
+use super::schema_validation::check_schema_validation;
 use super::trial;
 
 pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
@@ -30,6 +31,8 @@ pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -
             .and_then(|()| check_node(&context, kind, &name));
         for (key, value) in &whole.configs {
             allowed = allowed.and_then(|()| check_group_value(&context, &whole.resource, key, value.as_ref()));
+            allowed =
+                allowed.and_then(|()| check_schema_validation(&context.node, &whole.resource, key, value.as_ref()));
         }
         if allowed.is_ok() && trial::is_due(&context, &whole.resource) {
             allowed = match tried {

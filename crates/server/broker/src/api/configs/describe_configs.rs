@@ -120,7 +120,9 @@ fn describe(
                 return Err((ErrorCode::InvalidRequest, message.into()));
             }
             let of_listeners = layers.of_listeners().into_iter().filter(|name| wanted(name));
-            let resolved = names(Scope::Broker).filter_map(|name| config::resolve_broker(name, &layers));
+            let is_listed = |name: &&str| config::find(Scope::Broker, name).is_some_and(|key| node.settings.lists(key));
+            let resolved =
+                names(Scope::Broker).filter(is_listed).filter_map(|name| config::resolve_broker(name, &layers));
             let resolved = resolved.chain(of_listeners.filter_map(|name| config::resolve_broker(name, &layers)));
             resolved.map(|resolved| as_in_force(resolved, &node.settings)).collect()
         }

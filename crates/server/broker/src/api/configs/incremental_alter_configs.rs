@@ -20,6 +20,7 @@ use wire::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use super::refusal::{
     Refused, as_broker_error, authorize, check_alterable, check_group_value, check_node, check_tiering,
 };
+use super::schema_validation::check_schema_validation;
 use super::{loggers, trial};
 
 pub(crate) async fn handle(
@@ -104,6 +105,7 @@ async fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Ref
     let changes = ResourceChanges { resource: ConfigResource { kind, name: asked.resource_name }, changes: changes? };
     for change in changes.changes.iter().filter(|it| it.operation == ConfigOperation::Set) {
         check_group_value(context, &changes.resource, &change.name, change.value.as_ref())?;
+        check_schema_validation(&context.node, &changes.resource, &change.name, change.value.as_ref())?;
     }
     check_tiering(context, &changes.resource, |set| {
         for change in &changes.changes {

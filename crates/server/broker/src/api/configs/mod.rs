@@ -6,4 +6,5 @@ pub(crate) mod incremental_alter_configs;
 pub(crate) mod list_config_resources;
 mod loggers;
 mod refusal;
+pub(crate) mod schema_validation;
 mod trial;

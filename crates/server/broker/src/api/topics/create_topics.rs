@@ -9,7 +9,7 @@
 use std::collections::HashMap;
 
 use metadata::controller::{CreateTopics, CreateTopicsResult, MAX_PARTITIONS_PER_REQUEST, NewTopic, ReplicaAssignment};
-use metadata::{Answer, Command};
+use metadata::{Answer, Command, ConfigResource};
 use request_path::request::Mutations;
 use request_path::request::{Context, Outcome};
 use security::{Operation, Resource};
@@ -17,6 +17,8 @@ use types::{ErrorCode, Str};
 use wire::create_topics_request::Topic as Asked;
 use wire::create_topics_response::{Config, Topic};
 use wire::{CreateTopicsRequest, CreateTopicsResponse};
+
+use crate::api::configs::schema_validation::check_schema_validation;
 
 /// The first version that fails with THROTTLING_QUOTA_EXCEEDED when it exceeds the quota.
 const STRICT_SINCE: i16 = 6;
@@ -41,8 +43,12 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
     let mut mutations = Mutations::of(&context, STRICT_SINCE);
     let counts: Vec<usize> = request.topics.iter().map(|topic| new_partitions(&context, topic)).collect();
     let asked = request.topics.iter().zip(&counts);
-    let refusals: Vec<_> =
-        asked.map(|(topic, count)| refusal(topic).or_else(|| mutations.take(*count).err())).collect();
+    let owned = |(code, message): (ErrorCode, &str)| (code, Str::from(message));
+    let refusals = asked.map(|(topic, count)| {
+        let refusal = refusal(topic).map(owned).or_else(|| unenforced_validation(&context, topic));
+        refusal.or_else(|| mutations.take(*count).err().map(owned))
+    });
+    let refusals: Vec<_> = refusals.collect();
     let names: Vec<Str> = request.topics.iter().map(|topic| topic.name.clone()).collect();
     let wanted = request.topics.into_iter().zip(&refusals).filter(|(_, refusal)| refusal.is_none());
     let topics: Vec<NewTopic> = wanted.map(|(topic, _)| new_topic(topic)).collect();
@@ -59,7 +65,7 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
     }
     let mut results = results.into_iter();
     let answers = names.into_iter().zip(refusals).zip(counts).map(|((name, refusal), count)| match refusal {
-        Some((code, message)) => rejected(name, code, message.into()),
+        Some((code, message)) => rejected(name, code, message),
         None => {
             let result = results.next();
             if result.as_ref().is_none_or(|result| result.result.is_err()) {
@@ -73,6 +79,13 @@ pub(crate) async fn handle(context: Context, request: CreateTopicsRequest) -> Ou
     });
     let topics = answers.collect();
     mutations.answer(CreateTopicsResponse { topics, ..CreateTopicsResponse::default() })
+}
+
+fn unenforced_validation(context: &Context, topic: &Asked) -> Option<(ErrorCode, Str)> {
+    let resource = ConfigResource::topic(&topic.name);
+    let mut configs = topic.configs.iter();
+    configs
+        .find_map(|config| check_schema_validation(&context.node, &resource, &config.name, config.value.as_ref()).err())
 }
 
 /// The number of partitions that creating this topic would add.

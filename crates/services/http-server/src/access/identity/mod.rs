@@ -143,6 +143,11 @@ impl Identity {
         (added.keys, Some(warning).filter(|_| !has_key_store))
     }
 
+    /// The `ssl.*` keys with which a broker looks up schema ids. It only reads, and lends its rights to no caller.
+    pub fn broker_registry_client(&self) -> Properties {
+        self.stores(privileges::NODE_FILE)
+    }
+
     /// The keys that a service with the `given` keys inherits. `node` is `None` in a process of its own.
     pub fn expand(
         &self,

@@ -17,7 +17,7 @@ use super::{Expansion, HostNode, MAPPING_KEY};
 use crate::access::login::{Failure, call, log_in};
 use crate::{ConfigError, Properties};
 
-const NODE_FILE: &str = "node.pem";
+pub(super) const NODE_FILE: &str = "node.pem";
 const SOFTWARE_NAME: &str = "vltava-access";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -17,6 +17,8 @@
 //! - Without the append lease, it rejects a batch that no follower must confirm (`replica-manager/partition/append_lease.rs`).
 //! - Without the much shorter acknowledgement lease, it delays the response (`wait_for_ack_lease.rs`).
 //!
+//! In a topic with schema validation, a batch with an unknown schema id waits for a lookup (`schemas.rs`).
+//!
 //! Version notes: zstd needs 7; 8+ errors for single records; 10+ the current leader; 13 topics by id.
 //! Authorization: Write on each topic, and on the transactional id. Clients may not write to internal topics.
 //!
@@ -39,6 +41,7 @@ mod authorize;
 mod order;
 mod queue;
 mod results;
+mod schemas;
 mod sequences;
 mod transaction;
 mod wait_for_ack_lease;
@@ -67,7 +70,10 @@ pub(crate) async fn handle(
     let verified = verify_transaction(&context, &request, authorized, &mut order).await;
 
     // Queuing assigns the offsets. Nothing waits in it, so the requests of a connection keep their order.
-    let queued = queue_batches(&context, request, verified);
+    let mut queued = queue_batches(&context, request, verified);
+    if queued.deferred.is_some() {
+        Box::pin(queued.wait_for_schemas(&context, &mut order)).await;
+    }
     let appended = queued.write(&context, order).await;
 
     let acknowledged = appended.wait_for_replicas_and_disk(&mut context).await;

@@ -1,6 +1,9 @@
 //! `RequestOrder`: keeps a connection's later requests from overtaking one that waits before it has queued its batches.
 //!
-//! Such a request waits for a transaction coordinator, or during a controlled shutdown. It then writes its own batches.
+//! Such a request waits for a transaction coordinator or the Schema Registry, or during a controlled shutdown. It then
+//! writes its own batches.
+
+use std::time::Duration;
 
 use crate::api::first_poll::FirstPoll;
 use crate::request::{Context, Postponed, Session};
@@ -16,7 +19,8 @@ pub(super) enum Progress<'s> {
     /// It has not, so the connection writes its batches with those of the other requests.
     FirstPoll(FirstPoll),
     /// It has, and the connection has written the batches of the other requests without it.
-    Waited(Postponed<'s>),
+    /// `None` only during [`RequestOrder::admit_later_requests`].
+    Waited(Option<Postponed<'s>>),
 }
 
 impl<'s> RequestOrder<'s> {
@@ -28,8 +32,19 @@ impl<'s> RequestOrder<'s> {
     /// its batches. Every wait before the write needs this.
     pub(super) fn block_later_requests(&mut self) {
         if matches!(self.progress, Progress::FirstPoll(_)) {
-            self.progress = Progress::Waited(self.session.postpone());
+            self.progress = Progress::Waited(Some(self.session.postpone()));
         }
+    }
+
+    /// Lets the connection start further requests for a while. Returns false if another request is then waiting to
+    /// queue its batches.
+    pub(super) async fn admit_later_requests(&mut self, duration: Duration) -> bool {
+        self.progress = Progress::Waited(None);
+        tasks::sleep(duration).await;
+
+        let is_alone = !self.session.blocks_later_requests();
+        self.progress = Progress::Waited(Some(self.session.postpone()));
+        is_alone
     }
 
     pub(super) fn into_progress(self) -> Progress<'s> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use replica_manager::metrics::TopicCounts;
 use replica_manager::partition::{AppendError, Partition, ProduceFrom, QueuedBatch, Topic};
+use replica_manager::schemas::SchemaError;
 use storage::VerificationGuard;
 use types::ErrorCode;
 use wire::produce_request::TopicData;
@@ -12,6 +13,7 @@ use wire::{ProduceRequest, Records};
 
 use super::authorize::{AuthorizedTopic, AuthorizedTopics};
 use super::results::{Results, Slot};
+use super::schemas::{self, Deferred, DeferredBatch};
 use super::sequences;
 use super::transaction::{Guards, Verified};
 use crate::api::records::leader_hints::is_failure;
@@ -23,11 +25,13 @@ const ZSTD_SINCE: i16 = 7;
 /// The most entries that are reserved for a request's batches before they have proved valid.
 const MAX_RESERVED_BATCHES: usize = 256;
 
-/// A request whose batches are queued or rejected.
+/// A request whose batches are queued, rejected or deferred.
 pub(super) struct Queued {
     pub(super) topics: AuthorizedTopics,
-    /// In the request's order.
+    /// In the request's order, except that deferred batches come last.
     pub(super) batches: Vec<QueuedEntry>,
+    /// Only with schema validation.
+    pub(super) deferred: Option<Box<Deferred>>,
     pub(super) results: Results,
     pub(super) options: ProduceFrom,
     /// The size of the batches that the broker has recompressed. They take memory beside the request's.
@@ -49,7 +53,8 @@ pub(super) fn queue_batches(context: &Context, request: ProduceRequest, verified
     let results = Results::of(&request);
     let batch_count: usize = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum();
     let batches = Vec::with_capacity(batch_count.min(MAX_RESERVED_BATCHES));
-    let mut queued = Queued { topics: AuthorizedTopics::new(), batches, results, options, recompressed_bytes: 0 };
+    let mut queued =
+        Queued { topics: AuthorizedTopics::new(), batches, deferred: None, results, options, recompressed_bytes: 0 };
 
     for (data, topic) in request.topic_data.into_iter().zip(&verified.topics) {
         queued.add_topic(context, topic, data, &verified.guards);
@@ -81,7 +86,12 @@ impl Queued {
 
             let code = match (topic, guard, partition) {
                 (Ok(topic), Ok(guard), Some(partition)) => {
-                    self.add_batch(context, topic, partition, slot, &records, guard);
+                    if context.session.retry_order().is_empty() {
+                        self.add_batch(context, topic, partition, slot, &records, guard);
+                    } else {
+                        let batch = DeferredBatch { slot, partition: partition.clone(), records, guard, unknown: None };
+                        self.add_in_turn(context, topic, batch);
+                    }
                     continue;
                 }
                 (Ok(topic), Ok(_), None) => context.node.why_missing(topic.name(), data.index),
@@ -92,7 +102,8 @@ impl Queued {
         }
     }
 
-    fn add_batch(
+    #[inline(always)]
+    pub(super) fn add_batch(
         &mut self,
         context: &Context,
         topic: &Topic,
@@ -101,13 +112,17 @@ impl Queued {
         records: &Bytes,
         guard: Option<VerificationGuard>,
     ) {
+        let deferred =
+            |unknown| DeferredBatch { slot, partition: partition.clone(), records: records.clone(), guard, unknown };
+        if self.deferred.as_ref().is_some_and(|earlier| earlier.has(partition)) {
+            return self.defer(deferred(None));
+        }
+
         let work = &context.node.memory.work;
         let batch = match partition.queue(records, &self.options, work, guard) {
             Ok(batch) => batch,
-            Err(error) => {
-                count_rejection(context, topic, records.len(), &error);
-                return self.results.reject_batch(context, slot, partition, &error);
-            }
+            Err(AppendError::Schema(SchemaError::Unknown(unknown))) => return self.defer(deferred(Some(unknown))),
+            Err(error) => return self.reject(context, topic, partition, slot, records, &error),
         };
         sequences::note_accepted(context, &self.results, slot);
 
@@ -121,6 +136,20 @@ impl Queued {
         }
 
         self.batches.push(QueuedEntry { slot, partition: partition.clone(), batch, bytes: records.len() });
+    }
+
+    #[cold]
+    pub(super) fn reject(
+        &mut self,
+        context: &Context,
+        topic: &Topic,
+        partition: &Partition,
+        slot: Slot,
+        records: &Bytes,
+        error: &AppendError,
+    ) {
+        count_rejection(context, topic, records.len(), error);
+        self.results.reject_batch(context, slot, partition, error);
     }
 }
 
@@ -140,7 +169,9 @@ fn count_rejection(context: &Context, topic: &Topic, bytes: usize, error: &Appen
     if error.code() == ErrorCode::MessageTooLarge {
         topic.counts().bytes_rejected.add(bytes as u64);
     }
-    if let AppendError::Batch(error) = error {
-        context.node.metrics.refusals.count(error);
+    match error {
+        AppendError::Batch(error) => context.node.metrics.refusals.count(error),
+        AppendError::Schema(error) => schemas::note_error(context, topic, error),
+        _ => {}
     }
 }

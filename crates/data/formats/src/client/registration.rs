@@ -1,0 +1,139 @@
+//! Whether a schema is registered under the subject of a topic. A broker validates records with this.
+
+use serde::Deserialize;
+use serde_json::json;
+
+use super::transport::Request;
+use super::{Client, Definition, Method, SCHEMA_NOT_FOUND, Version};
+use crate::avro::Kind;
+use crate::schema::Schema;
+use crate::wire::{Guid, SchemaId};
+use crate::{Error, SubjectStrategy};
+
+const SUBJECT_NOT_FOUND: u32 = 40401;
+/// The most subjects that are queried one by one. A Protobuf file can have thousands of messages.
+const MAX_LOOKUPS: usize = 16;
+
+/// One of the ids of a GUID.
+#[derive(Deserialize)]
+struct ContextId {
+    context: String,
+    id: i32,
+}
+
+impl Client {
+    /// Whether a serializer with this strategy could have got the id for a key or a value of the topic.
+    ///
+    /// Soft-deleted versions count, because consumers can still read their records. With a strategy that uses the
+    /// record's name, every message of a Protobuf file counts, and so does every branch of an Avro union.
+    /// `Ok(false)` is always the registry's own response: a denial or a response of another server is an error.
+    pub async fn is_registered(
+        &self,
+        id: SchemaId,
+        topic: &str,
+        is_key: bool,
+        strategy: &SubjectStrategy,
+    ) -> Result<bool, Error> {
+        let named = match strategy {
+            SubjectStrategy::Topic => Some(format!("{topic}-{}", if is_key { "key" } else { "value" })),
+            SubjectStrategy::Fixed(subject) => Some(subject.clone()),
+            SubjectStrategy::Record | SubjectStrategy::TopicRecord => None,
+        };
+        let prefix = if *strategy == SubjectStrategy::TopicRecord { format!("{topic}-") } else { String::new() };
+
+        match self.find_registration(id, named, &prefix).await {
+            Err(Error::UnknownSchema(_) | Error::Registry { code: SCHEMA_NOT_FOUND, .. }) => Ok(false),
+            other => other,
+        }
+    }
+
+    /// Without a `named` subject, the subjects are the schema's record names after the `prefix`.
+    async fn find_registration(&self, id: SchemaId, named: Option<String>, prefix: &str) -> Result<bool, Error> {
+        let subjects = self.subjects_with(id, named.as_deref()).await?;
+        let is_listed = |wanted: &String| subjects.iter().any(|it| it == wanted || without_context(it) == wanted);
+        if named.as_ref().is_some_and(is_listed) {
+            return Ok(true);
+        }
+
+        let definition = self.schema(id, named.as_deref()).await?;
+        let wanted: Vec<String> = match named {
+            Some(subject) => vec![subject],
+            None => {
+                let resolved = self.resolve(definition.clone(), subjects.first().map(String::as_str)).await?;
+                record_names(resolved.schema()).iter().map(|name| format!("{prefix}{name}")).collect()
+            }
+        };
+        if wanted.iter().any(is_listed) {
+            return Ok(true);
+        }
+
+        // The list lacks aliases and the subjects that this client may not see. It can also come from a registry's
+        // cache, which the response to a failed lookup never does.
+        for subject in wanted.iter().take(MAX_LOOKUPS) {
+            if self.has_version_with(subject, &definition, id).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The subjects that have the schema. `subject` selects the context of an id, as it does for a deserializer.
+    async fn subjects_with(&self, id: SchemaId, subject: Option<&str>) -> Result<Vec<String>, Error> {
+        let request = |number: i32, subject: Option<&str>| {
+            let request = Request::get(&["schemas", "ids", &number.to_string(), "subjects"]);
+            request.parameter("subject", subject).flag("deleted", true)
+        };
+        let guid = match id {
+            SchemaId::Id(..0) => return Err(Error::UnknownSchema(id)),
+            SchemaId::Id(number) => return self.0.send(request(number, subject)).await,
+            SchemaId::Guid(guid) => guid.to_string(),
+        };
+
+        let ids: Vec<ContextId> = self.0.send(Request::get(&["schemas", "guids", &guid, "ids"])).await?;
+        let mut subjects = Vec::new();
+        for ContextId { context, id } in ids {
+            let context = (context != ".").then(|| format!(":{context}:"));
+            subjects.extend(self.0.send::<Vec<String>>(request(id, context.as_deref())).await?);
+        }
+        Ok(subjects)
+    }
+
+    async fn has_version_with(&self, subject: &str, definition: &Definition, id: SchemaId) -> Result<bool, Error> {
+        let request = Request::new(Method::POST, &["subjects", subject]).flag("deleted", true);
+        match self.0.send::<Version>(request.body(json!(definition))).await {
+            Ok(version) => Ok(match id {
+                SchemaId::Id(number) => version.id == number,
+                SchemaId::Guid(guid) => version.guid.as_deref().and_then(Guid::parse) == Some(guid),
+            }),
+            Err(Error::Registry { code: SUBJECT_NOT_FOUND | SCHEMA_NOT_FOUND, .. }) => Ok(false),
+            // The name cannot be a subject, or the schema cannot be one of its versions.
+            Err(Error::Config(_) | Error::Registry { status: 422, .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// A subject without its prefix `:.context:`.
+fn without_context(subject: &str) -> &str {
+    subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')).map_or(subject, |(_, name)| name)
+}
+
+/// The names that a record of this schema can have.
+fn record_names(schema: &Schema) -> Vec<String> {
+    match schema {
+        Schema::Avro(avro) => match &avro.node(avro.root()).kind {
+            Kind::Union(branches) => branches.iter().map(|branch| avro.node(*branch).label().to_owned()).collect(),
+            _ => vec![avro.node(avro.root()).label().to_owned()],
+        },
+        Schema::Json(_) => Vec::from_iter(schema.record_name()),
+        Schema::Protobuf(protobuf) => {
+            let mut messages = Vec::from_iter(protobuf.file().messages());
+            let mut names = Vec::new();
+            while let Some(message) = messages.pop() {
+                messages.extend(message.child_messages());
+                names.push(message.full_name().to_owned());
+            }
+            names
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Finds the schemas that records name in the Schema Registry's wire format, for topics with schema validation.
+//!
+//! ```text
+//! 0x00, the id in 4 bytes big-endian      or      0x01, the GUID in 16 bytes
+//! ```
+//!
+//! These bytes start a record header, or else the key or the value itself. What follows them is not read.
+
+use std::fmt;
+
+use crate::record::RecordView;
+
+/// The part of a record that has a schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum RecordPart {
+    /// The key.
+    Key,
+    /// The value.
+    Value,
+}
+
+impl RecordPart {
+    /// `key` or `value`, as in subjects and configuration keys.
+    pub fn name(self) -> &'static str {
+        match self {
+            RecordPart::Key => "key",
+            RecordPart::Value => "value",
+        }
+    }
+
+    #[inline(always)]
+    fn header(self) -> &'static [u8] {
+        match self {
+            RecordPart::Key => b"__key_schema_id",
+            RecordPart::Value => b"__value_schema_id",
+        }
+    }
+}
+
+/// How a record names its schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum SchemaRef {
+    /// By its id.
+    Id(i32),
+    /// By its GUID.
+    Guid([u8; 16]),
+}
+
+impl SchemaRef {
+    #[inline(always)]
+    fn read(bytes: &[u8]) -> Option<SchemaRef> {
+        match bytes {
+            [0, rest @ ..] => rest.first_chunk().map(|id| SchemaRef::Id(i32::from_be_bytes(*id))),
+            [1, rest @ ..] => rest.first_chunk().map(|guid| SchemaRef::Guid(*guid)),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for SchemaRef {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SchemaRef::Id(id) => write!(f, "schema id {id}"),
+            SchemaRef::Guid(guid) => {
+                let hex = format!("{:032x}", u128::from_be_bytes(*guid));
+                write!(f, "schema GUID {}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
+            }
+        }
+    }
+}
+
+/// The schema that one key or value names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SchemaUse {
+    /// The record's index in the batch, from 0.
+    pub index: i32,
+    /// Whether the key or the value names it.
+    pub part: RecordPart,
+    /// `None` if the bytes are not in the wire format.
+    pub schema: Option<SchemaRef>,
+}
+
+/// The number of accepted schemas that a scan remembers for each part. A topic can mix several types of events.
+const REMEMBERED: usize = 8;
+
+/// Passes the schemas of a batch's records to a judge, which returns true for those that it accepts.
+///
+/// The judge sees every use of a schema that it has not accepted. It can see a record twice, because a batch that
+/// leaves the fast path is read again. Null keys and values name no schema.
+pub struct SchemaScan<'j> {
+    keys: Option<Accepted>,
+    values: Option<Accepted>,
+    judge: &'j mut dyn FnMut(SchemaUse) -> bool,
+}
+
+/// The schemas that the judge has accepted for one part.
+#[derive(Default)]
+struct Accepted {
+    /// The last id and the last GUID, each with its magic byte. Most batches have only one schema.
+    last_id: Option<[u8; 5]>,
+    last_guid: Option<[u8; 17]>,
+    schemas: [Option<SchemaRef>; REMEMBERED],
+    /// The index in `schemas` that is replaced next.
+    next: usize,
+}
+
+impl<'j> SchemaScan<'j> {
+    /// A scan of the keys, of the values, or of both.
+    pub fn new(has_keys: bool, has_values: bool, judge: &'j mut dyn FnMut(SchemaUse) -> bool) -> SchemaScan<'j> {
+        SchemaScan { keys: has_keys.then(Accepted::default), values: has_values.then(Accepted::default), judge }
+    }
+
+    #[inline(always)]
+    pub(crate) fn visit(&mut self, index: i32, record: &RecordView<'_>) {
+        if let (Some(accepted), Some(key)) = (&mut self.keys, record.key) {
+            accepted.visit(index, RecordPart::Key, key, record, self.judge);
+        }
+        if let (Some(accepted), Some(value)) = (&mut self.values, record.value) {
+            accepted.visit(index, RecordPart::Value, value, record, self.judge);
+        }
+    }
+}
+
+impl Accepted {
+    /// Java's deserializers read the last header with the name, and Python's read the first. Both read the prefix if
+    /// that header is null. So every schema that one of them could use is checked.
+    #[inline(always)]
+    fn visit(
+        &mut self,
+        index: i32,
+        part: RecordPart,
+        bytes: &[u8],
+        record: &RecordView<'_>,
+        judge: &mut dyn FnMut(SchemaUse) -> bool,
+    ) {
+        let mut has_header = false;
+        for (name, value) in record.headers() {
+            if name == part.header() {
+                has_header = true;
+                self.check(index, part, value.unwrap_or(bytes), judge);
+            }
+        }
+        if !has_header {
+            self.check(index, part, bytes, judge);
+        }
+    }
+
+    #[inline(always)]
+    fn check(&mut self, index: i32, part: RecordPart, bytes: &[u8], judge: &mut dyn FnMut(SchemaUse) -> bool) {
+        let repeats_id = self.last_id.as_ref().is_some_and(|start| bytes.first_chunk() == Some(start));
+        if !repeats_id && self.last_guid.as_ref().is_none_or(|start| bytes.first_chunk() != Some(start)) {
+            self.check_other(index, part, bytes, judge);
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn check_other(&mut self, index: i32, part: RecordPart, bytes: &[u8], judge: &mut dyn FnMut(SchemaUse) -> bool) {
+        let schema = SchemaRef::read(bytes);
+        if schema.is_some() && self.schemas.contains(&schema) {
+            return;
+        }
+        if !judge(SchemaUse { index, part, schema }) {
+            return;
+        }
+
+        self.schemas[self.next] = schema;
+        self.next = (self.next + 1) % REMEMBERED;
+        match schema {
+            Some(SchemaRef::Id(_)) => self.last_id = bytes.first_chunk().copied(),
+            Some(SchemaRef::Guid(_)) => self.last_guid = bytes.first_chunk().copied(),
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! The conditions of schema validation: failing lookups, rejected records, and brokers that cannot validate.
+
+use broker_state::node::Node;
+use conditions::Condition;
+use conditions::table::services::{SCHEMA_IDS_REJECTED, SCHEMA_LOOKUPS_FAILING, SCHEMA_VALIDATION_MISSING};
+use config::SchemaOptions;
+use metadata::image::{BrokerRegistration, ConfigResourceType};
+use metadata::{ClusterImage, ConfigResource};
+use replica_manager::schemas::FEATURE;
+
+pub(super) fn conditions(node: &Node) -> Vec<Condition> {
+    let Some(broker) = &node.broker else { return Vec::new() };
+    let image = node.cluster.image();
+    let mut found = missing_validation(node, &image);
+    found.extend(broker.schemas.outage().map(|cause| SCHEMA_LOOKUPS_FAILING.because(cause)));
+
+    for rejected in broker.schemas.rejections() {
+        let key = format!("confluent.{}.schema.validation", rejected.part.name());
+        let value = image.config(&ConfigResource::topic(&rejected.topic), &key);
+        if value.is_some_and(|value| SchemaOptions::is_turned_on_by(&key, value)) {
+            let cause = format!("rejected batches: {}; the last came from {}", rejected.batches, rejected.example);
+            let condition = SCHEMA_IDS_REJECTED.because(cause).topic(&rejected.topic);
+            found.push(condition.with("setting", format!("{key}=false")));
+        }
+    }
+    found
+}
+
+/// Apache Kafka and older versions cannot report themselves. So the first broker that validates reports all that do
+/// not. If there is none, each broker of this version does.
+fn missing_validation(node: &Node, image: &ClusterImage) -> Vec<Condition> {
+    let validates = |broker: &BrokerRegistration| broker.features.iter().any(|feature| feature.name == FEATURE);
+    let running = || image.brokers().values().filter(|broker| !broker.fenced);
+    let lacking: Vec<_> = running().filter(|broker| !validates(broker)).map(|broker| broker.id).collect();
+    let is_reporter = running().find(|broker| validates(broker)).is_none_or(|first| first.id == node.id);
+    // The rehearsal of a restore has no registry, and accepts no records anyway.
+    let is_rehearsal = image.store_claim().is_some_and(|claim| claim.is_read_only);
+    if lacking.is_empty() || !is_reporter || is_rehearsal {
+        return Vec::new();
+    }
+
+    let mut validated = image.configs().iter().filter(|(resource, configs)| {
+        let is_on = |key: &&str| configs.get(*key).is_some_and(|value| SchemaOptions::is_turned_on_by(key, value));
+        resource.kind == ConfigResourceType::TOPIC && SchemaOptions::SWITCHES.iter().any(is_on)
+    });
+    let Some((example, _)) = validated.next() else { return Vec::new() };
+    let cause = format!(
+        "it is Apache Kafka or an older Vltava, or it has no Schema Registry; topics with schema validation: {}, such \
+         as {}",
+        1 + validated.count(),
+        example.name
+    );
+    let condition = |id| SCHEMA_VALIDATION_MISSING.because(&cause).key(id).with("example", &example.name);
+    lacking.into_iter().map(condition).collect()
+}

@@ -1,0 +1,168 @@
+//! A step of Produce: looks up the schema ids that the broker does not know yet, and queues their batches again.
+//!
+//! Only a topic with schema validation leads here (`replica-manager/schemas/mod.rs`). The connection starts no further
+//! request meanwhile, so its batches keep their order. If a lookup fails, `sequences.rs` keeps the order of an idempotent
+//! producer's retries, and `request/retry_order.rs` that of other producers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use replica_manager::partition::{AppendError, Partition, Topic};
+use replica_manager::schemas::{MAX_WAIT, SchemaError, UnknownSchemas};
+use storage::VerificationGuard;
+
+use super::order::RequestOrder;
+use super::queue::Queued;
+use super::results::Slot;
+use crate::request::Context;
+use crate::request::rejected_batches::Sequence;
+use crate::request::retry_order::{Admission, Fingerprint};
+
+/// A request with a shorter timeout still gets the time for a lookup.
+const MIN_WAIT: Duration = Duration::from_secs(1);
+/// Java's producer retries its last batch first. It sends the earlier ones only while that has no response.
+const REORDERED_RETRY_DELAY: Duration = Duration::from_millis(25);
+/// How often and how long an early retry checks whether its turn has come. Clients back off for about a second.
+const TURN_INTERVAL: Duration = Duration::from_millis(10);
+const TURN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What a request must wait for.
+#[derive(Default)]
+pub(super) struct Deferred {
+    batches: Vec<DeferredBatch>,
+    /// Retries that have arrived before the batches which they must follow.
+    early: Vec<DeferredBatch>,
+    delays_response: bool,
+}
+
+pub(super) struct DeferredBatch {
+    pub(super) slot: Slot,
+    pub(super) partition: Arc<Partition>,
+    pub(super) records: Bytes,
+    pub(super) guard: Option<VerificationGuard>,
+    /// `None` if the batch only follows another one of its partition.
+    pub(super) unknown: Option<UnknownSchemas>,
+}
+
+impl Deferred {
+    pub(super) fn has(&self, partition: &Arc<Partition>) -> bool {
+        self.batches.iter().any(|batch| Arc::ptr_eq(&batch.partition, partition))
+    }
+}
+
+impl Queued {
+    #[cold]
+    pub(super) fn defer(&mut self, batch: DeferredBatch) {
+        self.deferred.get_or_insert_default().batches.push(batch);
+    }
+
+    /// Adds a batch unless it would overtake one that its producer is about to retry.
+    #[cold]
+    pub(super) fn add_in_turn(&mut self, context: &Context, topic: &Topic, batch: DeferredBatch) {
+        let DeferredBatch { slot, partition, records, guard, .. } = &batch;
+        let key = (partition.topic_id(), partition.number());
+        let now = context.node.clock.monotonic();
+        match context.session.retry_order().admit(key, || fingerprint(context, records), now) {
+            Admission::Now => return self.add_batch(context, topic, partition, *slot, records, *guard),
+            Admission::Soon => return self.deferred.get_or_insert_default().early.push(batch),
+            Admission::Later => {}
+            Admission::LaterAndReordered => self.deferred.get_or_insert_default().delays_response = true,
+        }
+        self.reject(context, topic, partition, *slot, records, &SchemaError::BehindRetry.into());
+    }
+
+    pub(super) async fn wait_for_schemas(&mut self, context: &Context, order: &mut RequestOrder<'_>) {
+        order.block_later_requests();
+        let began = tasks::now();
+        // The other half of the timeout is left for replication.
+        let deadline = began + (tasks::millis(self.results.timeout_ms()) / 2).clamp(MIN_WAIT, MAX_WAIT);
+
+        // A batch with very many schemas takes several rounds. Each one adds to the cache, or ends at the deadline.
+        while let Some(deferred) = self.deferred.take() {
+            // These have their offsets, so other producers' batches must not wait behind them.
+            for entry in &self.batches {
+                entry.partition.write_queued(context.session.readers());
+            }
+            let Deferred { batches, early, delays_response } = *deferred;
+            if delays_response {
+                tasks::sleep(REORDERED_RETRY_DELAY).await;
+            }
+
+            if batches.is_empty() && !early.is_empty() {
+                // Only `retry_order` keeps later requests from overtaking now, and it knows just the early batches.
+                let is_alone = order.admit_later_requests(TURN_INTERVAL).await;
+                self.retry_early(context, early, is_alone, tasks::now() < deadline.min(began + TURN_TIMEOUT));
+                continue;
+            }
+
+            let mut results = Vec::with_capacity(batches.len());
+            for batch in &batches {
+                results.push(match &batch.unknown {
+                    Some(unknown) => unknown.look_up(deadline).await,
+                    None => Ok(()),
+                });
+            }
+            order.wait_for_leader_handover(context).await;
+
+            self.options.now_ms = context.node.clock.now_ms();
+            for (batch, result) in batches.into_iter().zip(results) {
+                self.resume(context, batch, result);
+            }
+            if !early.is_empty() {
+                self.deferred.get_or_insert_default().early = early;
+            }
+        }
+    }
+
+    /// Unless this request `is_alone`, another one can have an admitted batch that is not queued yet.
+    fn retry_early(&mut self, context: &Context, early: Vec<DeferredBatch>, is_alone: bool, has_time: bool) {
+        self.options.now_ms = context.node.clock.now_ms();
+        for batch in early {
+            let topic = self.topic_of(&batch);
+            if !has_time {
+                let error = SchemaError::BehindRetry.into();
+                self.reject(context, &topic, &batch.partition, batch.slot, &batch.records, &error);
+            } else if is_alone {
+                self.add_in_turn(context, &topic, batch);
+            } else {
+                self.deferred.get_or_insert_default().early.push(batch);
+            }
+        }
+    }
+
+    fn resume(&mut self, context: &Context, batch: DeferredBatch, looked_up: Result<(), SchemaError>) {
+        let topic = self.topic_of(&batch);
+        let DeferredBatch { slot, partition, records, guard, .. } = batch;
+        let Err(error) = looked_up else { return self.add_batch(context, &topic, &partition, slot, &records, guard) };
+
+        if error.code().is_retriable() {
+            keep_position(context, &partition, &records);
+        }
+        self.reject(context, &topic, &partition, slot, &records, &AppendError::Schema(error));
+    }
+
+    fn topic_of(&self, batch: &DeferredBatch) -> Arc<Topic> {
+        self.topics[batch.slot.position.topic].clone().expect("only an authorized batch is deferred")
+    }
+}
+
+/// Keeps the producer's later batches from overtaking this one, which it will retry.
+fn keep_position(context: &Context, partition: &Partition, records: &Bytes) {
+    if let Some(sequence) = Sequence::of(records) {
+        partition.log().record_rejected_batch(sequence.producer_id, sequence.base);
+    } else if let Some(batch) = fingerprint(context, records) {
+        let key = (partition.topic_id(), partition.number());
+        context.session.retry_order().note_failure(key, batch, context.node.clock.monotonic());
+    }
+}
+
+fn fingerprint(context: &Context, records: &Bytes) -> Option<Fingerprint> {
+    Fingerprint::of(records, context.node.memory.work.small_limit().decompressed_bytes())
+}
+
+/// Feeds the metrics and the condition that names the producer.
+pub(super) fn note_error(context: &Context, topic: &Topic, error: &SchemaError) {
+    let producer = format!("client {} at {}", observe::escape::shortened(context.client_id()), context.host());
+    context.node.broker().schemas.note_error(topic.name(), &producer, error);
+}
