@@ -35,6 +35,7 @@ mod raw;
 mod report;
 mod rows;
 mod run;
+mod schemas;
 mod scratch;
 mod serial;
 mod servers;
@@ -88,6 +89,8 @@ enum Verb {
     Mirror(mirror::Options),
     /// Measures the REST proxy against `vltava-client`, and its memory with 1,000 connections.
     Proxy(proxy::Options),
+    /// Compares the CPU time of a topic with schema validation to that of a plain one.
+    Schemas(schemas::Options),
     /// Measures Streams for Python against Quix Streams and Faust.
     #[command(disable_help_flag = true)]
     Python(python::Options),
@@ -130,6 +133,7 @@ fn perform(verb: Verb) -> Result<(), Failure> {
         Verb::Store(options) => store::run(&options),
         Verb::Mirror(options) => mirror::run(&options),
         Verb::Proxy(options) => proxy::run(&options),
+        Verb::Schemas(options) => schemas::run(&options),
         Verb::Python(options) => python::run(&options),
         Verb::Producer(options) => own_producer::run(&options),
         Verb::KafkaJars { into } => jars::fetch(&into),
