@@ -22,7 +22,7 @@ const ROWS: &[Row] = rows! {
     "tables.url" = Derived("this node's service");
         "One URL of the table service."
     "connect.url" = Derived("this node's worker");
-        "One URL of Connect's REST API."
+        "The URLs of the workers of one Connect cluster."
     "connect.NAME.url" = Unset;
         "A further Connect cluster, as a tab of the Connect page."
     "cluster.NAME.url" = Unset;
