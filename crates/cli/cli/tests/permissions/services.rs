@@ -101,7 +101,7 @@ async fn login_goes_only_to_an_https_origin_of_its_own_profile() {
     site.run(&format!("vltava connect status copy --url {url}"));
 
     // The variables replace the profile's login, and an explicit one replaces theirs.
-    assert!(!site.run("as shop vltava connect list").contains("copy"));
+    assert_eq!(site.run("as shop vltava connect list"), "There are no connectors, or none that you may describe.\n");
     site.run("echo admin-secret > password");
     for prefix in ["http-", ""] {
         let line = format!("as shop vltava connect list --{prefix}user admin --{prefix}password-file password");

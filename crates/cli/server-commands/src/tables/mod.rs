@@ -148,7 +148,8 @@ fn show_list(tables: &Value, report: &mut Report) {
     }
     report.table(
         &listing,
-        "No tables. `vltava configs alter --topic TOPIC --set vltava.table.enable=true` gives a topic one.",
+        "There are no tables, or none that you may describe. \
+         `vltava configs alter --topic TOPIC --set vltava.table.enable=true` gives a topic one.",
     );
 }
 

@@ -64,7 +64,7 @@ impl List {
                     statuses.push(status);
                 }
             }
-            report.table(&table, "There are no connectors.");
+            report.table(&table, "There are no connectors, or none that you may describe.");
             for name in stalled {
                 report.line(format_args!("tasks of {name} make no progress; `vltava connect status` shows the cause"));
             }
