@@ -1,5 +1,7 @@
 //! Schema validation: what a leader accepts, in which order, and what it reports.
 
+#![allow(clippy::unwrap_used, reason = "the helpers are test code")]
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;

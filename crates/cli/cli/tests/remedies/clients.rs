@@ -25,10 +25,10 @@ async fn rejected_client_is_named_by_the_condition_the_list_of_clients_and_the_l
     let operator = Operator::of(node.address());
     // Metadata 1 whose second topic has a null name.
     let malformed = [0, 0, 0, 2, 0, 1, b't', 0xff, 0xff];
-    let cases: [(&str, i16, i16, &[u8], [&str; 2]); 3] = [
-        ("ancient", 0, 2, &[0; 12], ["Produce v2 is rejected: the version is too old", "Config.Version in Sarama"]),
-        ("broken", 3, 1, &malformed, ["Metadata v1 is rejected: it is malformed at Topics[1].Name", "upgrade"]),
-        ("future", 3, 99, &[0; 8], ["Metadata v99 is rejected: the version is too new", "lower the Kafka version"]),
+    let cases = [
+        ("ancient", 0, 2, &[0; 12][..], ["Produce v2 is rejected: the version is too old", "Config.Version in Sarama"]),
+        ("broken", 3, 1, &malformed[..], ["Metadata v1 is rejected: it is malformed at Topics[1].Name", "upgrade"]),
+        ("future", 3, 99, &[0; 8][..], ["Metadata v99 is rejected: the version is too new", "lower the Kafka version"]),
     ];
     for (client_id, key, version, body, _) in cases {
         send_rejected(node.address(), client_id, key, version, body).await;
