@@ -4,6 +4,8 @@ A lower brokers.count drains the last brokers before the StatefulSet stops them,
 A rollback runs the hooks that were rendered with the earlier revision. So each revision has the jobs, and they ask the
 cluster which brokers leave. The ConfigMap NAME-leaving exists while a scale-down is unfinished, so that the next upgrade
 or rollback completes or cancels it.
+
+Argo CD, `helm template` and `--no-hooks` run no such hook. For them, an ordinary Job fails if a removed broker has replicas.
 */ -}}
 {{- $name := include "vltava.name" . -}}
 {{- $count := int .Values.brokers.count -}}
@@ -56,46 +58,20 @@ spec:
   {{- /* A second pod would start a cancelled drain again. */}}
   backoffLimit: {{ ternary 0 1 (eq $job "drain") }}
   ttlSecondsAfterFinished: 3600
-  template:
-    metadata:
-      labels:
-        {{- include "vltava.selector" $ | nindent 8 }}
-        app.kubernetes.io/component: {{ $job }}
-        {{- with $.Values.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-    spec:
-      {{- include "vltava.pod" $ | nindent 6 }}
-      restartPolicy: Never
-      {{- /* The shell ignores SIGTERM, and a job must not work beside the one that replaces it. */}}
-      terminationGracePeriodSeconds: 1
-      containers:
-        - name: {{ $job }}
-          {{- include "vltava.container" $ | nindent 10 }}
-          {{- /* The script is part of the job, because the ConfigMap may be of another revision. */}}
-          command: [bash, -c]
-          args:
-            - |
-              {{- $.Files.Get "files/jobs/scale-down.sh" | trim | nindent 14 }}
-            - scale-down
-            - {{ $job }}
-          env:
-            - {name: BROKER_COUNT, value: {{ quote $count }}}
-            - {name: POD_PREFIX, value: {{ $name }}-broker-}
-            - {name: POD_DOMAIN, value: {{ include "vltava.podDomain" $ | quote }}}
-            - {name: UNFINISHED, valueFrom: {configMapKeyRef: {name: {{ $name }}-leaving, key: ids, optional: true}}}
-            {{- include "vltava.connection" (list $ 9094) | nindent 12 }}
-            {{- if $.Values.auth.enabled }}
-            - {name: SASL_MECHANISM, value: PLAIN}
-            - {name: SASL_USER, value: admin}
-            {{- include "vltava.password" (list "SASL_PASSWORD" $.Values.auth.adminSecretName) | nindent 12 }}
-            {{- end }}
-          resources:
-            requests: {cpu: 10m, memory: 32Mi}
-            limits: {memory: 512Mi}
-          volumeMounts:
-            {{- include "vltava.mounts" $ | nindent 12 }}
-      volumes:
-        {{- include "vltava.clientVolumes" $ | nindent 8 }}
+  {{- include "vltava.scaleDownPod" (list $ $job) | nindent 2 }}
 {{- end }}
+{{- end }}
+
+{{- if and (gt (int .Values.controllers.count) 1) (or (not $hasAccess) (has "upgrade" $events)) }}
+{{- $pod := include "vltava.scaleDownPod" (list . "verify") }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- /* A Job cannot be changed, so each pod template gets its own. */}}
+  {{- include "vltava.metadata" (list . (print "-verify-" (sha256sum $pod | trunc 8))) | nindent 2 }}
+spec:
+  {{- /* Each attempt waits five minutes for a cluster that is starting. It has no time to live, or Argo CD would create it again. */}}
+  backoffLimit: 3
+  {{- $pod | nindent 2 }}
 {{- end }}

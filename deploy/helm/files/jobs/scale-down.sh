@@ -1,9 +1,10 @@
 #!/bin/bash
 # The jobs around a change of brokers.count. The argument is `drain` before the change, and `unregister` after it.
+# `verify` changes nothing. It fails if a broker was removed without these two, and still has replicas.
 set -euo pipefail
 # shellcheck source=/dev/null
 source /etc/vltava/client.sh
-: "${BROKER_COUNT:?}" "${POD_PREFIX:?}" "${POD_DOMAIN:?}"
+: "${BROKER_COUNT:?}" "${POD_PREFIX:?}" "${POD_DOMAIN:?}" "${THROTTLE:?}"
 
 # Sorts the release's registered brokers into those that leave, those of them that still run, and those that an
 # unfinished scale-down has named and that now stay. A list without any broker is an error, because it would skip the drain.
@@ -37,7 +38,39 @@ have_stopped() {
 
 # The command ends with the steps of a removal by hand, which Helm and the second job take here.
 drain() {
-  client cluster drain "${leaving[@]}" --keep-voter | sed -e '/^  [0-9]\. /d' -e 's/; to finish its removal:$//'
+  client cluster drain "${leaving[@]}" --keep-voter "$@" | sed -e '/^  [0-9]\. /d' -e 's/; to finish its removal:$//'
+}
+
+# The balancer has its own throttle, and a drain with another one would not continue if this job ended.
+has_working_balancer() {
+  local status
+  status=$(client cluster balancer) || return
+  [[ $status != 'the balancer is off'* && $status != *'runs Apache Kafka'* ]]
+}
+
+# Lists the brokers that leave and still have replicas.
+read_holders() {
+  local partitions id
+  holders=()
+  read_brokers || return
+  if ((${#leaving[@]} == 0)); then return; fi
+  partitions=$(client kafka-topics --describe) || return
+  for id in "${leaving[@]}"; do
+    if grep -qE "[[:space:]]Replicas: ([0-9]+,)*$id([,[:space:]]|\$)" <<<"$partitions"; then holders+=("$id"); fi
+  done
+}
+
+verify() {
+  if ! retry read_holders; then
+    echo "error: the cluster does not respond, so it is not known whether a removed broker has replicas" >&2
+    return 1
+  fi
+  if ((${#holders[@]})); then
+    echo "error: brokers.count is $BROKER_COUNT, but these removed brokers still have replicas: ${holders[*]}." \
+      "Their volumes still exist. Raise brokers.count again, run \`vltava cluster drain ${holders[*]}\`, and then lower it." >&2
+    return 1
+  fi
+  echo "no removed broker has replicas"
 }
 
 # The balancer then cancels the moves that it safely can. `drain --cancel` would also delete a partition's last copy.
@@ -48,6 +81,11 @@ end_drain() {
     client configs alter --broker-defaults --subtract "vltava.balancer.drain=${ids// /,}"
   fi
 }
+
+if [[ $1 == verify ]]; then
+  verify
+  exit
+fi
 
 if ! read_brokers; then
   # A rollback must be able to repair a cluster that is down.
@@ -69,7 +107,9 @@ elif [[ $1 == drain ]]; then
   echo "draining the brokers that leave: ${leaving[*]}; \`vltava cluster health\` shows the moves"
   # Without the balancer, a draining broker still gets new replicas. Any other error may be a cancellation.
   attempts=0
-  until drain 2>&1 | tee /run/vltava/drain.log; do
+  throttle=(--throttle "$THROTTLE")
+  if has_working_balancer; then throttle=(); fi
+  until drain "${throttle[@]}" 2>&1 | tee /run/vltava/drain.log; do
     if ((++attempts == 3)) || ! grep -q 'received replicas during the drain' /run/vltava/drain.log; then
       echo "no pod was stopped; after a failed rollback, Helm accepts only \`helm rollback RELEASE REVISION\`" >&2
       exit 1
