@@ -62,10 +62,8 @@ async fn a_killed_node_is_named_as_the_cause_on_every_page() {
     let nodes = wait_until("only the dead node is safe to stop", query, is_settled).await;
     let health = browser.html("/operations/health").await;
     assert_eq!(column(&nodes["nodes"][0]["findings"], "check"), ["under-min-isr", "quorum-majority"]);
-    assert!(
-        health.contains("is not healthy") && health.contains("data-copy=\"vltava format --cluster-id="),
-        "{health}"
-    );
+    assert!(health.contains("is not healthy") && health.contains("--cluster-id="), "{health}");
+    assert!(!health.contains("data-copy=\"vltava format"), "formatting is only for a lost machine: {health}");
     assert!(health.contains("href=\"manual/replace-a-machine\"") && !health.contains("cluster drain"), "{health}");
 }
 

@@ -29,7 +29,7 @@ async fn a_result_is_a_table_a_chart_or_a_file() {
 
     let page = browser.json(&url("/sql", query, "")).await;
     assert_eq!(page["result"]["rows"], json!([["=brno", "0.3"], [MARKUP, "1.0"]]));
-    assert_eq!(page["tables"]["sales"][1], json!({ "name": "total", "kind": "real" }));
+    assert_eq!(page["tables"]["sales"][1], json!({ "name": "total", "kind": "real", "meaning": null }));
     assert!(browser.html(&url("/sql", query, "&view=chart")).await.contains(r#"<progress value="0.3""#));
 
     let csv = browser.get(&url("/sql/export", query, "&format=csv")).await.text;
