@@ -27,7 +27,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
 
 from harness.cluster import Cluster
-from harness.environment import AGAINST, IS_LONG, VLTAVA, Kind
+from harness.environment import AGAINST, VLTAVA, Kind
 from harness.expectations import CheckError
 from harness.node import SLOW_FAILOVER, Node, SingleNode, combined_settings
 from harness.pages import Shell
@@ -307,7 +307,6 @@ class OwnRegistry(unittest.TestCase):
         self.addCleanup(shell.close)
         shell.follow("how-to/validate-schemas.md")
 
-    @unittest.skipUnless(IS_LONG, "it starts Apache Kafka")
     def test_cluster_with_apache_kafka_rejects_the_keys(self) -> None:
         own, apache = Node("own", self.folder, 1), Node("apache", self.folder, 2, Kind.KAFKA, "broker")
         cluster = Cluster("mixed", self.folder, [own, apache])
