@@ -31,6 +31,9 @@ pub const CONNECTOR: &str = "connector";
 const KINDS: [&str; 3] = [TOPIC, USER, CONNECTOR];
 const MOVING: &str = "replicas";
 const FETCH_BYTES: usize = 1024 * 1024;
+const EMPTY_FETCH_PAUSE: Duration = Duration::from_millis(100);
+/// A read fails if its responses stay empty for this long.
+const MAX_STALL: Duration = Duration::from_secs(30);
 /// After this time without a read, the log is read from its start, because compaction may have removed tombstones.
 const MAX_IDLE: Duration = Duration::from_hours(1);
 /// Limits how long an unavailable log delays a command or a page that only shows an owner.
@@ -314,14 +317,29 @@ impl Owners {
 
         // After a failure, the next refresh reads the log from its start.
         self.read_at = None;
+        let mut progressed_at = Instant::now();
         while self.next_offset < end {
-            self.fetch(admin).await?;
+            let before = self.next_offset;
+            let throttle_time = self.fetch(admin).await?;
+            if self.next_offset > before {
+                progressed_at = Instant::now();
+                continue;
+            }
+
+            // A response is empty if a quota throttles it, or if the bucket takes long to return the records.
+            let pause = throttle_time.max(EMPTY_FETCH_PAUSE);
+            if progressed_at.elapsed() + pause > MAX_STALL {
+                let reason = "its leader returns no records; check the bucket and this user's consumer_byte_rate";
+                return Err(AdminError::Invalid(reason.to_owned()));
+            }
+            tokio::time::sleep(pause).await;
         }
         self.read_at = Some(Instant::now());
         Ok(())
     }
 
-    async fn fetch(&mut self, admin: &Admin) -> Result<(), AdminError> {
+    /// Applies the records of one response, and returns its throttle time.
+    async fn fetch(&mut self, admin: &Admin) -> Result<Duration, AdminError> {
         let from = [(TopicPartition::new(OWNERS_TOPIC, 0), self.next_offset)];
         let fetched = admin.fetch_records(&from, FETCH_BYTES, IsolationLevel::ReadUncommitted).await;
         let mut records = fetched.into_values().next().unwrap_or(Err(AdminError::Unanswered("fetch")))?;
@@ -329,11 +347,8 @@ impl Owners {
             let record = record.map_err(|error| AdminError::Invalid(error.to_string()))?;
             self.apply(record.offset, record.key.as_deref().unwrap_or_default(), record.value.as_deref());
         }
-        if records.next_offset() <= self.next_offset {
-            return Err(AdminError::Unanswered("fetch"));
-        }
-        self.next_offset = records.next_offset();
-        Ok(())
+        self.next_offset = self.next_offset.max(records.next_offset());
+        Ok(records.throttle_time())
     }
 }
 

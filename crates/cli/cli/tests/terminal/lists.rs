@@ -57,6 +57,21 @@ async fn topics_sort_by_size_and_a_short_history_lists_none_as_unused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn owners_are_read_through_the_empty_responses_of_a_quota() {
+    let user = User::with_orders(&[("quota.window.num", "2")]).await;
+    let padding = "x".repeat(7000);
+    user.write("claim", format!(r#"["topic","orders","shop"]|{{"id":"","padding":"{padding}"}}"#));
+    user.run("topics create _vltava_owners").succeeded();
+    user.run("produce _vltava_owners claim --key-separator |").succeeded();
+
+    // The quota allows one read a second.
+    user.run("quotas alter --client-id-default --set consumer_byte_rate=10000").succeeded();
+    for _ in 0..3 {
+        assert!(user.run("owners list").succeeded().out.contains("shop"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn control_characters_in_a_client_id_are_escaped() {
     let user = User::with_orders(&[("vltava.history.enable", "true")]).await;
     user.write("client.properties", "client.id=evil\\u001b[2J\n");
