@@ -122,8 +122,8 @@ impl<'j> SchemaScan<'j> {
 }
 
 impl Accepted {
-    /// Java's deserializers read the last header with the name, and Python's read the first. Both read the prefix if
-    /// that header is null. So every schema that one of them could use is checked.
+    /// Only the last header with the name counts, because a serializer adds its own behind any that the application has
+    /// forwarded from another topic. If that header is null, deserializers read the prefix.
     #[inline(always)]
     fn visit(
         &mut self,
@@ -133,20 +133,14 @@ impl Accepted {
         record: &RecordView<'_>,
         judge: &mut dyn FnMut(SchemaUse) -> bool,
     ) {
-        let mut has_header = false;
+        let mut header = None;
         for (name, value) in record.headers() {
             if name == part.header() {
-                has_header = true;
-                self.check(index, part, value.unwrap_or(bytes), judge);
+                header = value;
             }
         }
-        if !has_header {
-            self.check(index, part, bytes, judge);
-        }
-    }
+        let bytes = header.unwrap_or(bytes);
 
-    #[inline(always)]
-    fn check(&mut self, index: i32, part: RecordPart, bytes: &[u8], judge: &mut dyn FnMut(SchemaUse) -> bool) {
         let repeats_id = self.last_id.as_ref().is_some_and(|start| bytes.first_chunk() == Some(start));
         if !repeats_id && self.last_guid.as_ref().is_none_or(|start| bytes.first_chunk() != Some(start)) {
             self.check_other(index, part, bytes, judge);

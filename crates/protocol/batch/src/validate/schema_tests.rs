@@ -1,4 +1,4 @@
-//! A scan reports exactly the records that a deserializer could read with a schema which the judge does not accept.
+//! A scan reports exactly the records whose serializer has used a schema which the judge does not accept.
 
 use std::collections::BTreeSet;
 
@@ -53,12 +53,8 @@ fn scan_reports_every_invalid_key_and_value_in_every_codec() {
 
             for (number, part) in [RecordPart::Key, RecordPart::Value].into_iter().enumerate() {
                 let Some(bytes) = fields[number].as_deref().filter(|_| is_scanned[number]) else { continue };
-                let own = headers.iter().filter(|(name, _)| *name == HEADERS[number]);
-                let mut candidates: Vec<&[u8]> = own.map(|(_, value)| value.unwrap_or(bytes)).collect();
-                if candidates.is_empty() {
-                    candidates.push(bytes);
-                }
-                if !candidates.into_iter().all(is_valid) {
+                let last = headers.iter().rfind(|(name, _)| *name == HEADERS[number]);
+                if !is_valid(last.and_then(|(_, value)| *value).unwrap_or(bytes)) {
                     expected.insert((index, part));
                 }
             }
