@@ -16,10 +16,15 @@ async fn queue() -> (BrokerProcess, Operator) {
         ("group.share.min.record.lock.duration.ms", "1000"),
     ])
     .await;
+    let operator = create_queue(&node);
+    (node, operator)
+}
+
+fn create_queue(node: &BrokerProcess) -> Operator {
     let operator = Operator::of(node.address());
     operator.run("vltava topics create jobs");
     operator.configure("share.auto.offset.reset=earliest --set errors.deadletterqueue.topic.name=dlq.jobs");
-    (node, operator)
+    operator
 }
 
 impl Operator {
@@ -82,6 +87,23 @@ async fn dead_letters_wait_without_stopping_the_queue_until_each_command_frees_t
     operator.run_all_commands(&operator.wait_for("dead-letter-topic-unusable").await);
     operator.wait_for_records("dlq.jobs", 1).await;
     operator.wait_until_cleared("dead-letter-topic-unusable").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dead_letter_that_fails_the_schema_validation_waits_until_the_command_frees_it() {
+    let node = start_node(&[
+        ("offsets.topic.num.partitions", "1"),
+        ("share.coordinator.state.topic.num.partitions", "1"),
+        ("vltava.registry.listener", "127.0.0.1:0"),
+    ])
+    .await;
+    let operator = create_queue(&node);
+    operator.run(&format!("{CREATE_DLQ} --config confluent.value.schema.validation=true"));
+    operator.configure("errors.deadletterqueue.copy.record.enable=true");
+
+    operator.reject_a_job();
+    operator.run_command(&operator.wait_for("dead-letters-rejected").await);
+    operator.wait_for_records("dlq.jobs", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -31,6 +31,8 @@ pub(super) enum DeadLetterError {
     NotEnabled,
     #[error("a letter without a copy exceeds the topic's max.message.bytes of {0}")]
     TooLarge(usize),
+    #[error("the topic has {0}=true, and a letter has no schema id that is registered under its subject")]
+    Validation(&'static str),
     #[error("reading offset {0} failed with {1}")]
     Read(Offset, ErrorCode),
     #[error("the record is being downloaded from the object store")]
@@ -53,7 +55,8 @@ impl DeadLetterError {
             | Self::Collision(_)
             | Self::NoTopic
             | Self::NotEnabled
-            | Self::TooLarge(_) => true,
+            | Self::TooLarge(_)
+            | Self::Validation(_) => true,
             Self::Produce(code) => *code == ErrorCode::TopicAuthorizationFailed,
             Self::Create(code) => !code.is_retriable(),
             Self::Read(..) | Self::Downloading | Self::Epochs(_) | Self::Batch(_) => false,
@@ -71,6 +74,7 @@ impl DeadLetterError {
             Self::Create(_) if self.is_lasting() => DEAD_LETTER_TOPIC_MISSING.because(self),
             Self::NotEnabled => rejected("errors.deadletterqueue.group.enable=true"),
             Self::TooLarge(_) => rejected(&format!("max.message.bytes={ENOUGH_BYTES}")),
+            Self::Validation(key) => rejected(&format!("{key}=false")),
             Self::Read(..) | Self::Downloading => DEAD_LETTER_COPY_FAILING.because(self),
             Self::Create(_) | Self::Epochs(_) | Self::Batch(_) | Self::Produce(_) => DEAD_LETTERS_FAILING.because(self),
         }

@@ -1,6 +1,6 @@
 //! The dead letter topic: which names are valid, and where a partition's letters go.
 
-use config::{Settings, TopicOptions};
+use config::{SchemaOptions, Settings, TopicOptions};
 use controller_client::live_config::{LiveConfig, is_enabled, set_for};
 use metadata::{ClusterImage, ConfigResource};
 use types::{InvalidTopicName, Str, Uuid};
@@ -17,6 +17,8 @@ pub(super) struct Target {
     pub(super) partition: i32,
     pub(super) max_bytes: usize,
     pub(super) is_compacted: bool,
+    /// A key that turns on its schema validation. If it has both, this is the one for values.
+    pub(super) validation_key: Option<&'static str>,
 }
 
 /// Why no dead letter can be written to a topic of this name.
@@ -78,6 +80,7 @@ impl ShareParts {
             partition: source % topic.partitions.len().max(1) as i32,
             max_bytes: options.max_message_bytes as usize,
             is_compacted: options.cleanup_policy.compact,
+            validation_key: SchemaOptions::SWITCHES.into_iter().rfind(|key| is_enabled(&image, name, key)),
         }))
     }
 
