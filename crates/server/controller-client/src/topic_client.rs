@@ -12,7 +12,7 @@ use replica_manager::cluster::MetadataCache;
 use replica_manager::memory::WorkScheduler;
 use replica_manager::partition::{AppendError, Partitions, Precedence, ProduceFrom, Unacknowledged};
 use replica_manager::peers::BrokerClient;
-use replica_manager::schemas::{MAX_WAIT, SchemaError};
+use replica_manager::schemas::{MAX_WAIT, RequestLookups, SchemaError};
 use runtime::{Clock, Random};
 use types::{ErrorCode, NodeId, Offset, Str, Uuid};
 use wire::produce_request::{PartitionData, TopicData};
@@ -107,11 +107,11 @@ impl TopicClient {
         let partition = topic.partition(number).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let from = ProduceFrom { acks: -1, allows_zstd: true, now_ms: self.clock.now_ms() };
         // A dead letter topic can have schema validation.
-        let deadline = tasks::now() + MAX_WAIT;
+        let mut lookups = RequestLookups::until(tasks::now() + MAX_WAIT);
         let queued = loop {
             match partition.queue(batch, &from, &self.work, None) {
                 Err(AppendError::Schema(SchemaError::Unknown(unknown))) => {
-                    unknown.look_up(deadline).await.map_err(|error| error.code())?;
+                    lookups.look_up(&unknown).await.map_err(|error| error.code())?;
                 }
                 result => break result.map_err(|error| error.code())?,
             }

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "the helpers are test code")]
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -127,6 +127,21 @@ async fn keys_have_their_own_subject_and_null_passes() {
     }
 }
 
+/// Kafka Streams forwards the header of its input, and Confluent's serializer adds another one.
+#[tokio::test(start_paused = true)]
+async fn only_the_last_header_names_the_schema() {
+    testkit::simulate();
+    let (cluster, _) = start(brokers(1), &[1]).await;
+
+    for (ids, expected) in [([3, 1], OK), ([1, 3], InvalidRecord)] {
+        let ids = ids.map(|id| framed(id, ""));
+        let headers = ids.each_ref().map(|id| (&b"__value_schema_id"[..], Some(id.as_bytes())));
+        let mut builder = BatchBuilder::new(0);
+        builder.append(0, None, Some(b"payload"), &headers);
+        assert_eq!(produce(&cluster, 1, &request_of(builder)).await, expected, "{ids:?}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn requests_share_a_lookup_and_keep_their_order() {
     testkit::simulate();
@@ -190,6 +205,94 @@ async fn lookups_of_random_ids_have_a_limited_rate() {
     }
     assert_eq!(registry.lookups(), 800);
     assert!(began.elapsed() >= Duration::from_secs(3));
+}
+
+/// At the limited rate, these lookups would outlast the request.
+#[tokio::test(start_paused = true)]
+async fn lookups_of_registered_ids_have_no_limited_rate() {
+    testkit::simulate();
+    let (cluster, registry) = start(brokers(1), &[1]).await;
+    let mut builder = BatchBuilder::new(0);
+    for id in 1..=2000_i32 {
+        registry.register("t-value", id);
+        builder.append(0, None, Some(&[&[0][..], &id.to_be_bytes()].concat()), &[]);
+    }
+    assert_eq!(produce(&cluster, 1, &request_of(builder)).await, OK);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unregistered_id_costs_one_lookup_for_all_partitions_of_a_request() {
+    testkit::simulate();
+    let (cluster, registry) = start(brokers(1), &[1]).await;
+    let new = NewTopic::assigned("wide", BTreeMap::from_iter((0..4).map(|number| (number, vec![1]))));
+    let created = admin(&cluster).create_topics([new.config(VALUES.0, VALUES.1)], Execution::Apply).await;
+    assert!(created["wide"].is_ok());
+
+    let mut wide = produce_request("wide", 0, &["replaced"]);
+    wide.topic_data[0].partition_data.clear();
+    for number in 0..4 {
+        // The rejection of a value without an id needs no lookup, and shows that the broker leads the partition.
+        assert_eq!(produce(&cluster, 1, &produce_request("wide", number, &["plain"])).await, InvalidRecord);
+        let mut single = produce_request("wide", number, &[&framed(3, "x")]);
+        wide.topic_data[0].partition_data.append(&mut single.topic_data[0].partition_data);
+    }
+
+    let response = Client::connect(cluster.address(1)).await.ask(PRODUCE, &wide).await;
+    let codes = response.responses[0].partition_responses.iter().map(|result| result.error_code);
+    assert_eq!(Vec::from_iter(codes), [InvalidRecord.code(); 4]);
+    assert_eq!(registry.lookups(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn further_unknown_ids_do_not_wait_again_in_a_long_outage() {
+    testkit::simulate();
+    let (cluster, registry) = start(brokers(1), &[1]).await;
+    registry.set_down(true);
+    assert_eq!(produce(&cluster, 1, &request(&[framed(1, "a")])).await, NotEnoughReplicas);
+
+    let began = tokio::time::Instant::now();
+    for id in 2..20 {
+        assert_eq!(produce(&cluster, 1, &request(&[framed(id, "b")])).await, NotEnoughReplicas);
+    }
+    assert!(began.elapsed() < Duration::from_secs(1));
+
+    // A response ends the outage, so the next one delays producers again instead of failing them.
+    registry.set_down(false);
+    assert_eq!(produce(&cluster, 1, &request(&[framed(20, "c")])).await, InvalidRecord);
+    registry.register("t-value", 21);
+    registry.set_down(true);
+    let mut client = Client::connect(cluster.address(1)).await;
+    let correlation = client.send(PRODUCE, &request(&[framed(21, "d")])).await;
+    tokio::time::sleep(Duration::from_secs(8)).await;
+    registry.set_down(false);
+    assert_eq!(result(&mut client, correlation).await.error_code, 0);
+}
+
+/// A log accepts any sequence number from a new producer, unless it has rejected one in the last ten seconds.
+#[tokio::test(start_paused = true)]
+async fn slow_lookup_does_not_let_a_new_producer_overtake_its_failed_batch() {
+    testkit::simulate();
+    let (cluster, registry) = start(brokers(1), &[1]).await;
+    let values = [framed(1, "first"), framed(2, "second")];
+    let batches = [0, 1].map(|sequence| {
+        let mut builder = BatchBuilder::new(0).producer(7, 0, sequence);
+        builder.append(0, None, Some(values[sequence as usize].as_bytes()), &[]);
+        request_of(builder)
+    });
+    let mut client = Client::connect(cluster.address(1)).await;
+    registry.set_down(true);
+    assert_eq!(pipeline(&mut client, &batches[..1]).await, [NotEnoughReplicas]);
+
+    tokio::time::sleep(Duration::from_secs(9)).await;
+    registry.set_down(false);
+    registry.set_paused(true);
+    let correlation = client.send(PRODUCE, &batches[1]).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    registry.set_paused(false);
+    assert_eq!(result(&mut client, correlation).await.error_code, NotEnoughReplicas.code());
+
+    eventually_eq("the retries pass", async || pipeline(&mut client, &batches).await, [OK, OK]).await;
+    assert_eq!(stored(&cluster, 1, "t"), values);
 }
 
 #[tokio::test(start_paused = true)]

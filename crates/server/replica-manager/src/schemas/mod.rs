@@ -4,7 +4,7 @@
 //! Partition::queue ─▶ SchemaRules::validate ─▶ every id is cached ─────────────────▶ the log
 //!        ▲                     ├─────────────▶ a record has no id ─────────────────▶ INVALID_RECORD
 //!        │                     ▼                                                        ▲
-//!        └── registered ── UnknownSchemas::look_up ── not registered ───────────────────┘
+//!        └── registered ── RequestLookups::look_up ── not registered ───────────────────┘
 //!                              └── the registry is down ───────────────────────────▶ NOT_ENOUGH_REPLICAS
 //! ```
 //!
@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 use batch::{RecordError, RecordPart, SchemaRef, SchemaScan, SchemaUse, ValidatedBatch};
 use config::{SchemaOptions, SubjectNameStrategy};
+use foldhash::HashSet;
 use tasks::BoxFuture;
 use tokio::time::Instant;
 use types::{ErrorCode, TimestampMs};
@@ -174,18 +175,36 @@ pub struct UnknownSchemas {
     uses: Vec<SchemaUse>,
 }
 
-impl UnknownSchemas {
+/// The lookups for the batches of one request.
+#[derive(Debug)]
+pub struct RequestLookups {
+    deadline: Instant,
+    /// A request can have the same schema in hundreds of partitions.
+    unregistered: HashSet<(Subject, SchemaRef)>,
+}
+
+impl RequestLookups {
+    pub fn until(deadline: Instant) -> RequestLookups {
+        RequestLookups { deadline, unregistered: HashSet::default() }
+    }
+
     /// After `Ok`, the cache has these schemas. The error is never [`SchemaError::Unknown`].
     ///
     /// The lookups run one at a time and end at the first failure, so a batch of random ids costs one lookup, and a
     /// connection takes no more than its share of the rate.
-    pub async fn look_up(&self, deadline: Instant) -> Result<(), SchemaError> {
-        for found in &self.uses {
+    pub async fn look_up(&mut self, unknown: &UnknownSchemas) -> Result<(), SchemaError> {
+        let UnknownSchemas { rules, uses } = unknown;
+        for found in uses {
             let schema = found.schema.expect("a record without a schema is rejected without a lookup");
-            match self.rules.validator.look_up(self.rules.subject(found.part), schema, deadline).await {
-                Some(true) => {}
-                Some(false) => return Err(self.rules.rejection(&self.uses, found)),
-                None => return Err(SchemaError::Unavailable(schema)),
+            let key = (rules.subject(found.part).clone(), schema);
+            if self.unregistered.contains(&key) {
+                return Err(rules.rejection(uses, found));
+            }
+
+            let result = rules.validator.look_up(&key.0, schema, self.deadline).await;
+            if !result.ok_or(SchemaError::Unavailable(schema))? {
+                self.unregistered.insert(key);
+                return Err(rules.rejection(uses, found));
             }
         }
         Ok(())

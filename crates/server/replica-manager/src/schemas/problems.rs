@@ -22,6 +22,8 @@ const MAX_TOPICS: usize = 100;
 pub(super) struct Problems {
     /// Each lookup has its own, because the registry can deny one subject and serve the others.
     outages: HashMap<(Subject, SchemaRef), Outage>,
+    /// The start of the failures since the registry's last response. A further lookup that fails joins that outage.
+    silent_since: Option<Instant>,
     rejections: BTreeMap<String, RejectedRecords>,
 }
 
@@ -48,14 +50,18 @@ impl Problems {
     pub(super) fn note_failure(&mut self, key: &(Subject, SchemaRef), began: Instant, cause: String) {
         let now = tasks::now();
         self.forget_old(now);
+        let silent_since = self.silent_since.filter(|_| !self.outages.is_empty()).unwrap_or(began);
+        self.silent_since = Some(silent_since);
+
         if self.outages.len() < MAX_OUTAGES || self.outages.contains_key(key) {
-            let since = self.outages.get(key).map_or(began, |outage| outage.since);
+            let since = self.outages.get(key).map_or(silent_since, |outage| outage.since);
             self.outages.insert(key.clone(), Outage { since, last: now, cause });
         }
     }
 
     pub(super) fn note_response(&mut self, key: &(Subject, SchemaRef)) {
         self.outages.remove(key);
+        self.silent_since = None;
     }
 
     pub(super) fn failing_since(&self, key: &(Subject, SchemaRef)) -> Option<Instant> {

@@ -1,7 +1,7 @@
 //! `SchemaValidator`: a broker's lookups in the Schema Registry.
 //!
 //! The requests that need the same schema share one lookup, which runs in a task of its own. Lookups start in the order
-//! of their creation, at a limited rate.
+//! of their creation. Only those that confirm no schema have a limited rate, because the cache ends the others.
 //!
 //! A negative result is not cached, and counts only for the requests that arrived before its lookup started. Otherwise
 //! a producer that registers its schema just after a rejection would be rejected too.
@@ -23,13 +23,13 @@ use super::cache::{Cache, Cached};
 use super::problems::{Problems, RejectedRecords};
 use super::{SchemaError, SchemaRegistry, Subject};
 
-/// How long requests wait for a lookup that fails, from its first failure on. Producers then notice no restart of the
-/// registry. Later requests fail at once, so that they do not delay the other batches of their connections.
+/// How long requests wait for lookups that fail, from the start of the outage on. Producers then notice no restart of
+/// the registry. Later requests fail at once, so that they do not delay the other batches of their connections.
 pub const MAX_WAIT: Duration = Duration::from_secs(10);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
-/// The rate limit is 100 lookups a second, after a burst of 500.
+/// The rate limit is 100 unsuccessful lookups a second, after a burst of 500.
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(10);
 const BURST: Duration = Duration::from_secs(5);
 const MAX_RUNNING: usize = 8;
@@ -157,19 +157,24 @@ impl SchemaValidator {
             let lookup = self.join_lookup(&key, MAX_PENDING)?;
             let is_current = has_waited || lookup.get() == Progress::Queued;
 
-            let failing_since = self.problems.lock().failing_since(&key);
-            let deadline = failing_since.map_or(deadline, |since| deadline.min(since + MAX_WAIT));
-            let time_left = Some(deadline.saturating_duration_since(tasks::now())).filter(|left| !left.is_zero())?;
+            let time_left = self.time_left(&key, deadline)?;
             let done = lookup.wait_for(|progress| matches!(progress, Progress::Done(_)));
 
             match tasks::timeout(time_left, done).await? {
                 Progress::Done(Some(true)) => return Some(true),
                 Progress::Done(Some(false)) if is_current => return Some(false),
-                Progress::Done(None) => tasks::sleep(RETRY_BACKOFF).await,
+                Progress::Done(None) => tasks::sleep(RETRY_BACKOFF.min(self.time_left(&key, deadline)?)).await,
                 _ => {}
             }
             has_waited = true;
         }
+    }
+
+    /// How long a request may still wait for this lookup, if at all.
+    fn time_left(&self, key: &Key, deadline: Instant) -> Option<Duration> {
+        let failing_since = self.problems.lock().failing_since(key);
+        let deadline = failing_since.map_or(deadline, |since| deadline.min(since + MAX_WAIT));
+        Some(deadline.saturating_duration_since(tasks::now())).filter(|left| !left.is_zero())
     }
 
     /// The pending lookup, or a new one. `None` without a registry, or at the limit.
@@ -204,6 +209,9 @@ impl SchemaValidator {
         let response = tasks::timeout(LOOKUP_TIMEOUT, registry.is_registered(&key.0, key.1)).await;
         let response = response.unwrap_or_else(|| Err(format!("there is no response within {LOOKUP_TIMEOUT:?}")));
         let result = self.note_result(&key, began, response);
+        if result == Some(true) {
+            self.return_turn();
+        }
 
         // In this order, a request that has seen the result can only join a lookup that starts later.
         self.lookups.lock().pending.remove(&key);
@@ -217,6 +225,13 @@ impl SchemaValidator {
         let paid_until = lookups.paid_until.map_or(now, |until| until.max(now)) + LOOKUP_INTERVAL;
         lookups.paid_until = Some(paid_until);
         (paid_until - now).saturating_sub(BURST)
+    }
+
+    /// Exempts a lookup from the rate limit. After its start, a broker can need thousands of registered schemas at once.
+    fn return_turn(&self) {
+        if let Some(paid_until) = &mut self.lookups.lock().paid_until {
+            *paid_until -= LOOKUP_INTERVAL;
+        }
     }
 
     fn note_result(&self, key: &Key, began: Instant, response: Result<bool, String>) -> Option<bool> {

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use replica_manager::partition::{AppendError, Partition, Topic};
-use replica_manager::schemas::{MAX_WAIT, SchemaError, UnknownSchemas};
+use replica_manager::schemas::{MAX_WAIT, RequestLookups, SchemaError, UnknownSchemas};
 use storage::VerificationGuard;
 
 use super::order::RequestOrder;
 use super::queue::Queued;
 use super::results::Slot;
+use super::sequences;
 use crate::request::Context;
 use crate::request::rejected_batches::Sequence;
 use crate::request::retry_order::{Admission, Fingerprint};
@@ -77,6 +78,7 @@ impl Queued {
         let began = tasks::now();
         // The other half of the timeout is left for replication.
         let deadline = began + (tasks::millis(self.results.timeout_ms()) / 2).clamp(MIN_WAIT, MAX_WAIT);
+        let mut lookups = RequestLookups::until(deadline);
 
         // A batch with very many schemas takes several rounds. Each one adds to the cache, or ends at the deadline.
         while let Some(deferred) = self.deferred.take() {
@@ -99,7 +101,7 @@ impl Queued {
             let mut results = Vec::with_capacity(batches.len());
             for batch in &batches {
                 results.push(match &batch.unknown {
-                    Some(unknown) => unknown.look_up(deadline).await,
+                    Some(unknown) => lookups.look_up(unknown).await,
                     None => Ok(()),
                 });
             }
@@ -134,6 +136,8 @@ impl Queued {
     fn resume(&mut self, context: &Context, batch: DeferredBatch, looked_up: Result<(), SchemaError>) {
         let topic = self.topic_of(&batch);
         let DeferredBatch { slot, partition, records, guard, .. } = batch;
+        // During the wait, the log may have forgotten that it has rejected an earlier batch of this producer.
+        sequences::keep_order(context, &self.results, slot, &partition, false);
         let Err(error) = looked_up else { return self.add_batch(context, &topic, &partition, slot, &records, guard) };
 
         if error.code().is_retriable() {
