@@ -1,5 +1,6 @@
 """A broker validates the schema ids that Confluent's Python serializers write. librdkafka and Java send them."""
 
+import functools
 import itertools
 import json
 import secrets
@@ -8,6 +9,7 @@ import tempfile
 import unittest
 import urllib.error
 import urllib.request
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -50,6 +52,12 @@ PROTO_FILE = '''name: "{0}.proto" package: "shop" syntax: "proto3" message_type 
 pytestmark = pytest.mark.skipif(AGAINST is Kind.KAFKA, reason="Apache Kafka has no schema validation")
 
 
+@functools.cache
+def registry_client(url: str) -> SchemaRegistryClient:
+    """Each new client would load the system's CAs."""
+    return SchemaRegistryClient({"url": url})
+
+
 class Writer:
     """A serializer with a schema that no other has."""
 
@@ -58,7 +66,7 @@ class Writer:
         self.topic = topic
         self.message: Any = dict
         name = f"Order{secrets.token_hex(4)}"
-        client = SchemaRegistryClient({"url": url})
+        client = registry_client(url)
         conf: dict[str, Any] = {"subject.name.strategy": STRATEGIES[strategy]}
         if in_header:
             conf["schema.id.serializer"] = header_schema_id_serializer
@@ -75,8 +83,8 @@ class Writer:
             self.message = message_factory.GetMessageClass(pool.FindMessageTypeByName(f"shop.{name}"))
             self.serializer = ProtobufSerializer(self.message, client, conf)
 
-    def record(self, number: int) -> Record:
-        headers: list[Any] = []
+    def record(self, number: int, forwarded: Sequence[tuple[str, bytes]] = ()) -> Record:
+        headers: list[Any] = list(forwarded)
         context = SerializationContext(self.topic, MessageField.VALUE, headers)
         return Record(self.serializer(self.message(number=number), context), headers)
 
@@ -144,6 +152,16 @@ class Validation(unittest.TestCase):
                     self.assertEqual(producer.results(), [OK], (strategy, kind, in_header))
                     accepted.append(valid.value)
             self.assertEqual(committed_values(self.node.address, topic), accepted)
+
+    def test_header_that_was_forwarded_from_another_topic_does_not_count(self) -> None:
+        source, topic = self.topic(), self.topic()
+        consumed = Writer(self.registry.url, source, in_header=True).record(1)
+        record = Writer(self.registry.url, topic, in_header=True).record(1, consumed.headers)
+        self.assertEqual([name for name, _ in record.headers], ["__value_schema_id"] * 2)
+
+        producer = self.producer("java")
+        producer.send(topic, record)
+        self.assertEqual(producer.results(), [OK])
 
     def test_alias_and_soft_deleted_version_pass(self) -> None:
         topic, aliased = self.topic(), self.topic()
