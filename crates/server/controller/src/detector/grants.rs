@@ -16,7 +16,7 @@ use replica_manager::peers::Role;
 use types::{LeaderEpoch, NO_OFFSET, NodeId, Offset};
 use wire::ProbeResponse;
 
-use super::machine::{TIMEOUT, Target, View};
+use super::machine::{LEASE, PAUSE, TIMEOUT, Target, View};
 
 /// A voter that has sent a new controller no stamp after this many ticks takes no part. A controller that is cut off
 /// resigns earlier.
@@ -41,6 +41,9 @@ pub(super) struct Grants {
     voters: usize,
     /// The ticks since the controller changed.
     ticks: u32,
+    last_tick: Duration,
+    /// After a pause, this controller needs its voters' confirmations until this moment.
+    may_be_replaced_until: Duration,
     /// The voters that echo stamps. Apache Kafka and earlier builds do not.
     confirmations: BTreeMap<NodeId, Confirmation>,
     /// The stamp of the controller's last response.
@@ -73,6 +76,10 @@ impl Grants {
             self.stamp = None;
             self.offered = None;
         }
+        if self.was_paused(now) {
+            self.may_be_replaced_until = now + self.interval * LEASE;
+        }
+        self.last_tick = now;
         self.ticks = self.ticks.saturating_add(1);
         self.is_active = view.is_active;
         self.is_voter = view.is_voter;
@@ -92,8 +99,17 @@ impl Grants {
         let Some(index) = (self.voters / 2).checked_sub(1) else { return now };
         let mut times: Vec<_> = self.confirmations.values().map(time).collect();
         times.sort_unstable_by(|one, other| other.cmp(one));
-        // Without enough voters that take part, Apache Kafka's timeouts replace the controller.
-        times.get(index).copied().unwrap_or(if self.ticks > INTRODUCTION_TICKS { now } else { Duration::ZERO })
+        times.get(index).copied().unwrap_or(if self.vouches_alone(now) { now } else { Duration::ZERO })
+    }
+
+    /// Without enough voters that take part, Apache Kafka's timeouts replace the controller. A pause can outlast them,
+    /// and the writes that have waited in its sockets must not be acknowledged before it has heard of a successor.
+    fn vouches_alone(&self, now: Duration) -> bool {
+        self.ticks > INTRODUCTION_TICKS && !self.was_paused(now) && now >= self.may_be_replaced_until
+    }
+
+    fn was_paused(&self, now: Duration) -> bool {
+        now.saturating_sub(self.last_tick) > self.interval * PAUSE
     }
 
     fn offer(&mut self, offset: Offset, until: Duration, published: Offset) -> Option<Duration> {
@@ -247,6 +263,27 @@ mod tests {
         let view = View { controller: Some((0, 1)), is_active: true, voters: 3, ..View::default() };
         let ends: Vec<_> = (10..=100).map(|tick| grants.tick(ms(tick * 100), &view, 0)).collect();
         assert_eq!([ends[0], ends[90]], [Some(ms(240)), Some(ms(10_240))]);
+    }
+
+    #[test]
+    fn controller_that_wakes_from_a_pause_does_not_vouch_alone_at_once() {
+        let mut grants = Grants::new(ms(100));
+        let view = View { controller: Some((0, 1)), is_active: true, voters: 5, ..View::default() };
+        for tick in 0..=100 {
+            grants.tick(ms(tick * 100), &view, 0);
+        }
+        assert_eq!(grants.grant_own(ms(10_000), 0, 0), Some(ms(10_240)));
+
+        // A probe can arrive before the first tick.
+        let mut response = ProbeResponse::default();
+        grants.probed(ms(13_000), 1, None, 0, &mut response);
+        assert_eq!(response.lease_duration_ms(), Some(0));
+        assert_eq!(grants.grant_own(ms(13_000), 0, 0), Some(ms(240)));
+
+        for tick in 130..146 {
+            assert_eq!(grants.tick(ms(tick * 100), &view, 0), Some(ms(240)), "tick {tick}");
+        }
+        assert_eq!(grants.tick(ms(14_600), &view, 0), Some(ms(14_840)));
     }
 
     #[test]

@@ -20,12 +20,12 @@ use wire::{ProbeRequest, ProbeResponse};
 /// After this many intervals of silence the controller asks witnesses to check a member.
 const LATE: u32 = 2;
 /// A longer gap between two ticks is a pause of this node.
-const PAUSE: u32 = 3;
+pub(super) const PAUSE: u32 = 3;
 /// A check without a response for this long is reported. A node suspects no peer for as long after a pause.
 const REPORTED: u32 = 4;
 pub(super) const TIMEOUT: u32 = 8;
 /// The lease for taking writes outlasts an election of the controller. `grants.rs` has the one for acknowledging them.
-const LEASE: u32 = 2 * TIMEOUT;
+pub(super) const LEASE: u32 = 2 * TIMEOUT;
 /// A check without a response for this long can replace a leader that is alive.
 pub(super) const UNREACHABLE: u32 = 4 * TIMEOUT;
 const FORGOTTEN: u32 = 10 * TIMEOUT;
