@@ -116,7 +116,11 @@ fn tiered(replicas: &[NodeId]) -> World {
 }
 
 /// Fetches from an offset until an error, an empty response or `end`. Returns the last error code and the bytes.
-fn fetch(world: &mut World, mut offset: Offset, end: Offset) -> (ErrorCode, usize) {
+fn fetch(world: &mut World, offset: Offset, end: Offset) -> (ErrorCode, usize) {
+    fetch_in_version(world, 11, offset, end)
+}
+
+fn fetch_in_version(world: &mut World, version: i16, mut offset: Offset, end: Offset) -> (ErrorCode, usize) {
     let (mut client, mut bytes) = (world.client("consumer"), 0);
     world.complete(async move {
         loop {
@@ -125,7 +129,7 @@ fn fetch(world: &mut World, mut offset: Offset, end: Offset) -> (ErrorCode, usiz
             let topics =
                 vec![fetch_request::Topic { topic: TOPIC.into(), partitions: vec![partition], ..Default::default() }];
             let request = FetchRequest { max_wait_ms: 3_000, min_bytes: 1, topics, ..Default::default() };
-            let Ok(response) = client.ask(11, &request).await else { continue };
+            let Ok(response) = client.ask(version, &request).await else { continue };
             let partition = &response.responses[0].partitions[0];
             let records = partition.records.as_ref().and_then(|it| it.as_bytes()).cloned().unwrap_or_default();
             for batch in batch::Batches::new(&records).map(Result::unwrap) {
@@ -205,6 +209,14 @@ fn full_catalog_keeps_segments_on_the_disk_until_others_expire() {
     delete_records(&mut world, 1);
     drain(&mut world);
     assert_eq!(world.values(), ["b", "c"]);
+}
+
+#[test]
+fn fetch_below_version_6_gets_an_error_that_it_knows_during_an_outage() {
+    let mut world = tiered(&[A, B]);
+    world.bucket.set_available(false);
+    assert_eq!(fetch_in_version(&mut world, 6, 0, 3), (ErrorCode::KafkaStorageError, 0));
+    assert_eq!(fetch_in_version(&mut world, 5, 0, 3), (ErrorCode::NotLeaderOrFollower, 0));
 }
 
 #[test]

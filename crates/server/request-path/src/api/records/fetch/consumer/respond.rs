@@ -2,7 +2,7 @@
 
 use replica_manager::fetch_sessions::{Access, ConsumerPartitions, Offsets, SlotKey};
 use replica_manager::partition::Isolation;
-use types::NO_NODE;
+use types::{ErrorCode, NO_NODE};
 use wire::fetch_response::{Partition as PartitionResponse, Response as TopicResponse};
 use wire::{FetchResponse, Records};
 
@@ -13,6 +13,8 @@ use super::wait::{FinalRead, pause_after};
 use crate::api::records::fetch::response::{PartitionResult, ResponseTopics, Slices};
 use crate::api::records::leader_hints::{self, is_failure};
 use crate::request::Outcome;
+
+const STORAGE_ERROR_SINCE: i16 = 6;
 
 pub(super) fn respond(charged: Charged<'_>) -> Outcome<FetchResponse> {
     let FinalRead { fetch, mut consumer, pass } = charged.read;
@@ -26,7 +28,21 @@ pub(super) fn respond(charged: Charged<'_>) -> Outcome<FetchResponse> {
 
     let mut response = FetchResponse { session_id: keep_session(fetch), responses, ..FetchResponse::default() };
     leader_hints::add_to_fetch(fetch.context, &mut response);
+    if fetch.context.version() < STORAGE_ERROR_SINCE {
+        replace_storage_errors(&mut response);
+    }
     Outcome::RespondWith(response, slices.deferred).and_pause(charged.throttle_time)
+}
+
+/// An old consumer would take KAFKA_STORAGE_ERROR for an unknown and fatal error. As in Kafka, it gets one that makes
+/// it refresh its metadata and retry.
+#[cold]
+fn replace_storage_errors(response: &mut FetchResponse) {
+    for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        if partition.error_code == ErrorCode::KafkaStorageError.code() {
+            partition.error_code = ErrorCode::NotLeaderOrFollower.code();
+        }
+    }
 }
 
 /// This starts no session, and an existing one records nothing as sent.
