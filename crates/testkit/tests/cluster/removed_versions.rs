@@ -220,6 +220,41 @@ async fn fetch_continues_behind_transaction_markers() {
     assert_eq!(fetch(&mut client, 1, 3, 1).await, []);
 }
 
+#[tokio::test]
+async fn busy_partition_does_not_stop_one_whose_batch_exceeds_the_requested_size() {
+    let cluster = brokers(1).start().await;
+    for topic in ["busy", "t"] {
+        create(&cluster, topic, &[1], &[("retention.ms", "-1")]).await;
+        write(&cluster, 1, topic, &[&format!("value of {topic}")]).await;
+    }
+    let mut client = Client::connect(cluster.address(1)).await;
+    let one_byte_of = |topic| fields![text(topic), ONE, 0_i32, 0_i64, 1_i32];
+    let request = [fields![-1_i32, 0_i32, 1_i32, 2_i32], one_byte_of("busy"), one_byte_of("t")].concat();
+
+    let has_record = async || {
+        let response = exchange(&mut client, Api::Fetch, 2, &request).await;
+        String::from_utf8_lossy(&response).contains("value of t")
+    };
+    eventually_eq("the second topic is served", has_record, true).await;
+}
+
+#[tokio::test]
+async fn fetch_is_charged_only_for_the_records_that_it_returns() {
+    // One response then converts at most 2 MiB.
+    let cluster = brokers(1).set("vltava.work.memory.bytes", "16777216").start().await;
+    create(&cluster, "t", &[1], &[("retention.ms", "-1")]).await;
+    let value = "v".repeat(100_000);
+    for _ in 0..30 {
+        write(&cluster, 1, "t", &[&value]).await;
+    }
+
+    let mut client = Client::connect(cluster.address(1)).await;
+    let returned = fetch(&mut client, 2, 0, i32::MAX).await.len();
+    assert!((1..30).contains(&returned), "{returned}");
+    let charged = cluster.metric(1, "kafka_server_brokertopicmetrics_bytesout_total").unwrap();
+    assert_eq!(charged as usize / value.len(), returned);
+}
+
 /// librdkafka derives features from the ranges of Produce and Fetch. All clients choose by the highest versions.
 #[tokio::test]
 async fn each_advertised_removed_version_is_served_and_other_ranges_are_kafkas() {

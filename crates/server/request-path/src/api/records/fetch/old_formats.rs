@@ -17,7 +17,7 @@ use broker_state::node::Node;
 use bytes::Bytes;
 use foldhash::HashMap;
 use observe::RateLimitedLog;
-use runtime::FileSlice;
+use runtime::{FileSlice, Random};
 use types::{ErrorCode, NO_NODE, Offset, Str};
 use wire::fetch_response::Partition;
 use wire::{FetchRequest, FetchResponse, Records};
@@ -28,6 +28,8 @@ use super::{close_connection, consumer, exceeds_partition_limit};
 use crate::request::{Context, Outcome};
 
 const FORMAT_1_SINCE: i16 = 2;
+/// From this version on, the consumer varies the order of its partitions itself (KIP-74).
+const ORDERED_SINCE: i16 = 3;
 /// The limit on the reads of one request. Each further read starts behind batches that have yielded no message.
 const MAX_READS: usize = 100;
 
@@ -42,8 +44,6 @@ struct Conversion {
     node: Arc<Node>,
     magic: u8,
     max_bytes: usize,
-    /// It differs for each request, so that the budget does not always go to the same partitions.
-    rotation: usize,
     wanted: HashMap<(Str, i32), Wanted>,
 }
 
@@ -52,7 +52,16 @@ pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outco
         return close_connection(&context);
     }
     request.replica_id = NO_NODE;
+    if context.sent_version() < ORDERED_SINCE {
+        rotate(&mut request.topics, &context.node.random);
+        for topic in &mut request.topics {
+            rotate(&mut topic.partitions, &context.node.random);
+        }
+    }
+
     let mut conversion = Conversion::new(&context, &request);
+    // The consumer's quota is charged for what is read, so no more is read than can be converted.
+    request.max_bytes = conversion.max_bytes as i32;
 
     let mut reads = 0;
     loop {
@@ -81,6 +90,13 @@ pub(crate) async fn handle(context: Context, mut request: FetchRequest) -> Outco
     }
 }
 
+/// The budget goes to the first partitions, and only the first with records can exceed its requested size. In a fixed
+/// order, a busy partition could therefore stop the others.
+fn rotate<T>(items: &mut [T], random: &Random) {
+    let first = random.next_u64() as usize % items.len().max(1);
+    items.rotate_left(first);
+}
+
 fn has_records(response: &FetchResponse) -> bool {
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     partitions.any(|partition| partition.records.as_ref().is_some_and(|records| !records.is_empty()))
@@ -106,7 +122,6 @@ impl Conversion {
             node: context.node.clone(),
             magic: u8::from(context.sent_version() >= FORMAT_1_SINCE),
             max_bytes: copy_budget(&context.node).min(request.max_bytes.max(1) as usize),
-            rotation: context.session.arrivals() as usize,
             wanted,
         }
     }
@@ -128,8 +143,6 @@ impl Conversion {
         for topic in &mut response.responses {
             partitions.extend(topic.partitions.iter_mut().map(|partition| (&topic.topic, partition)));
         }
-        let first = self.rotation % partitions.len().max(1);
-        partitions.rotate_left(first);
 
         let mut total_bytes = 0;
         let mut has_skipped = false;
