@@ -317,6 +317,18 @@ groups:
           details: '`vltava cluster conditions --name controller-unreachable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#controller-unreachable'
 
+      - alert: VltavaBalancerBlocked
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="balancer-blocked",problem!=""})
+          or instance:vltava_problem:unexplained{name="balancer-blocked",problem=""}
+        for: 2m
+        labels: {condition: balancer-blocked, severity: warning}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''balancer-blocked''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}balancer-blocked on {{ $labels.instance }}{{ end }}'
+          description: 'The balancer has been unable to act for five minutes, for a reason that is unlikely to end by itself. Remove the obstacle that `vltava cluster balancer` names. `vltava cluster conditions --name balancer-blocked` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name balancer-blocked` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#balancer-blocked'
+
       - alert: VltavaBrokerUnregistered
         expr: |
           instance:vltava_problem:unexplained{name="broker-unregistered"}

@@ -279,7 +279,7 @@ mod tests {
     }
 
     fn lost(brokers: &[NodeId], text: &str) -> Wait {
-        Wait { reason: Some("lost".to_owned()), brokers: brokers.to_vec(), text: text.to_owned() }
+        Wait { reason: Some("lost".to_owned()), brokers: brokers.to_vec(), text: text.to_owned(), ..Wait::default() }
     }
 
     #[test]
@@ -316,7 +316,7 @@ mod tests {
         let status = Status {
             is_enabled: true,
             moves: vec![Moving { reason: "full-disk".to_owned(), ..Moving::default() }],
-            waits: vec![Wait { reason: Some("lost".to_owned()), brokers: Vec::new(), text: "2 min".to_owned() }],
+            waits: vec![lost(&[], "2 min")],
             ..Status::default()
         };
         let mut findings = ["broker-down", "disk-low", "uneven", "offline"].map(|it| Finding::error(it, "").cause("c"));

@@ -26,6 +26,8 @@ pub struct Status {
     pub is_known: bool,
     /// A node has no balancer, so nothing starts.
     pub is_resting: bool,
+    /// It has had a blocking wait for five minutes.
+    pub is_blocked: bool,
     /// `vltava.balancer.drain`. It has no effect while the balancer is off.
     pub draining: Vec<NodeId>,
     /// `vltava.balancer.bytes.per.second`. The broker that responds to a client adds it while the balancer works.
@@ -38,6 +40,13 @@ pub struct Status {
     pub queued: usize,
     /// What keeps it from acting.
     pub waits: Vec<Wait>,
+    /// The figures from which it decides, for each registered broker. Earlier versions do not report them.
+    pub figures: Vec<BrokerFigures>,
+    /// The number of reassignments in progress that other clients have started. Earlier versions do not report it.
+    pub other_reassignments: Option<usize>,
+    /// Only in the response to a report: when the controller expects the next one. Earlier versions do not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub report_interval_ms: Option<u64>,
 }
 
 impl Status {
@@ -49,6 +58,20 @@ impl Status {
     /// Whether the balancer would perform a drain. In a cluster with Apache Kafka, the client must.
     pub fn is_working(&self) -> bool {
         self.is_enabled && !self.is_resting
+    }
+
+    /// The brokers in `draining` that have no replica left.
+    pub fn drained(&self) -> Vec<NodeId> {
+        self.draining.iter().copied().filter(|id| self.is_empty(*id)).collect()
+    }
+
+    /// The other brokers in `draining`. They still have replicas, or their replicas have not been counted.
+    pub fn being_drained(&self) -> Vec<NodeId> {
+        self.draining.iter().copied().filter(|id| !self.is_empty(*id)).collect()
+    }
+
+    fn is_empty(&self, id: NodeId) -> bool {
+        self.figures.iter().any(|broker| broker.id == id && broker.replicas == 0)
     }
 
     /// `off`, `moving`, `waiting` or `idle`.
@@ -81,6 +104,30 @@ pub struct Moving {
     pub bytes: u64,
     /// A name such as `lost`, `drain` or `traffic`.
     pub reason: String,
+    /// The size of the new replica that is furthest behind; `None` until its broker has reported it.
+    pub copied_bytes: Option<u64>,
+    /// How fast that replica has grown between the last two reports.
+    pub bytes_per_second: Option<u64>,
+    /// The time that the rest takes at that rate; `None` if the replica does not grow.
+    pub remaining_ms: Option<u64>,
+}
+
+/// What the balancer knows of one broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BrokerFigures {
+    /// The broker.
+    pub id: NodeId,
+    /// The number of its replicas, with those that are arriving or leaving.
+    pub replicas: usize,
+    /// The number of partitions whose preferred leader it is.
+    pub preferred_leaders: usize,
+    /// Its bytes in and out per second, with replication, as a mean over `vltava.balancer.window.ms`.
+    pub traffic: u64,
+    /// That traffic as a percentage of the mean of the brokers that take replicas; `None` for another broker.
+    pub traffic_percent: Option<u64>,
+    /// How full its disks are together, without evictable segments; `None` if it has no current report.
+    pub disk_used_percent: Option<u64>,
 }
 
 /// A replica's move out of a log directory that is nearly full, to another one of the same broker.
@@ -99,6 +146,8 @@ pub struct DirectoryMove {
     pub to: String,
     /// The size of the replica.
     pub bytes: u64,
+    /// The part that is copied. Earlier versions do not report it.
+    pub copied_bytes: Option<u64>,
 }
 
 /// Something that keeps the balancer from acting.
@@ -109,6 +158,10 @@ pub struct Wait {
     pub reason: Option<String>,
     /// The brokers that these moves would take replicas from; empty if it can concern any.
     pub brokers: Vec<NodeId>,
-    /// Why they wait.
+    /// Why they wait. It names no topic.
     pub text: String,
+    /// Whether it is unlikely to end unless an operator acts.
+    pub is_blocking: bool,
+    /// The first of the partitions that it holds up, as `TOPIC-NUMBER`, of the topics that the caller may describe.
+    pub partitions: Vec<String>,
 }

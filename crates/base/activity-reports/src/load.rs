@@ -26,6 +26,9 @@ pub struct Load {
     pub rates: [f32; 2],
     /// Its online log directories.
     pub directories: Vec<Directory>,
+    /// Its `log.segment.delete.delay.ms`: for this long, a replica that has left still uses disk space. Earlier versions
+    /// do not report it.
+    pub delete_delay_ms: Option<u64>,
     /// The selected replicas.
     pub replicas: Vec<ReplicaLoad>,
 }
@@ -42,6 +45,8 @@ impl Load {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Directory {
+    /// Equal for the broker's directories on one file system. Earlier versions do not report it.
+    pub file_system_id: Option<u64>,
     /// Its size.
     pub total_bytes: u64,
     /// Its free space.

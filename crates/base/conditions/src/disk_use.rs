@@ -42,6 +42,8 @@ pub struct DiskUse {
     pub path: String,
     /// The size of its file system.
     pub total_bytes: u64,
+    /// Equal for the broker's directories on one file system. Earlier versions do not report it.
+    pub file_system_id: Option<u64>,
     /// Whether the broker can evict segments.
     pub eviction: Eviction,
     /// The closed segments that the object store has too.

@@ -121,6 +121,7 @@ const RULES: &[Rule] = {
         (&["too-few-brokers"], &[Nodes], &[AnyBroker]),
         (&["controller-failing"], &[Quorum, Nodes, Commits, Check], &[Check]),
         (&["internal-topic-missing"], &[AnyBroker, Quorum], &[]),
+        (&["balancer-blocked"], &[AnyBroker], &[]),
         (&["disk-failed"], &[], &[Replicas]),
         (&["full-disk"], &[], &[Replicas, Space]),
         (&["disk-full"], &[Space], &[Replicas]),

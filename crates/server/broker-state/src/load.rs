@@ -64,6 +64,7 @@ impl Node {
             let space = directory.space().ok().filter(|_| !directory.is_offline())?;
             let surveyed = self.surveyed.disk(&directory.path().display().to_string());
             Some(Directory {
+                file_system_id: directory.file_system_id().ok(),
                 total_bytes: space.total,
                 free_bytes: space.available,
                 evictable_bytes: surveyed.map_or(0, |it| it.evictable_bytes()),

@@ -118,6 +118,11 @@ impl Directory<'_> {
         self.0.free_space()
     }
 
+    /// Equal for the directories on one file system.
+    pub fn file_system_id(&self) -> std::io::Result<u64> {
+        self.0.disk().file_system_id(self.0.path())
+    }
+
     pub fn is_offline(&self) -> bool {
         self.0.failure().is_some()
     }

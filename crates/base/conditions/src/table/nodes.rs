@@ -70,6 +70,12 @@ kinds! {
         .private_cause()
         .after_seconds(15);
 
+    /// The [balancer](../explanation/balancer.md#when-it-cannot-act) has been unable to act for five minutes, for a
+    /// reason that is unlikely to end by itself.
+    BALANCER_BLOCKED = Kind::warning("balancer-blocked")
+        .problem("the balancer cannot move replicas")
+        .remedy("remove the obstacle that `vltava cluster balancer` names");
+
     /// A broker runs although it has been unregistered. It leads no partitions, and only its log and metrics show this.
     BROKER_UNREGISTERED = Kind::error("broker-unregistered")
         .never_clears_by_itself()

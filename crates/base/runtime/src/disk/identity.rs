@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::time::UNIX_EPOCH;
 
-use super::{Disk, Kind};
+use super::{Call, Disk, Kind};
 
 impl Disk {
     /// An id that stays the same as long as unflushed writes survive, that is, until the machine restarts. `None` if
@@ -46,6 +46,16 @@ impl Disk {
         // The kernel creates this directory at the first mount, and does not reuse its inode number.
         let directories = ["/sys/fs/ext4", "/sys/fs/xfs", "/sys/fs/f2fs"].map(|it| Path::new(it).join(name));
         directories.iter().find_map(|it| std::fs::metadata(it).ok()).map(|it| it.ino())
+    }
+
+    /// A number that is equal for two paths on one file system of this machine. It may change when the file system is
+    /// mounted again. An in-memory disk is one file system.
+    pub fn file_system_id(&self, path: &Path) -> io::Result<u64> {
+        if self.is_memory() {
+            return Ok(0);
+        }
+        let _call = self.enter(path, Call::Brief);
+        Ok(std::fs::metadata(path)?.dev())
     }
 
     /// Distinguishes a file from its copies: its creation time, or else its inode number. `chown` and `chmod` do not

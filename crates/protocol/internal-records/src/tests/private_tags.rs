@@ -76,6 +76,7 @@ const NUMBERS: &[(u32, &str)] = &[
     (10_211, "LagShareOffsets"),
     (10_230, "BalancerCall"),
     (10_231, "BalancerReason"),
+    (10_232, "BalancerBacklog"),
     (22_100, "Vltava"),
 ];
 

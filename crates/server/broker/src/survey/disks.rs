@@ -100,6 +100,7 @@ fn measure(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
         let disk = DiskUse {
             path: directory.path().display().to_string(),
             total_bytes: space.total,
+            file_system_id: directory.file_system_id().ok(),
             eviction: remote.map_or(Eviction::NoStore, |it| Cached::eviction(it)),
             stored_bytes: cached.bytes,
             uploading_bytes: cached.uploading_bytes,

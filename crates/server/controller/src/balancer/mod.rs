@@ -208,6 +208,7 @@ impl Balancer {
             reason: (it.reason != Reason::Requested).then(|| it.reason.name().to_owned()),
             brokers: it.brokers,
             text: it.text,
+            ..Wait::default()
         });
         *self.status.lock() = Some(Status {
             is_enabled: true,
@@ -277,7 +278,15 @@ pub fn has_own_moves(image: &ClusterImage) -> bool {
 
 fn moving(it: Move) -> Moving {
     let (topic, reason) = (it.key.topic.to_string(), it.reason.name().to_owned());
-    Moving { topic, partition: it.key.partition, from: it.from, to: it.to, bytes: it.bytes, reason }
+    Moving {
+        topic,
+        partition: it.key.partition,
+        from: it.from,
+        to: it.to,
+        bytes: it.bytes,
+        reason,
+        ..Moving::default()
+    }
 }
 
 #[cfg(test)]

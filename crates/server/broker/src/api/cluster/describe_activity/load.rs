@@ -78,6 +78,7 @@ fn directory_moves(node: &Node) -> Vec<DirectoryMove> {
         from: path(partition.directory()),
         to: path(target),
         bytes: partition.size_on_disk(),
+        copied_bytes: broker.moves.under_way(&partition).map(|moving| moving.progress.bytes()),
     });
     described.collect()
 }
