@@ -97,7 +97,7 @@ impl Partition {
         backlog.map_or(bytes, |it| it as usize)
     }
 
-    /// The same on the new replica, which knows the leader's new records only by their offsets.
+    /// An estimate of the same on the new replica, which knows the leader's new records only by their offsets.
     pub(crate) fn backlog_in_fetched(&self, bytes: usize, offsets: u64, high_watermark: u64) -> usize {
         let backlog = self.with_balancer_move(|it| it.credit.spend(high_watermark, offsets)).unwrap_or(offsets);
         (bytes as u128 * u128::from(backlog) / u128::from(offsets.max(1))) as usize

@@ -137,6 +137,25 @@ fn copy_keeps_to_its_throttle_and_ends_although_producers_write_faster() {
     }
 }
 
+/// With several leaders, only the new replica's own throttle limits their sum. Here one leader has a higher rate.
+#[test]
+fn small_new_records_do_not_lift_the_throttle_for_large_old_ones() {
+    let mut world = four_brokers(&[("vltava.balancer.bytes.per.second", "10000")]);
+    (0..21).for_each(|_| world.write(A, &"x".repeat(4_900)));
+    world.set_balancer(DRAIN_C);
+    world.await_move();
+
+    let began = world.clock.monotonic();
+    while world.registration().is_reassigning() {
+        assert!(world.clock.monotonic() < began + Duration::from_secs(15));
+        world.machine(A).node().unwrap().broker().throttles.reconfigure(&config::Settings::zero_configuration());
+        (0..2).for_each(|_| drop(world.begin(world.send(A, "y"))));
+        world.run_for(250);
+    }
+    let took = world.clock.monotonic() - began;
+    assert!((8..13).contains(&took.as_secs()), "104 kB at 10 kB/s took {took:?}");
+}
+
 #[test]
 fn repair_of_a_dead_broker_is_throttled_without_it() {
     let mut world = four_brokers(&[("vltava.balancer.bytes.per.second", "10000")]);

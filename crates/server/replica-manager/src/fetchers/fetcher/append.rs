@@ -62,7 +62,7 @@ impl Fetcher {
                 if is_downloaded && matches!(result, Err(PartitionError::Gap { .. })) {
                     self.reject_download();
                 }
-                self.note_partition(&mut appended, key, followed, fetched.high_watermark, end_before, result);
+                self.note_partition(&mut appended, key, followed, &fetched, end_before, result);
             }
         }
 
@@ -142,11 +142,12 @@ impl Fetcher {
         appended: &mut AppendedResponse,
         key: Key,
         followed: Followed,
-        high_watermark: Offset,
+        fetched: &fetch_response::Partition,
         end_before: Option<Offset>,
         result: Result<usize, PartitionError>,
     ) {
         let (partition, _) = &followed;
+        let high_watermark = fetched.high_watermark;
         if partition.has_pending_truncation() {
             appended.truncated.push(partition.clone());
         }
@@ -160,7 +161,8 @@ impl Fetcher {
         appended.bytes += bytes;
         self.count_reassignment(partition, bytes);
         let offsets = end_before.map_or(0, |before| partition.log_end().saturating_sub(before).max(0) as u64);
-        if self.charge_throttle(partition, Appended { bytes, offsets }, high_watermark) {
+        let leaders_backlog = end_before.and_then(|_| fetched.balancer_backlog());
+        if self.charge_throttle(partition, Appended { bytes, offsets, leaders_backlog }, high_watermark) {
             appended.throttled.push(key);
         }
 

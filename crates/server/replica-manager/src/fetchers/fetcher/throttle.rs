@@ -15,6 +15,8 @@ use crate::quotas::{Throttle, Throttles};
 pub(super) struct Appended {
     pub(super) bytes: usize,
     pub(super) offsets: u64,
+    /// The bytes that the leader has counted towards the balancer's throttle. Earlier versions do not send them.
+    pub(super) leaders_backlog: Option<u32>,
 }
 
 /// The time for which this replica must not fetch.
@@ -38,7 +40,9 @@ impl Fetcher {
         if !is_balanced {
             throttles.follower.record(appended.bytes, is_in_isr, now);
         } else if !is_in_isr {
-            let backlog = partition.backlog_in_fetched(appended.bytes, appended.offsets, high_watermark.max(0) as u64);
+            // The estimate is too low if the new records are smaller than the old ones.
+            let estimate = partition.backlog_in_fetched(appended.bytes, appended.offsets, high_watermark.max(0) as u64);
+            let backlog = appended.leaders_backlog.map_or(estimate, |bytes| appended.bytes.min(bytes as usize));
             throttles.balancer_follower.record(backlog, false, now);
         }
         // A replica that has reached the high watermark is about to join the ISR.

@@ -71,12 +71,13 @@ impl Builder<'_> {
             NextRead::InOrder
         };
 
+        let mut balancer_backlog = None;
         if let Some(partition) = slot.partition().filter(|_| record_bytes > 0) {
-            self.record_metrics(partition, record_bytes);
+            balancer_backlog = self.record_metrics(partition, record_bytes);
         }
         if sends_data || offsets != previous || self.is_full {
-            let changes =
-                Changes { has_records: record_bytes > 0, has_new_start: offsets.log_start != previous.log_start };
+            let has_new_start = offsets.log_start != previous.log_start;
+            let changes = Changes { has_records: record_bytes > 0, has_new_start, balancer_backlog };
             self.push(slot, result, Some(changes));
         }
         next_read
@@ -93,8 +94,9 @@ impl Builder<'_> {
         slot.referral = None;
     }
 
-    /// Counts the record bytes that go to the follower, also towards the leader throttle.
-    fn record_metrics(&self, partition: &Partition, bytes: usize) {
+    /// Counts the record bytes that go to the follower, also towards the leader throttle. Returns the part that
+    /// counts towards the balancer's throttle, if that applies.
+    fn record_metrics(&self, partition: &Partition, bytes: usize) -> Option<u32> {
         let node = self.node;
         let metrics = &node.metrics.replication;
         metrics.bytes_out.add(bytes as u64);
@@ -108,11 +110,13 @@ impl Builder<'_> {
             if is_throttled(partition, self.follower) {
                 let backlog = partition.backlog_in_sent(bytes);
                 node.broker().throttles.balancer_leader.record(backlog, false, node.clock.monotonic());
+                return u32::try_from(backlog).ok();
             }
         } else if partition.is_throttled_as_leader() {
             let is_exempt = !is_throttled(partition, self.follower);
             node.broker().throttles.leader.record(bytes, is_exempt, node.clock.monotonic());
         }
+        None
     }
 }
 

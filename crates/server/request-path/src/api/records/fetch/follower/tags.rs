@@ -10,11 +10,13 @@ use wire::fetch_response;
 pub(super) struct Changes {
     pub(super) has_records: bool,
     pub(super) has_new_start: bool,
+    /// The bytes of the records that count towards the balancer's throttle.
+    pub(super) balancer_backlog: Option<u32>,
 }
 
 /// Adds the fields of one partition that was read without an error. New records of a plain topic have none.
 pub(super) fn add_tags(response: &mut fetch_response::Partition, slot: &Slot, changes: Changes) {
-    let Changes { has_records, has_new_start } = changes;
+    let Changes { has_records, has_new_start, balancer_backlog } = changes;
 
     if let Some(partition) = slot.partition() {
         let offset = slot.wanted.fetch_offset;
@@ -35,6 +37,9 @@ pub(super) fn add_tags(response: &mut fetch_response::Partition, slot: &Slot, ch
         }
     }
 
+    if let Some(bytes) = balancer_backlog {
+        response.set_balancer_backlog(bytes);
+    }
     if let Some(referral) = &slot.referral {
         response.set_referral(referral.encode());
     }
