@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use terminal::output::{Table, dash, size};
 use types::NodeId;
 
-fn rate_cell(rate: f32) -> String {
+pub(crate) fn rate_cell(rate: f32) -> String {
     size::format(rate as u64)
 }
 

@@ -22,7 +22,6 @@ use types::SharedSort;
 use vltava_client::{Admin, AdminError, Unknowns};
 
 use crate::load;
-use crate::usage::bytes_cell;
 
 /// The rows of each list without a terminal.
 const DEFAULT_ROWS: usize = 10;
@@ -241,7 +240,7 @@ fn print_topics(report: &mut Report, mut topics: Vec<(String, TopicUsage)>, orde
         document["bytes_out_per_sec"] = bytes_out.into();
         document["records_in_per_sec"] = records.into();
         documents.push(document);
-        table.row([name, bytes_cell(bytes_in as i64), bytes_cell(bytes_out as i64), format!("{records:.1}")]);
+        table.row([name, load::rate_cell(bytes_in), load::rate_cell(bytes_out), format!("{records:.1}")]);
     }
     report.line("");
     report.table(&table, "no topic has traffic");
@@ -255,7 +254,7 @@ fn print_clients(report: &mut Report, mut clients: Vec<Client>, order: Order, ro
 
     let mut table = Table::new(&["CLIENT ID", "USER", "ADDRESS", "IN/S", "OUT/S", "TOPICS"]);
     for client in &clients {
-        let [bytes_in, bytes_out, _] = client.rates.map(|rate| bytes_cell(rate as i64));
+        let [bytes_in, bytes_out, _] = client.rates.map(load::rate_cell);
         let topics = crate::clients::topics_cell(client);
         table.row([
             client.client_id.clone(),
