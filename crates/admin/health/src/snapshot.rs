@@ -400,8 +400,11 @@ impl Snapshot {
         }
 
         let is_filled = |it: &LogDir| it.usable_bytes < it.total_bytes.map(|total| total / FILLED_DISK_DIVISOR);
+        // Only the broker knows whether its directories share a file system.
+        let needs_report =
+            |broker: &Broker| broker.directories.len() > 1 || broker.directories.values().flatten().any(is_filled);
         // A plan compares the brokers, so it needs the figures of all.
-        if self.brokers.values().any(|broker| broker.directories.values().flatten().any(is_filled)) {
+        if self.brokers.values().any(needs_report) {
             let request = request_listing(DescribeActivityRequest::default());
             let reports = admin.within(PROBE_TIMEOUT).describe_activity(&self.alive(), &request).await;
             self.disks = crate::conditions::disks(reports.iter().filter_map(|(id, it)| Some((*id, it.as_ref().ok()?))));

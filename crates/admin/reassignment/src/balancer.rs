@@ -16,6 +16,7 @@ const DRAIN: &str = "vltava.balancer.drain";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A drain fails when for this many polls only partitions without a leader were left. An election takes less.
 const MAX_OFFLINE_POLLS: u32 = 15;
+const MAX_NAMED_PARTITIONS: usize = 10;
 const TURN_OFF: &str = "vltava configs alter --broker-defaults --set vltava.balancer.enable=false";
 
 /// Why [`drain`] has returned false.
@@ -121,7 +122,7 @@ pub async fn drain(
             }
             was_listed |= is_listed;
 
-            let waits: Vec<String> = waits_of_drain(&status, ids).map(|it| it.text.clone()).collect();
+            let waits: Vec<String> = waits_of_drain(&status, ids).map(describe_wait).collect();
             for text in waits.iter().filter(|it| !shown.contains(*it)) {
                 warn(text);
             }
@@ -167,17 +168,47 @@ fn reasons_of(check: &str) -> &'static [&'static str] {
 }
 
 /// Adds to each finding that the balancer would end what it does about it, or why it cannot act.
-pub async fn explain_findings(admin: &Admin, findings: &mut [Finding]) {
+pub async fn explain_findings(admin: &Admin, findings: &mut Vec<Finding>) {
     if findings.iter().any(|it| it.check == "reassigning" || !reasons_of(it.check).is_empty())
         && let Ok(Some(status)) = status(admin).await
     {
+        forget_ended_moves(findings, &status);
         add_status(findings, &status);
     }
 }
 
+/// The findings were read before the status, and short moves end in between. They must not pass for another client's.
+fn forget_ended_moves(findings: &mut Vec<Finding>, status: &Status) {
+    if status.other_reassignments != Some(0) {
+        return;
+    }
+    let own = own_moves(status);
+    findings.retain_mut(|finding| {
+        if finding.check != "reassigning" {
+            return true;
+        }
+        finding.partitions.retain(|it| own.contains(&(&*it.topic, it.partition)));
+        !finding.partitions.is_empty()
+    });
+}
+
+fn own_moves(status: &Status) -> BTreeSet<(&str, i32)> {
+    status.moves.iter().map(|it| (it.topic.as_str(), it.partition)).collect()
+}
+
+/// The text of a wait, with the first of the partitions that it holds up.
+pub fn describe_wait(wait: &Wait) -> String {
+    if wait.partitions.is_empty() {
+        return wait.text.clone();
+    }
+    let named = wait.partitions.iter().take(MAX_NAMED_PARTITIONS).map(String::as_str).collect::<Vec<_>>().join(", ");
+    let others = if wait.partitions.len() > MAX_NAMED_PARTITIONS { " and others" } else { "" };
+    format!("{} ({named}{others})", wait.text)
+}
+
 /// A cancellation does not stop the balancer, so its moves need another remedy.
 fn attribute_moves(finding: &mut Finding, status: &Status) {
-    let own: BTreeSet<(&str, i32)> = status.moves.iter().map(|it| (it.topic.as_str(), it.partition)).collect();
+    let own = own_moves(status);
     let count = finding.partitions.iter().filter(|it| own.contains(&(&*it.topic, it.partition))).count();
     if count == 0 {
         return;
@@ -276,6 +307,23 @@ mod tests {
         assert_eq!(commands(&[0]), ["vltava cluster balancer", TURN_OFF]);
         assert_eq!(commands(&[0, 1]), ["vltava cluster rebalance --cancel", TURN_OFF]);
         assert_eq!(commands(&[1]), ["vltava cluster rebalance --cancel"]);
+    }
+
+    #[test]
+    fn moves_that_have_ended_are_left_out_unless_another_client_has_some() {
+        let causes = |running: &[i32], other_reassignments| {
+            let moving = |number: &i32| Moving { topic: "t".to_owned(), partition: *number, ..Moving::default() };
+            let moves = running.iter().map(moving).collect();
+            let status = Status { is_enabled: true, moves, other_reassignments, ..Status::default() };
+            let partitions = vec![TopicPartition::new("t", 0), TopicPartition::new("t", 1)];
+            let mut findings = vec![Finding { partitions, ..Finding::warning("reassigning", "") }];
+            forget_ended_moves(&mut findings, &status);
+            add_status(&mut findings, &status);
+            Vec::from_iter(findings.into_iter().map(|finding| finding.cause))
+        };
+        assert_eq!(causes(&[0], Some(0)), ["the balancer has started them"]);
+        assert!(causes(&[], Some(0)).is_empty());
+        assert_eq!(causes(&[0], Some(1)), ["the balancer has started 1 of them, and another client the others"]);
     }
 
     fn lost(brokers: &[NodeId], text: &str) -> Wait {

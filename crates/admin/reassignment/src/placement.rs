@@ -94,8 +94,14 @@ fn disks_of(snapshot: &Snapshot, id: NodeId, broker: &Broker) -> Option<Disks> {
     let mut disks = Vec::new();
     for (path, directory) in &broker.directories {
         let Some(directory) = directory.as_ref().ok().filter(|it| !it.is_cordoned) else { continue };
-        let evictable_bytes = snapshot.disk_use(id, path).map_or(0, |it| it.evictable_bytes());
-        disks.push(Disk { total_bytes: directory.total_bytes?, free_bytes: directory.usable_bytes?, evictable_bytes });
+        let reported = snapshot.disk_use(id, path);
+        disks.push(Disk {
+            total_bytes: directory.total_bytes?,
+            file_system_id: reported.and_then(|it| it.file_system_id),
+            free_bytes: directory.usable_bytes?,
+            evictable_bytes: reported.map_or(0, |it| it.evictable_bytes()),
+            is_cordoned: false,
+        });
     }
     (!broker.directories.is_empty()).then(|| Disks::new(disks))
 }
@@ -293,6 +299,18 @@ mod tests {
         let found = drain_findings(&cluster([24, 24]));
         assert_eq!((found[0].check, found[0].partitions.len()), ("no-space", 1));
         assert!(found[0].cause.contains("19 GiB"), "{found:?}");
+    }
+
+    #[test]
+    fn equal_disks_count_separately_if_the_broker_reports_their_file_systems() {
+        use health::conditions::DiskUse;
+        let free_gib = |ids: [u64; 2]| {
+            let mut snapshot = cluster([55, 55]);
+            let disk = |path: &str, id| DiskUse { path: path.into(), file_system_id: Some(id), ..DiskUse::default() };
+            snapshot.disks.insert(2, vec![disk("/a", ids[0]), disk("/b", ids[1])]);
+            brokers(&snapshot, &Placement::default())[1].free_bytes >> 30
+        };
+        assert_eq!([free_gib([7, 8]), free_gib([7, 7])], [100, 50]);
     }
 
     #[test]

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     fn directory(used: u64, sizes: &[u64]) -> Directory {
-        let disk = Disk { total_bytes: 100, free_bytes: 100 - used, evictable_bytes: 0 };
+        let disk = Disk { total_bytes: 100, free_bytes: 100 - used, ..Disk::default() };
         Directory { disk, is_cordoned: false, sizes: sizes.to_vec() }
     }
 

@@ -7,7 +7,8 @@ pub const RELIEVED_PERCENT: u64 = 75;
 /// The balancer fills a disk to this level with the replacements of lost and drained replicas.
 pub const REPLACING_PERCENT: u64 = 85;
 
-/// Log directories of one broker whose size is equal, and whose free space differs by less, share a file system.
+/// Apache Kafka and earlier versions report no file system id. Their log directories are taken to share a file system
+/// if their size is equal, and their free space differs by less than this.
 const SAME_DISK_BYTES: u64 = 64 << 20;
 
 /// The file system of a log directory.
@@ -15,10 +16,14 @@ const SAME_DISK_BYTES: u64 = 64 << 20;
 pub struct Disk {
     /// Its size.
     pub total_bytes: u64,
+    /// Equal for the log directories of one broker that share it; `None` if the broker does not report it.
+    pub file_system_id: Option<u64>,
     /// Its free space.
     pub free_bytes: u64,
     /// Segments that the broker removes when it needs their space. They count as free.
     pub evictable_bytes: u64,
+    /// It takes no new replicas.
+    pub is_cordoned: bool,
 }
 
 impl Disk {
@@ -42,9 +47,14 @@ impl Disk {
         (u128::from(self.used_bytes()) * 100 / u128::from(self.total_bytes.max(1))) as u64
     }
 
-    /// Whether two log directories of one broker are on the same file system.
+    /// Whether two log directories of one broker are on the same file system. Quotas can divide a file system into
+    /// parts with different sizes, which count as separate.
     pub fn is_same(self, other: Disk) -> bool {
-        self.total_bytes == other.total_bytes && self.free_bytes.abs_diff(other.free_bytes) < SAME_DISK_BYTES
+        let has_same_id = match (self.file_system_id, other.file_system_id) {
+            (Some(own_id), Some(other_id)) => own_id == other_id,
+            _ => self.free_bytes.abs_diff(other.free_bytes) < SAME_DISK_BYTES,
+        };
+        has_same_id && self.total_bytes == other.total_bytes
     }
 
     fn part(self, percent: u64) -> u64 {
@@ -60,24 +70,81 @@ impl Disks {
     /// Takes one disk for each log directory.
     pub fn new(mut disks: Vec<Disk>) -> Disks {
         disks.sort_unstable();
-        disks.dedup_by(|next, kept| next.is_same(*kept));
+        disks.dedup_by(|next, kept| {
+            if !next.is_same(*kept) {
+                return false;
+            }
+            kept.is_cordoned &= next.is_cordoned;
+            // Each directory has its own segments. Without an id, they may also be on another disk.
+            if next.file_system_id.is_some() {
+                kept.evictable_bytes = kept.evictable_bytes.saturating_add(next.evictable_bytes);
+            }
+            true
+        });
         Disks(disks)
     }
 
-    /// All of them as one.
+    /// Those that take new replicas, as one.
     pub fn sum(&self) -> Disk {
-        let total_bytes = self.0.iter().map(|it| it.total_bytes).fold(0, u64::saturating_add);
-        let used_bytes = self.0.iter().map(|it| it.used_bytes()).fold(0, u64::saturating_add);
-        Disk { total_bytes, free_bytes: total_bytes - used_bytes, evictable_bytes: 0 }
+        sum_of(self.open())
+    }
+
+    /// The sum that decides whether replicas must leave the broker. A cordoned disk offers no space to the others, so
+    /// the cordoned ones count only if they make the broker fuller.
+    pub fn fullest_sum(&self) -> Disk {
+        let open = self.sum();
+        let all = sum_of(self.0.iter());
+        if all.used_percent() > open.used_percent() { all } else { open }
     }
 
     /// The bytes that they take together until each is this full.
     pub fn free_up_to(&self, percent: u64) -> u64 {
-        self.0.iter().map(|it| it.free_up_to(percent)).fold(0, u64::saturating_add)
+        self.open().map(|it| it.free_up_to(percent)).fold(0, u64::saturating_add)
     }
 
     /// The most that one of them takes until it is this full.
     pub fn most_free_up_to(&self, percent: u64) -> u64 {
-        self.0.iter().map(|it| it.free_up_to(percent)).max().unwrap_or(0)
+        self.open().map(|it| it.free_up_to(percent)).max().unwrap_or(0)
+    }
+
+    fn open(&self) -> impl Iterator<Item = &Disk> {
+        self.0.iter().filter(|disk| !disk.is_cordoned)
+    }
+}
+
+fn sum_of<'a>(disks: impl Iterator<Item = &'a Disk>) -> Disk {
+    let mut total_bytes: u64 = 0;
+    let mut used_bytes: u64 = 0;
+    for disk in disks {
+        total_bytes = total_bytes.saturating_add(disk.total_bytes);
+        used_bytes = used_bytes.saturating_add(disk.used_bytes());
+    }
+    Disk { total_bytes, free_bytes: total_bytes - used_bytes, ..Disk::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn disk(file_system_id: Option<u64>, used_bytes: u64) -> Disk {
+        Disk { total_bytes: 100, file_system_id, free_bytes: 100 - used_bytes, ..Disk::default() }
+    }
+
+    #[test]
+    fn equal_disks_count_once_only_if_they_share_a_file_system_or_have_no_id() {
+        let total = |ids: [Option<u64>; 3]| Disks::new(ids.map(|id| disk(id, 0)).to_vec()).sum().total_bytes;
+        assert_eq!(total([Some(1), Some(2), Some(3)]), 300);
+        assert_eq!(total([Some(1), Some(2), Some(1)]), 200);
+        assert_eq!(total([None; 3]), 100);
+    }
+
+    #[test]
+    fn cordoned_disk_offers_no_space_and_counts_only_if_it_is_the_fuller_one() {
+        let cordoned = |used_bytes| Disk { is_cordoned: true, ..disk(Some(1), used_bytes) };
+        let figures = |disks: Disks| (disks.fullest_sum().used_percent(), disks.free_up_to(100));
+        assert_eq!(figures(Disks::new(vec![cordoned(0), disk(Some(2), 90)])), (90, 10));
+        assert_eq!(figures(Disks::new(vec![cordoned(90), disk(Some(2), 70)])), (80, 30));
+        assert_eq!(figures(Disks::new(vec![cordoned(90)])), (90, 0));
+        assert_eq!(figures(Disks::new(vec![cordoned(50), disk(Some(1), 50)])), (50, 50));
     }
 }

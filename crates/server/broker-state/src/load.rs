@@ -18,6 +18,11 @@ impl Node {
         tasks::millis(cluster_long(&self.cluster.image(), &self.settings, key!("vltava.balancer.window.ms")))
     }
 
+    /// For how long the files of a deleted replica stay on the disk, unless its topic has its own value.
+    pub fn delete_delay(&self) -> Duration {
+        tasks::millis(cluster_long(&self.cluster.image(), &self.settings, key!("log.segment.delete.delay.ms")))
+    }
+
     /// Samples the traffic of all replicas.
     pub fn sample_traffic(&self) {
         let Some(broker) = &self.broker else { return };
@@ -28,7 +33,9 @@ impl Node {
     /// The load, with the replicas for which `is_listed` holds. Their `topic` is still empty in that call.
     pub fn load(&self, is_listed: &mut dyn FnMut(&str, &ReplicaLoad) -> bool) -> Load {
         let (now, window) = (self.clock.monotonic(), self.traffic_window());
-        let mut load = Load { directories: self.disks().into_iter().flatten().collect(), ..Load::default() };
+        let directories = self.disks().into_iter().flatten().collect();
+        let delete_delay_ms = Some(self.delete_delay().as_millis() as u64);
+        let mut load = Load { directories, delete_delay_ms, ..Load::default() };
 
         for partition in self.all_partitions() {
             let measured = partition.measure_traffic(now, window);

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use serde_json::Value;
 use testkit::{
-    Authority, BrokerProcess, Client, IdentityProvider, TestCluster, eventually, eventually_eq, free_port,
+    Authority, BrokerProcess, Client, IdentityProvider, Role, TestCluster, eventually, eventually_eq, free_port,
     produce_request, wait_until,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -199,6 +199,28 @@ async fn token_keys_that_cannot_be_loaded_are_reported_until_the_provider_respon
     assert!(operator.run_command(&condition).contains(&provider.keys_url()));
     provider.answer_instead(None);
     operator.wait_until_cleared("token-keys-failing").await;
+}
+
+/// Only the controller's file has the balancer's keys.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blocked_balancer_names_its_partitions_and_continues_when_a_broker_is_added() {
+    let builder = TestCluster::combined(1).set_for(1, "vltava.balancer.enable", "true");
+    let mut cluster = builder.set_for(1, "vltava.balancer.broker.timeout.ms", "3000").start().await;
+    let operator = Operator::of(cluster.address(1));
+    operator.change(&cluster, "vltava topics create orders --partitions 1 --replication-factor 1").await;
+    operator.change(&cluster, "vltava configs alter --broker-defaults --set vltava.balancer.drain=1").await;
+
+    let condition = operator.wait_for("balancer-blocked").await;
+    assert_eq!(cluster.metric(1, "vltava_balancer_blocked"), Some(1.0));
+    let command = condition["command"].as_str().unwrap();
+    operator.wait_for_output(command, "no other broker can take a replica; add one (orders-0)").await;
+    operator.wait_for_output(command, "draining: 1").await;
+
+    cluster.add_node(2, Role::Broker).await;
+    cluster.start(&[2]).await;
+    operator.wait_until_cleared("balancer-blocked").await;
+    operator.wait_for_output(command, "drained, and kept empty: 1").await;
+    assert_eq!(cluster.metric(1, "vltava_balancer_started_moves_total"), Some(1.0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,12 +1,13 @@
 //! `vltava cluster balancer`, and a drain that the balancer performs.
 
 use clap::Args;
+use config::units::format_duration;
 use reassignment::balancer::{self, Status};
 use reassignment::plan::Reason;
 use reassignment::run::Observer;
 use serde_json::json;
 use terminal::exit::Failure;
-use terminal::output::{Report, Table, explain, list, size};
+use terminal::output::{Report, Table, dash, explain, list, size};
 use types::NodeId;
 use vltava_client::Admin;
 
@@ -38,33 +39,82 @@ impl Balancer {
             report
                 .line(format!("to turn it on: vltava configs alter --broker-defaults --set {}=true", balancer::ENABLE));
         }
-        if !status.draining.is_empty() {
-            let label = if status.is_enabled { "draining" } else { "it would then drain" };
-            report.line(format!("{label}: {}", list(&status.draining)));
-        }
-        status.waits.iter().for_each(|wait| report.line(format!("  {}", wait.text)));
+        print_drains(&mut report, &status);
+        status.waits.iter().for_each(|wait| report.line(format!("  {}", balancer::describe_wait(wait))));
 
         let brokers: Vec<NodeId> = admin.nodes().await?.iter().map(|it| it.id).collect();
         super::print_load(&mut report, admin, &brokers).await;
         activity::stopped::note(admin, "its load is unknown").await;
+        print_figures(&mut report, &status);
         print_moves(&mut report, &status);
         report.set("state", status.state());
+        report.set("is_blocked", status.is_blocked);
+        report.set("drained", status.drained());
         report.set("draining", status.draining);
         report.set("waits", json!(status.waits));
         Ok(report)
     }
 }
 
+fn print_drains(report: &mut Report, status: &Status) {
+    let lines = match status.is_enabled {
+        true => vec![("draining", status.being_drained()), ("drained, and kept empty", status.drained())],
+        false => vec![("it would then drain", status.draining.clone())],
+    };
+    for (label, ids) in lines.into_iter().filter(|(_, ids)| !ids.is_empty()) {
+        report.line(format!("{label}: {}", list(&ids)));
+    }
+}
+
+fn print_figures(report: &mut Report, status: &Status) {
+    let percent = |value: Option<u64>| dash(value.map(|value| format!("{value}%")));
+    let mut table = Table::new(&["BROKER", "REPLICAS", "PREFERRED LEADERS", "TRAFFIC/S", "OF MEAN", "DISKS USED"]);
+    for broker in &status.figures {
+        table.row([
+            broker.id.to_string(),
+            broker.replicas.to_string(),
+            broker.preferred_leaders.to_string(),
+            size::format(broker.traffic),
+            percent(broker.traffic_percent),
+            percent(broker.disk_used_percent),
+        ]);
+    }
+    if !table.is_empty() {
+        report.line("");
+        report.line("it decides from these figures; the traffic includes replication, and is the mean of its window:");
+        report.table(&table, "");
+    }
+    report.set("figures", json!(status.figures));
+}
+
 fn print_moves(report: &mut Report, status: &Status) {
-    let mut table = Table::new(&["TOPIC", "PARTITION", "FROM", "TO", "SIZE", "REASON"]);
+    let mut table =
+        Table::new(&["TOPIC", "PARTITION", "FROM", "TO", "SIZE", "REASON", "COPIED", "RATE/S", "TIME LEFT"]);
     for it in &status.moves {
-        let (from, to) = (list(&it.from), list(&it.to));
-        table.row([it.topic.clone(), it.partition.to_string(), from, to, size::format(it.bytes), it.reason.clone()]);
+        table.row([
+            it.topic.clone(),
+            it.partition.to_string(),
+            list(&it.from),
+            list(&it.to),
+            size::format(it.bytes),
+            it.reason.clone(),
+            dash(it.copied_bytes.map(size::format)),
+            dash(it.bytes_per_second.map(size::format)),
+            dash(it.remaining_ms.map(|ms| format_duration(i64::try_from(ms).unwrap_or(i64::MAX)))),
+        ]);
     }
     for it in &status.directory_moves {
-        let [from, to] = [&it.from, &it.to].map(|path| format!("{}:{path}", it.broker));
-        let reason = Reason::Disk.name().to_owned();
-        table.row([it.topic.clone(), it.partition.to_string(), from, to, size::format(it.bytes), reason]);
+        table.row([
+            it.topic.clone(),
+            it.partition.to_string(),
+            format!("{}:{}", it.broker, it.from),
+            format!("{}:{}", it.broker, it.to),
+            size::format(it.bytes),
+            Reason::Disk.name().to_owned(),
+            dash(it.copied_bytes.map(size::format)),
+            "-".to_owned(),
+            "-".to_owned(),
+        ]);
     }
     if !table.is_empty() {
         report.line("");

@@ -32,7 +32,9 @@ impl Balancer {
         let mut leaving = partition.established().filter(|id| partition.removing.contains(id));
         match partition.reason? {
             Reason::Lost => {
-                let is_back = leaving.all(|id| partition.isr.contains(&id) && !context.is_draining(id));
+                // In a crash loop, an idle replica joins the ISR after each start.
+                let may_stay = |id| !context.is_draining(id) && !self.absences.is_in_crash_loop(id);
+                let is_back = leaving.all(|id| partition.isr.contains(&id) && may_stay(id));
                 is_back.then_some("the lost replica is in the ISR again")
             }
             Reason::Drain => {

@@ -6,7 +6,7 @@ use types::{NodeId, TopicPartition};
 
 use super::{Balancer, Context, lacking_racks, remaining};
 use crate::plan::{self, Move, Reason, State, Traffic};
-use crate::space::{Disks, FULL_PERCENT, RELIEVED_PERCENT, REPLACING_PERCENT};
+use crate::space::Disks;
 
 /// The keys `vltava.balancer.*`. The other times follow from the two here, and are given for their defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +48,16 @@ impl Settings {
         self.calm().max(self.report_lifetime())
     }
 
+    /// For how long a replica may stay outside the ISR although its broker runs: 90 minutes.
+    pub fn catch_up_timeout(&self) -> Duration {
+        3 * self.broker_timeout
+    }
+
+    /// For how long an obstacle must last before the balancer counts as blocked: five minutes.
+    pub fn blocked_delay(&self) -> Duration {
+        self.calm().max(self.report_lifetime())
+    }
+
     /// For how long the traffic must be uneven: an hour.
     pub fn uneven_traffic_delay(&self) -> Duration {
         self.window / 24
@@ -68,8 +78,6 @@ pub struct Cluster {
     pub partitions: Vec<PartitionState>,
     /// A controller that has no balancer.
     pub foreign_controller: Option<NodeId>,
-    /// The longest time for which a broker knows the traffic of a replica.
-    pub observed: Duration,
     /// Whether a broker cannot write to the object store.
     pub is_store_failing: bool,
 }
@@ -93,7 +101,7 @@ pub struct BrokerState {
     pub report: Option<DiskReport>,
 }
 
-/// What a broker has reported about the log directories that take new replicas.
+/// What a broker has reported about its online log directories.
 #[derive(Clone, Debug, Default)]
 pub struct DiskReport {
     /// The time since it arrived.
@@ -102,6 +110,8 @@ pub struct DiskReport {
     pub disks: Disks,
     /// What the broker's replicas have copied since, or must still copy.
     pub incoming_bytes: u64,
+    /// For how long the files of a replica that has left stay on its disk.
+    pub delete_delay: Duration,
 }
 
 /// A partition.
@@ -169,7 +179,7 @@ impl Balancer {
         let mut brokers: Vec<plan::Broker> =
             cluster.brokers.iter().map(|it| self.planned_broker(context, it)).collect();
         for id in lacking_racks(&brokers) {
-            context.wait(Reason::Requested, format!("broker {id} gets no replicas, because it has no broker.rack"));
+            context.block(Reason::Requested, format!("broker {id} gets no replicas, because it has no broker.rack"));
             brokers.iter_mut().filter(|it| it.id == id).for_each(|it| it.state = State::Excluded);
         }
         brokers
@@ -178,46 +188,26 @@ impl Balancer {
     fn planned_broker(&mut self, context: &mut Context<'_>, broker: &BrokerState) -> plan::Broker {
         let id = broker.id;
         let mut planned = plan::Broker { id, rack: broker.rack.clone(), state: State::Down, ..plan::Broker::default() };
-        let filling_since = self.filling_since.remove(&id).unwrap_or(context.now);
+        let is_in_crash_loop = self.absences.is_in_crash_loop(id);
+        if is_in_crash_loop {
+            let timeout = remaining(context.settings.broker_timeout);
+            let text = format!("broker {id} keeps restarting, and counts as lost until it has run for {timeout}");
+            context.wait_at([id], Reason::Lost, text);
+        }
         if !broker.is_active {
-            self.full.remove(&id);
             return planned;
         }
+
         planned.state = State::Excluded;
         let Some(report) = context.report(id) else {
-            context.wait(Reason::Requested, format!("broker {id} has not reported its disks"));
+            let remedy = "if that lasts, read its log, or store vltava.balancer.enable=true in the cluster";
+            context.block(Reason::Requested, format!("broker {id} has not reported its disks; {remedy}"));
             return planned;
         };
-
-        if !broker.is_cordoned && !broker.is_unfit && !context.is_draining(id) {
+        if !broker.is_cordoned && !broker.is_unfit && !context.is_draining(id) && !is_in_crash_loop {
             planned.state = State::Available;
         }
-        let usable = report.disks.free_up_to(REPLACING_PERCENT);
-        planned.free_bytes = usable.saturating_sub(report.incoming_bytes);
-        planned.disk_bytes = report.disks.most_free_up_to(REPLACING_PERCENT);
-        planned.reserved_bytes = usable - report.disks.free_up_to(RELIEVED_PERCENT);
-
-        let sum = report.disks.sum();
-        if sum.used_percent() >= FULL_PERCENT {
-            self.filling_since.insert(id, filling_since);
-            let left = (filling_since + context.settings.full_disk_delay()).saturating_sub(context.now);
-            if left.is_zero() {
-                self.full.insert(id);
-            } else if !self.full.contains(&id) {
-                let (percent, left) = (sum.used_percent(), remaining(left));
-                let text = format!("broker {id} is {percent} % full; replicas leave it in {left}");
-                context.wait_at([id], Reason::Disk, text);
-            }
-        } else if sum.used_above(RELIEVED_PERCENT) == 0 {
-            self.full.remove(&id);
-        }
-        if self.full.contains(&id) {
-            planned.reserved_bytes = usable;
-            // Until its files are deleted and reported, the disk looks as full as before the last move.
-            if !self.gave_at.contains_key(&id) {
-                planned.excess_bytes = sum.used_above(RELIEVED_PERCENT);
-            }
-        }
+        self.disks.plan_space(context, report, &mut planned);
         planned
     }
 

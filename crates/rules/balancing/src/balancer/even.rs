@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use super::waits::Blocked;
-use super::{Balancer, Context, MAX_COPIES, remaining};
+use super::{Balancer, Context, figures, remaining};
 use crate::plan::layout::Layout;
-use crate::plan::traffic::{self, Copying};
-use crate::plan::{self, Reason, disks, leaders, replicas};
+use crate::plan::{self, Reason, disks, leaders, replicas, traffic};
 
 /// The traffic is uneven while a broker is this far above the mean.
 const UNEVEN_PERCENT: u64 = 15;
-/// Above this, swapping goes on when a whole window is known, or when partitions may move again.
+/// Above this, swapping goes on when partitions may move again.
 const UNFINISHED_PERCENT: u64 = 10;
 /// A round's swaps must take this fraction of its traffic off some broker.
 const MIN_RELIEF_DIVISOR: u64 = 50;
@@ -23,6 +22,8 @@ pub(super) enum TrafficPhase {
     UnevenSince(Duration),
     /// It continues until no swap is left, although the traffic soon stops counting as uneven.
     Swapping,
+    /// The traffic was still uneven when no swap was left.
+    ExhaustedAt(Duration),
 }
 
 impl Balancer {
@@ -37,7 +38,7 @@ impl Balancer {
         for id in disks::relieve(&mut layout) {
             let text =
                 format!("broker {id} is nearly full, and no other can take enough of its replicas; add a broker");
-            context.wait_at([id], Reason::Disk, text);
+            context.block_at([id], Reason::Disk, text, []);
         }
         context.admit(layout.moves());
         if !context.is_idle() {
@@ -50,7 +51,9 @@ impl Balancer {
         }
         layout.reason = Reason::Racks;
         let obstacles = replicas::spread_over_racks(&mut layout);
-        context.wait_for_obstacles(obstacles.into_iter().map(|(it, _)| Blocked::new(Reason::Racks, it)));
+        context.wait_for_obstacles(
+            obstacles.into_iter().map(|(obstacle, key)| Blocked::new(Reason::Racks, obstacle, key)),
+        );
         context.admit(layout.moves());
 
         if context.is_idle() {
@@ -115,46 +118,49 @@ impl Balancer {
     fn even_traffic(&mut self, context: &mut Context<'_>, layout: &mut Layout<'_>) {
         let (now, settings) = (context.now, context.settings);
         let delay = settings.uneven_traffic_delay();
-        let busiest = traffic::busiest_above(layout, UNEVEN_PERCENT).map(|it| layout.brokers[it].id);
-        self.traffic = match (self.traffic, busiest) {
+        let busiest = traffic::busiest_above(layout, UNEVEN_PERCENT).map(|broker| describe_traffic(layout, broker));
+        self.traffic = match (self.traffic, &busiest) {
             (TrafficPhase::Swapping, _) => TrafficPhase::Swapping,
             (_, None) => TrafficPhase::Even,
             (TrafficPhase::Even, Some(_)) => TrafficPhase::UnevenSince(now),
-            (TrafficPhase::UnevenSince(since), Some(_)) if now >= since + delay => TrafficPhase::Swapping,
+            (TrafficPhase::UnevenSince(since) | TrafficPhase::ExhaustedAt(since), Some(_)) if now >= since + delay => {
+                TrafficPhase::Swapping
+            }
             (waiting, Some(_)) => waiting,
         };
 
-        match (self.traffic, busiest) {
-            (TrafficPhase::UnevenSince(since), Some(id)) => {
-                let left = remaining((since + delay).saturating_sub(now));
-                let text = format!(
-                    "with replication, broker {id} has much more traffic than the mean; swaps are tried in {left}"
-                );
-                context.wait(Reason::Traffic, text);
-            }
-            (TrafficPhase::Swapping, _) => {
-                // The mean of a few hours says little about a day. A window lacks up to one of its buckets.
-                let knows_window = context.cluster.observed >= settings.window.mul_f32(0.95);
-                let copying = Copying { max_copies: MAX_COPIES, bytes: 0..=u64::MAX };
-                swap_if_worthwhile(layout, knows_window.then_some(&copying));
-                context.admit(layout.moves());
+        if matches!(self.traffic, TrafficPhase::Swapping) {
+            swap_if_worthwhile(layout);
+            context.admit(layout.moves());
 
-                // Stopping just below the threshold would let any small change start it again.
-                let will_have_more_swaps = !knows_window || !self.moved_at.is_empty();
-                let continues = will_have_more_swaps && traffic::busiest_above(layout, UNFINISHED_PERCENT).is_some();
-                if context.is_idle() && !continues {
-                    self.traffic = TrafficPhase::Even;
-                }
+            // Stopping just below the threshold would let any small change start it again.
+            let continues = !self.moved_at.is_empty() && traffic::busiest_above(layout, UNFINISHED_PERCENT).is_some();
+            if context.is_idle() && !continues {
+                self.traffic = if busiest.is_some() { TrafficPhase::ExhaustedAt(now) } else { TrafficPhase::Even };
             }
-            _ => {}
         }
+
+        let Some(busiest) = busiest.filter(|_| context.is_idle()) else { return };
+        let outlook = match self.traffic {
+            TrafficPhase::UnevenSince(since) => {
+                format!("if that lasts, leaders are changed in {}", remaining((since + delay).saturating_sub(now)))
+            }
+            _ => "no change of leaders evens that out at present".to_owned(),
+        };
+        context.wait(Reason::Traffic, format!("{busiest}; {outlook}"));
     }
 }
 
+fn describe_traffic(layout: &Layout<'_>, broker: usize) -> String {
+    let load = &layout.brokers[broker];
+    let percent = figures::percent_of(load.traffic, traffic::mean(layout)).unwrap_or(100);
+    format!("with replication, broker {} has {percent} % of the mean traffic", load.id)
+}
+
 /// Where one partition is too busy for any assignment, small swaps would follow the noise for ever.
-fn swap_if_worthwhile(layout: &mut Layout<'_>, copying: Option<&Copying>) {
+fn swap_if_worthwhile(layout: &mut Layout<'_>) {
     let before: Vec<u64> = layout.brokers.iter().map(|it| it.traffic).collect();
-    traffic::even_out(layout, copying);
+    traffic::even_out(layout);
 
     let mut changes = before.into_iter().zip(layout.brokers.iter().map(|it| it.traffic));
     if !changes.any(|(before, after)| before.saturating_sub(after) > before / MIN_RELIEF_DIVISOR) {
@@ -166,6 +172,8 @@ fn note_lacking_space(context: &mut Context<'_>, layout: &Layout<'_>) {
     let most = layout.available.iter().map(|&broker| layout.count(broker)).max().unwrap_or(0);
     for &broker in layout.available.iter().filter(|&&it| layout.count(it) + 1 < most && !layout.has_spare_space(it)) {
         let id = layout.brokers[broker].id;
-        context.wait(Reason::Replicas, format!("broker {id} has fewer replicas, because its disks are nearly full"));
+        let text =
+            format!("broker {id} has fewer replicas, because its disks are nearly full, now or at their daily peak");
+        context.wait(Reason::Replicas, text);
     }
 }

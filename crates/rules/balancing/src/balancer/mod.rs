@@ -4,18 +4,21 @@
 //!
 //! | Phase | Starts when | Ends when | File |
 //! |---|---|---|---|
-//! | Lost replicas, the smallest ISR first | the broker timeout has passed | all are replaced | `replace.rs` |
+//! | Lost replicas, the smallest ISR first | `absences.rs` finds one lost | all are replaced | `replace.rs` |
 //! | Drains | at once | the broker is empty | `replace.rs` |
 //! | Disks | a broker has been 80 % full for five minutes | 75 % | `even.rs` |
 //! | Racks | a partition could use more | none could | `even.rs` |
 //! | Counts | a broker is 10 % and two replicas or leaders off its share | within one | `even.rs` |
-//! | Traffic | a broker is 15 % above the mean for an hour | no swap gains enough | `even.rs` |
+//! | Traffic | a broker is 15 % above the mean for an hour | no swap of leaders gains enough | `even.rs` |
 //!
 //! No plan is stored. What it remembers are timers, which start again in a new controller and then only delay it.
 
+mod absences;
 mod cancel;
 mod cluster;
+mod disks;
 mod even;
+mod figures;
 mod replace;
 #[cfg(test)]
 mod tests;
@@ -26,7 +29,10 @@ use std::time::Duration;
 
 use types::{NodeId, TopicPartition};
 
+use self::absences::Absences;
 pub use self::cluster::{BrokerState, Cluster, DiskReport, PartitionState, Settings};
+use self::disks::DiskHistory;
+pub use self::figures::Figures;
 pub use self::waits::Wait;
 use crate::plan::{self, Move, Obstacle, Reason};
 
@@ -52,14 +58,17 @@ pub struct Round {
     pub waits: Vec<Wait>,
     /// A node has no balancer, so nothing starts.
     pub is_resting: bool,
+    /// Each round of the last five minutes has had a blocking wait.
+    pub is_blocked: bool,
+    /// The figures of each registered broker. There are none while it is off or resting.
+    pub figures: BTreeMap<NodeId, Figures>,
 }
 
 /// The balancer's timers.
 #[derive(Clone, Debug, Default)]
 pub struct Balancer {
     down_since: BTreeMap<NodeId, Duration>,
-    /// The replicas in the failed directories of active brokers.
-    offline_since: BTreeMap<(TopicPartition, NodeId), Duration>,
+    absences: Absences,
     /// When over a third of the brokers were last seen down.
     large_outage_at: Option<Duration>,
     /// Since when all established replicas have been in sync, apart from those of partitions that are lost.
@@ -72,12 +81,9 @@ pub struct Balancer {
     moved_at: BTreeMap<TopicPartition, Duration>,
     /// The moves whose leaders may still need an election.
     unelected: BTreeSet<TopicPartition>,
-    /// When each broker was last seen losing a replica.
-    gave_at: BTreeMap<NodeId, Duration>,
-    /// Since when each broker has reported that it is 80 % full.
-    filling_since: BTreeMap<NodeId, Duration>,
-    /// The brokers that have been 80 % full, and are not down to 75 % yet.
-    full: BTreeSet<NodeId>,
+    disks: DiskHistory,
+    /// Since when each round has had a blocking wait.
+    blocked_since: Option<Duration>,
     is_evening_counts: bool,
     traffic: even::TrafficPhase,
 }
@@ -109,15 +115,26 @@ impl Balancer {
 
     /// Runs one round. `now` is monotonic.
     pub fn step(&mut self, now: Duration, settings: &Settings, cluster: &Cluster) -> Round {
+        let mut round = self.decide(now, settings, cluster);
+        let has_obstacle = settings.is_enabled && round.waits.iter().any(|wait| wait.is_blocking);
+        self.blocked_since = has_obstacle.then(|| self.blocked_since.unwrap_or(now));
+        round.is_blocked = self.blocked_since.is_some_and(|since| now >= since + settings.blocked_delay());
+        round
+    }
+
+    fn decide(&mut self, now: Duration, settings: &Settings, cluster: &Cluster) -> Round {
         let mut context = Context::new(now, settings, cluster);
         self.observe(&context);
         self.cancel_moves(&mut context);
+        for (cancelled, _) in &context.round.cancels {
+            self.disks.note_deletions(cancelled.added());
+        }
         context.wait_for_stalled_moves();
         if !settings.is_enabled {
             return context.round;
         }
         if let Some(id) = self.foreign_node(&context) {
-            context.wait(Reason::Requested, foreign_node_text(id));
+            context.block(Reason::Requested, foreign_node_text(id));
             context.round.is_resting = true;
             return context.round;
         }
@@ -125,6 +142,7 @@ impl Balancer {
         self.elect_leaders(&mut context);
         let brokers = self.planned_brokers(&mut context);
         let mut partitions = self.planned_partitions(&context);
+        context.round.figures = figures::measure(&context, &brokers, &partitions);
         self.replace_replicas(&mut context, &brokers, &partitions);
         // The plan counts a running move as finished, which is wrong for one that this round cancels.
         if context.is_idle() && context.round.cancels.is_empty() {
@@ -143,13 +161,8 @@ impl Balancer {
         let (now, partitions) = (context.now, &context.cluster.partitions);
         let named = partitions.iter().flat_map(|it| &it.replicas).chain(context.brokers.keys());
         self.observe_outages(now, &named.copied().filter(|id| !context.is_active(*id)).collect());
-
-        let offline = partitions.iter().flat_map(|it| it.offline.iter().map(|id| (it.key.clone(), *id)));
-        let since = |replica: (TopicPartition, NodeId)| {
-            let since = self.offline_since.get(&replica).copied().unwrap_or(now);
-            (replica, since)
-        };
-        self.offline_since = offline.map(since).collect();
+        self.absences.observe(context);
+        self.disks.observe(context);
 
         // A partition that has lost all its replicas waits for the operator, which must not hold up the others.
         let is_gone = |it: &PartitionState| {
@@ -160,7 +173,6 @@ impl Balancer {
         context.round.running.iter().for_each(|it| self.note_moving(it, now));
         self.observe_other_clients(context);
         self.moved_at.retain(|_, at| now < *at + context.settings.cooldown());
-        self.gave_at.retain(|_, at| now < *at + context.settings.report_lifetime());
     }
 
     /// A client runs its plan in batches, and a whole batch can begin and end between two rounds.
@@ -179,14 +191,14 @@ impl Balancer {
     fn note_moving(&mut self, moving: &Move, now: Duration) {
         self.moved_at.insert(moving.key.clone(), now);
         self.unelected.insert(moving.key.clone());
-        self.gave_at.extend(moving.from.iter().filter(|id| !moving.to.contains(id)).map(|id| (*id, now)));
+        self.disks.note_deletions(moving.from.iter().copied().filter(|id| !moving.to.contains(id)));
     }
 
-    /// Whether this replica has been down for the broker timeout.
+    /// Whether this replica has been outside the ISR for too long. A broker's outage may have begun before this
+    /// controller became active, or while the partition had no leader, so it has a timer of its own.
     fn is_lost(&self, context: &Context<'_>, partition: &PartitionState, id: NodeId) -> bool {
-        let offline = || self.offline_since.get(&(partition.key.clone(), id));
-        let since = self.down_since.get(&id).or_else(|| partition.offline.contains(&id).then(offline).flatten());
-        since.is_some_and(|since| context.has_timed_out(*since))
+        self.down_since.get(&id).is_some_and(|since| context.has_timed_out(*since))
+            || self.absences.is_lost(context, partition, id)
     }
 
     /// A node that would not throttle the balancer's moves, or not look after them. A lost broker does neither harm.

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use types::{NodeId, SharedSort};
+use types::{NodeId, SharedSort, TopicPartition};
 
+use super::absences::{Absences, Cause};
 use super::waits::Blocked;
 use super::{Balancer, Context, PartitionState, remaining};
 use crate::plan::layout::Layout;
@@ -38,34 +39,39 @@ impl Balancer {
 
         let cancelled: BTreeSet<_> = context.round.cancels.iter().map(|(it, _)| &it.key).collect();
         let (mut moves, mut obstacles) = (Vec::new(), Vec::new());
-        let mut of_others: BTreeMap<Reason, BTreeSet<NodeId>> = BTreeMap::new();
+        let mut of_others: BTreeMap<Reason, (BTreeSet<NodeId>, Vec<TopicPartition>)> = BTreeMap::new();
         for (reason, state, partition) in due.into_iter().filter(|(_, it, _)| !cancelled.contains(&it.key)) {
             let leaving: Vec<NodeId> = state.target().filter(|id| is_leaving(state, *id)).collect();
             if state.is_reassigning() && state.reason.is_none() {
-                of_others.entry(reason).or_default().extend(leaving);
+                let (brokers, keys) = of_others.entry(reason).or_default();
+                brokers.extend(leaving);
+                keys.push(state.key.clone());
                 continue;
             }
             layout.reason = reason;
             if let Err((obstacle, stranded)) = replace(context, &mut layout, partition, state, leaving.clone()) {
                 let min_isr = state.min_isr.min(state.established().count());
                 let rejects_writes = state.leader.is_some() && state.isr.len() < min_isr;
-                obstacles.push(Blocked { reason, obstacle, leaving, stranded, rejects_writes });
+                let key = Some(state.key.clone());
+                obstacles.push(Blocked { reason, obstacle, key, leaving, stranded, rejects_writes });
             }
             moves.extend(layout.move_of(partition));
         }
 
         context.admit(moves);
         context.wait_for_obstacles(obstacles);
-        for (reason, leaving) in of_others {
+        for (reason, (leaving, keys)) in of_others {
             let text = "another client's reassignments hold partitions; `vltava cluster rebalance --cancel` ends them";
-            context.wait_at(leaving, reason, text.to_owned());
+            context.block_at(leaving, reason, text.to_owned(), keys);
         }
     }
 
     /// With many brokers down, the cause is likely to be the network or a zone, and copying would overload the rest.
     fn may_heal(&mut self, context: &mut Context<'_>) -> bool {
         let partitions = &context.cluster.partitions;
-        if self.down_since.is_empty() && self.offline_since.is_empty() {
+        self.wait_for_catching_up(context);
+        let failed_directories = self.absences.first_losses(context, Cause::FailedDirectory);
+        if self.down_since.is_empty() && failed_directories.is_empty() {
             return true;
         }
         let mut holders: BTreeSet<NodeId> = BTreeSet::new();
@@ -77,8 +83,10 @@ impl Balancer {
             let text = format!(
                 "{count} of the {all} brokers with replicas are down, which is over a third; drain those that are gone for good"
             );
-            context.wait(Reason::Lost, text);
+            context.block(Reason::Lost, text);
             self.large_outage_at = Some(context.now);
+            // The brokers that return will need time to catch up.
+            self.absences = Absences::default();
             return false;
         }
 
@@ -91,18 +99,38 @@ impl Balancer {
             return false;
         }
 
-        let pending = |id: NodeId, since: Duration, state: &str| {
-            let left = (since + context.settings.broker_timeout).saturating_sub(context.now);
-            let text = || format!("broker {id} {state} counts as lost in {}", remaining(left));
-            (!left.is_zero() && !context.is_draining(id)).then(|| (id, text()))
-        };
-        let mut waits: Vec<_> = down.filter_map(|(id, since)| pending(*id, *since, "is down, and")).collect();
-        let state = "has a replica whose log directory has failed or was replaced; it";
-        waits.extend(self.offline_since.iter().find_map(|((_, id), since)| pending(*id, *since, state)));
-        for (id, text) in waits {
-            context.wait_at([id], Reason::Lost, text);
+        let absent = self.absences.first_losses(context, Cause::BrokerDown);
+        for (&id, &since) in down {
+            let timed_out_at = since + context.settings.broker_timeout;
+            let lost_at = absent.get(&id).map_or(timed_out_at, |lost_at| timed_out_at.min(*lost_at));
+            self.wait_for_loss(context, id, lost_at, "is down, and counts");
+        }
+        for (id, lost_at) in failed_directories {
+            let state = "has a replica whose log directory has failed or was replaced; it counts";
+            self.wait_for_loss(context, id, lost_at, state);
         }
         true
+    }
+
+    /// Reports the running brokers whose replicas have been behind for a broker timeout. A shorter time is normal.
+    fn wait_for_catching_up(&self, context: &mut Context<'_>) {
+        if self.absences.is_lag_widespread() {
+            let text =
+                "over a third of the brokers run but have replicas that do not catch up, so these are not replaced";
+            return context.block(Reason::Lost, text.to_owned());
+        }
+        for (id, lost_at) in self.absences.first_losses(context, Cause::Behind) {
+            if context.has_timed_out(lost_at.saturating_sub(context.settings.catch_up_timeout())) {
+                self.wait_for_loss(context, id, lost_at, "runs, but has a replica that does not catch up; it counts");
+            }
+        }
+    }
+
+    fn wait_for_loss(&self, context: &mut Context<'_>, id: NodeId, lost_at: Duration, state: &str) {
+        let left = lost_at.saturating_sub(context.now);
+        if !left.is_zero() && !context.is_draining(id) && !self.absences.is_in_crash_loop(id) {
+            context.wait_at([id], Reason::Lost, format!("broker {id} {state} as lost in {}", remaining(left)));
+        }
     }
 }
 

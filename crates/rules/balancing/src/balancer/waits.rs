@@ -2,26 +2,34 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::NodeId;
+use types::{NodeId, TopicPartition};
 
 use super::Context;
 use crate::plan::{Obstacle, Reason};
 
-/// Something that keeps the balancer from acting. It names no topic, so it needs no permission on one.
+/// Limits the size of the status.
+const MAX_NAMED_PARTITIONS: usize = 100;
+
+/// Something that keeps the balancer from acting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wait {
     /// What it would move replicas for.
     pub reason: Reason,
     /// The brokers that it would move them from; empty if it can concern any.
     pub brokers: Vec<NodeId>,
-    /// Why it does not.
+    /// Why it does not. It names no topic, so it needs no permission on one.
     pub text: String,
+    /// Whether it is unlikely to end unless an operator acts. The other waits end when a timer does.
+    pub is_blocking: bool,
+    /// The first of the partitions that it holds up.
+    pub partitions: Vec<TopicPartition>,
 }
 
 /// A partition that cannot move.
 pub(super) struct Blocked {
     pub(super) reason: Reason,
     pub(super) obstacle: Obstacle,
+    pub(super) key: Option<TopicPartition>,
     /// The brokers that it should leave, if they are known.
     pub(super) leaving: Vec<NodeId>,
     /// The broker whose replica has no target.
@@ -31,8 +39,8 @@ pub(super) struct Blocked {
 }
 
 impl Blocked {
-    pub(super) fn new(reason: Reason, obstacle: Obstacle) -> Blocked {
-        Blocked { reason, obstacle, leaving: Vec::new(), stranded: None, rejects_writes: false }
+    pub(super) fn new(reason: Reason, obstacle: Obstacle, key: Option<TopicPartition>) -> Blocked {
+        Blocked { reason, obstacle, key, leaving: Vec::new(), stranded: None, rejects_writes: false }
     }
 }
 
@@ -51,13 +59,33 @@ impl Context<'_> {
 
     /// A wait that holds up only the moves off these brokers.
     pub(super) fn wait_at(&mut self, brokers: impl IntoIterator<Item = NodeId>, reason: Reason, text: String) {
-        self.round.waits.push(Wait { reason, brokers: brokers.into_iter().collect(), text });
+        let brokers = brokers.into_iter().collect();
+        self.round.waits.push(Wait { reason, brokers, text, is_blocking: false, partitions: Vec::new() });
+    }
+
+    /// A wait that is unlikely to end unless an operator acts.
+    pub(super) fn block(&mut self, reason: Reason, text: String) {
+        self.block_at([], reason, text, []);
+    }
+
+    /// The same for the moves of these partitions off these brokers.
+    pub(super) fn block_at(
+        &mut self,
+        brokers: impl IntoIterator<Item = NodeId>,
+        reason: Reason,
+        text: String,
+        partitions: impl IntoIterator<Item = TopicPartition>,
+    ) {
+        let sorted: BTreeSet<TopicPartition> = partitions.into_iter().collect();
+        let partitions = sorted.into_iter().take(MAX_NAMED_PARTITIONS).collect();
+        let brokers = brokers.into_iter().collect();
+        self.round.waits.push(Wait { reason, brokers, text, is_blocking: true, partitions });
     }
 
     /// One wait for each reason and each cause that keeps running moves from ending.
     pub(super) fn wait_for_stalled_moves(&mut self) {
         let cancelled: BTreeSet<_> = self.round.cancels.iter().map(|(it, _)| &it.key).collect();
-        let mut stalled: BTreeMap<(Reason, Stall), BTreeSet<NodeId>> = BTreeMap::new();
+        let mut stalled: BTreeMap<(Reason, Stall), (BTreeSet<NodeId>, Vec<TopicPartition>)> = BTreeMap::new();
         for partition in &self.cluster.partitions {
             let Some(moving) = partition.own_move().filter(|it| !cancelled.contains(&it.key)) else { continue };
             let stall = if partition.leader.is_none() {
@@ -70,10 +98,12 @@ impl Context<'_> {
                 continue;
             };
             let leaving = moving.from.iter().filter(|id| !moving.to.contains(id));
-            stalled.entry((moving.reason, stall)).or_default().extend(leaving);
+            let (brokers, keys) = stalled.entry((moving.reason, stall)).or_default();
+            brokers.extend(leaving);
+            keys.push(partition.key.clone());
         }
 
-        for ((reason, stall), leaving) in stalled {
+        for ((reason, stall), (leaving, keys)) in stalled {
             let text = match stall {
                 Stall::NoLeader => {
                     "moves have lost their leader and are stuck; start its broker, or if that is lost for good, \
@@ -83,7 +113,11 @@ impl Context<'_> {
                 Stall::TargetDown(id) => format!("the copies to broker {id} wait until it returns or counts as lost"),
                 Stall::NotCancelled => "moves continue, because the ISR or the ELR needs their new replicas".to_owned(),
             };
-            self.wait_at(leaving, reason, text);
+            if stall == Stall::NoLeader {
+                self.block_at(leaving, reason, text, keys);
+            } else {
+                self.wait_at(leaving, reason, text);
+            }
         }
     }
 
@@ -117,7 +151,7 @@ impl Context<'_> {
             if rejecting > 0 {
                 text += &format!("; until then, acks=all writes fail in {rejecting} of them");
             }
-            self.wait_at(leaving, reason, text);
+            self.block_at(leaving, reason, text, all.into_iter().filter_map(|blocked| blocked.key));
         }
     }
 

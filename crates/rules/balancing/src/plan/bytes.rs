@@ -1,7 +1,6 @@
 //! Evening out bytes by swapping a large replica for a small one, which keeps the replica counts.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 
 use super::layout::{Balance, Layout, level};
 
@@ -27,14 +26,6 @@ pub(super) fn even_out(layout: &mut Layout<'_>) -> bool {
 
 fn tolerance(mean: u64) -> u64 {
     (mean / TOLERANCE_DIVISOR).max(MIN_TOLERANCE)
-}
-
-/// The sizes between which a later phase must keep the brokers, so that the next plan does not undo its moves.
-pub(super) fn even_range(layout: &Layout<'_>) -> RangeInclusive<u64> {
-    let sizes = || layout.available.iter().map(|&broker| layout.brokers[broker].bytes);
-    let (low, high) = (sizes().min().unwrap_or(0), sizes().max().unwrap_or(0));
-    let slack = tolerance(sizes().sum::<u64>() / layout.available.len().max(1) as u64).saturating_sub(high - low) / 2;
-    low.saturating_sub(slack)..=high + slack
 }
 
 struct Bytes<'a, 'b> {

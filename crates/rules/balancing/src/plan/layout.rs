@@ -25,8 +25,6 @@ pub(crate) struct Load {
     /// Bytes in and out per second, with replication.
     pub(crate) traffic: u64,
     pub(crate) leaders: u64,
-    /// The replicas that it must copy.
-    pub(super) copies: usize,
     pub(super) partitions: BTreeSet<usize>,
     /// The numbers of its replicas and its leaders, by topic. Nothing iterates over it.
     topics: HashMap<usize, [i32; 2]>,
@@ -131,7 +129,6 @@ impl<'a> Layout<'a> {
 
             // The space of a replica that exists on disk is not reused: the moves can end in any order.
             if is_copy {
-                load.copies = change(load.copies as u64, 1) as usize;
                 load.free_bytes = if adds { load.free_bytes - size } else { load.free_bytes + size };
             }
             if adds {
@@ -224,6 +221,12 @@ impl<'a> Layout<'a> {
         // A broker that is too full must not get back what it has just given away.
         let may_keep = !self.keeps_reserve || load.excess_bytes == 0;
         self.size(partition) < free_capacity || (may_keep && self.held(broker, partition))
+    }
+
+    /// Whether the replica would also leave the broker's reserve free.
+    pub(super) fn fits_above_reserve(&self, partition: usize, broker: usize) -> bool {
+        let load = &self.brokers[broker];
+        self.size(partition) < load.free_bytes.saturating_sub(load.reserved_bytes) || self.held(broker, partition)
     }
 
     /// Whether the broker has any space above its reserve.

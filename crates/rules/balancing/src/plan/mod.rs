@@ -7,7 +7,7 @@
 //! 3. Move replicas from the fullest broker to the emptiest, until their counts differ by at most one (`replicas.rs`).
 //! 4. Swap large replicas for small ones, until the brokers' bytes differ by at most a tenth (`bytes.rs`).
 //! 5. Reorder replicas, which copies no data, until the preferred leaders are even (`leaders.rs`).
-//! 6. Swap busy leaders for idle ones, and then replicas, until the traffic is even (`traffic.rs`).
+//! 6. Swap busy leaders for quiet ones, which copies no data either, until the traffic is even (`traffic.rs`).
 //!
 //! Phases 3 and 5 choose their moves so that each topic is spread too. A drain replaces the replicas of some brokers,
 //! and then runs phase 5 on those partitions only.
@@ -300,8 +300,7 @@ fn arrange(layout: &mut Layout<'_>, goal: Goal<'_>) -> Result<(), Obstacles> {
 
     layout.reason = Reason::Traffic;
     if traffic::busiest_above(layout, UNEVEN_TRAFFIC_PERCENT).is_some() {
-        let copying = traffic::Copying { max_copies: usize::MAX, bytes: bytes::even_range(layout) };
-        traffic::even_out(layout, Some(&copying));
+        traffic::even_out(layout);
     }
     Ok(())
 }

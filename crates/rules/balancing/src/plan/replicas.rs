@@ -51,8 +51,8 @@ pub(crate) fn replacement(
     emptiest(layout, partition, &candidates, neighbours).unwrap_or(Err(Obstacle::TooFewRacks))
 }
 
-/// The candidate with enough space that has the fewest `neighbours` in its rack, then the fewest replicas, the
-/// fewest of this topic, and the least traffic and bytes.
+/// The candidate with enough space that has the fewest `neighbours` in its rack, then one that keeps its reserve,
+/// and then the one with the fewest replicas, the fewest of this topic, and the least traffic and bytes.
 pub(super) fn emptiest(
     layout: &Layout<'_>,
     partition: usize,
@@ -61,7 +61,17 @@ pub(super) fn emptiest(
 ) -> Option<Result<usize, Obstacle>> {
     let rank = |&to: &usize| {
         let (of_topic, load) = (layout.in_topic_of(to, partition)[0], &layout.brokers[to]);
-        (!layout.fits(partition, to), neighbours(to), layout.count(to), of_topic, load.traffic, load.bytes)
+        // A broker that is filled beyond its reserve soon has to give a replica away again.
+        let uses_reserve = !layout.fits_above_reserve(partition, to);
+        (
+            !layout.fits(partition, to),
+            neighbours(to),
+            uses_reserve,
+            layout.count(to),
+            of_topic,
+            load.traffic,
+            load.bytes,
+        )
     };
     let to = candidates.iter().copied().min_by_key(rank)?;
     Some(if layout.fits(partition, to) { Ok(to) } else { Err(Obstacle::NoSpace(layout.brokers[to].id)) })

@@ -280,12 +280,55 @@ fn busy_leaders_are_separated_without_copying() {
 }
 
 #[test]
-fn traffic_moves_no_coordinator_and_nothing_for_a_trickle() {
+fn traffic_moves_no_busy_coordinator_and_nothing_for_a_trickle() {
     let coordinators = topic(types::CONSUMER_OFFSETS, 18, |number| if number % 3 == 0 { 100_000 } else { 0 });
     let trickle = topic("orders", 18, |number| if number % 3 == 0 { 500 } else { 0 });
     for before in [coordinators, trickle] {
         assert!(plan(&brokers(3, 0), &before, Goal::Rebalance).unwrap().is_empty());
     }
+}
+
+#[test]
+fn idle_coordinator_is_given_in_return_only_if_no_other_partition_can_be() {
+    let moved_coordinators = |idle_topics: &[&str]| {
+        // Broker 1 leads two busy partitions and broker 3 none, and all lead equally many partitions.
+        let mut before = topic("clicks", 3, |_| 100_000);
+        before[2].replicas = vec![1, 2, 3];
+        let first_idle = before.len();
+        before.extend(idle_topics.iter().flat_map(|name| topic(name, 6, |_| 0)));
+        before[first_idle].replicas = vec![3, 1, 2];
+
+        let brokers = brokers(3, 0);
+        let moves = plan(&brokers, &before, Goal::Rebalance).unwrap();
+        let after = apply(&before, &moves);
+        assert_eq!((range(&traffic(&brokers, &after)), range(&leaders(&brokers, &after)), moves.len()), (0, 0, 2));
+        moves.iter().filter(|it| types::is_internal(&it.key.topic)).count()
+    };
+    assert_eq!(moved_coordinators(&[types::CONSUMER_OFFSETS]), 1);
+    assert_eq!(moved_coordinators(&[types::CONSUMER_OFFSETS, "idle"]), 0);
+}
+
+#[test]
+fn quiet_leadership_returns_along_a_chain() {
+    let rows = [[1, 2], [1, 2], [2, 3], [2, 3], [3, 1], [3, 1]];
+    let mut before = partitions(rows.map(|replicas| (replicas.to_vec(), 0)));
+    for busy in &mut before[..2] {
+        busy.traffic = Traffic { written: 0, served: 1_000_000 };
+    }
+    let brokers = brokers(3, 0);
+    let moves = plan(&brokers, &before, Goal::Rebalance).unwrap();
+    let after = apply(&before, &moves);
+
+    assert_eq!(traffic(&brokers, &after), [1_000_000, 1_000_000, 0]);
+    assert_eq!((leaders(&brokers, &after), moves.len(), copies(&moves)), (vec![2; 3], 3, 0));
+}
+
+#[test]
+fn drain_spares_the_reserve_of_a_broker_while_another_has_space() {
+    let before = partitions([(vec![1], GIB), (vec![3], GIB)]);
+    let mut brokers = brokers(3, 0);
+    brokers[1].reserved_bytes = UNLIMITED;
+    assert_eq!(plan(&brokers, &before, Goal::Drain(&[1])).unwrap()[0].to, [3]);
 }
 
 /// Three brokers grow to six. One of 20 topics has half of the traffic.

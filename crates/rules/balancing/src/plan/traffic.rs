@@ -1,38 +1,31 @@
-//! Evening out traffic by swaps, which keep the numbers of each broker's replicas and leaders.
+//! Evening out traffic by changing preferred leaders, which copies nothing.
 //!
-//! Swapping preferred leaders copies nothing, so it comes first. A swap *gains* what it brings both brokers closer to
-//! their mean.
+//! A busy broker gives a leadership to one of that partition's followers, and gets a quieter one in return, so that
+//! the numbers of leaders stay even. A swap *gains* what it brings both brokers closer to their mean.
 
 use std::cmp::Reverse;
-use std::ops::RangeInclusive;
+use std::collections::VecDeque;
 
 use super::layout::{Balance, Layout, level};
 
 /// Leaders are swapped until no broker is further above the mean.
-const LEADER_PERCENT: u64 = 5;
-/// The same for replicas.
-const REPLICA_PERCENT: u64 = 10;
+const EVEN_PERCENT: u64 = 5;
+/// A coordinator that moves must load its state, and its clients wait meanwhile. So a partition of an internal topic is
+/// only ever given in return, and only to a broker that is still this far above the mean after all other swaps.
+const COORDINATOR_PERCENT: u64 = 10;
 /// A broker may always be this many bytes per second above the mean.
 const MIN_EXCESS: u64 = 16 << 10;
 /// A swap must gain this fraction of the mean.
-const LEADER_GAIN_DIVISOR: u64 = 500;
-const REPLICA_GAIN_DIVISOR: u64 = 50;
+const GAIN_DIVISOR: u64 = 500;
+/// The same for a swap that may move a coordinator.
+const COORDINATOR_GAIN_DIVISOR: u64 = 50;
 /// Two partitions whose traffic differs by less than this fraction are equally busy. Tomorrow the other may be ahead.
 const MIN_DIFFERENCE_DIVISOR: u64 = 5;
-/// A swap may copy at most the traffic that it gains in this time, a month.
-const MAX_PAYBACK_SECONDS: u64 = 30 * 86_400;
-/// How many replicas on each side of the ideal one are tried in return for a busy one.
+/// How many leaderships on each side of the ideal one are tried in return for a busy one.
 const NEIGHBOURS: usize = 8;
 
-/// The limits on swapping replicas.
-pub(crate) struct Copying {
-    /// The replicas that a broker copies in the whole plan.
-    pub(crate) max_copies: usize,
-    /// The size of each broker's replicas stays in this range.
-    pub(crate) bytes: RangeInclusive<u64>,
-}
-
-fn mean(layout: &Layout<'_>) -> u64 {
+/// The mean traffic of the available brokers.
+pub(crate) fn mean(layout: &Layout<'_>) -> u64 {
     let total = layout.available.iter().map(|&broker| layout.brokers[broker].traffic).fold(0, u64::saturating_add);
     total / layout.available.len().max(1) as u64
 }
@@ -47,104 +40,139 @@ pub(crate) fn busiest_above(layout: &Layout<'_>, percent: u64) -> Option<usize> 
     (layout.brokers[busiest].traffic > limit(mean(layout), percent)).then_some(busiest)
 }
 
-/// Without `copying`, only leaders are swapped.
-pub(crate) fn even_out(layout: &mut Layout<'_>, copying: Option<&Copying>) {
-    let (brokers, mean) = (layout.available.clone(), mean(layout));
-    level(&mut Swaps { layout, mean, copying: None }, &brokers, 0);
-    if copying.is_some() && level(&mut Swaps { layout, mean, copying }, &brokers, 0) {
-        level(&mut Swaps { layout, mean, copying: None }, &brokers, 0);
-    }
+pub(crate) fn even_out(layout: &mut Layout<'_>) {
+    let brokers = layout.available.clone();
+    let mean = mean(layout);
+    level(&mut Swaps { layout, mean, returns_coordinators: false }, &brokers, 0);
+    level(&mut Swaps { layout, mean, returns_coordinators: true }, &brokers, 0);
 }
 
-/// Swaps replicas if it has `copying`, and otherwise leaders.
 struct Swaps<'a, 'b> {
     layout: &'a mut Layout<'b>,
     mean: u64,
-    copying: Option<&'a Copying>,
+    returns_coordinators: bool,
 }
 
-/// A replica or a leadership that one broker could give to another. Of equal ones, the cheapest sorts first.
+/// A leadership that one broker could give to another. Of equally busy ones, the cheapest sorts first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Offer {
-    is_leader: bool,
+    /// What the leader has more than a follower.
     traffic: u64,
-    /// The bytes to copy. For a leadership, 1 if the plan does not change the partition anyway.
+    /// 1 if the plan does not change the partition anyway.
     cost: u64,
     partition: usize,
 }
+
+/// A partition and its new leader.
+type Handover = (usize, usize);
 
 /// What a swap gains of what is needed, and its cost. The greater is the better.
 type Rank = (u64, Reverse<u64>);
 
 impl Swaps<'_, '_> {
-    fn offer(&self, partition: usize, from: usize, to: usize) -> Option<Offer> {
+    /// The leaderships that a broker may give away.
+    fn offers(&self, from: usize, with_coordinators: bool) -> Vec<Offer> {
         let layout = &*self.layout;
-        let it = layout.partitions[partition];
-        // A coordinator that moves must load its state, and its clients wait meanwhile.
-        if it.is_pinned || it.is_pinned_for_traffic || types::is_internal(&it.key.topic) {
-            return None;
+        let mut offers = Vec::new();
+        for &partition in layout.brokers[from].partitions.iter().filter(|&&it| layout.replicas[it][0] == from) {
+            let described = layout.partitions[partition];
+            let is_coordinator = types::is_internal(&described.key.topic);
+            if described.is_pinned || described.is_pinned_for_traffic || (is_coordinator && !with_coordinators) {
+                continue;
+            }
+            let traffic = layout.traffic_of(partition, true) - layout.traffic_of(partition, false);
+            offers.push(Offer { traffic, cost: (!layout.is_changed(partition)).into(), partition });
         }
-
-        let is_leader = layout.replicas[partition][0] == from;
-        let traffic = layout.traffic_of(partition, is_leader);
-        if self.copying.is_some() {
-            let cost = if layout.held(to, partition) { 0 } else { it.bytes };
-            let may_move = layout.may_move(partition, from, to) && layout.fits(partition, to);
-            return may_move.then_some(Offer { is_leader, traffic, cost, partition });
-        }
-        (is_leader && layout.holds(to, partition)).then(|| {
-            let traffic = traffic - layout.traffic_of(partition, false);
-            Offer { is_leader, traffic, cost: (!layout.is_changed(partition)).into(), partition }
-        })
+        offers
     }
 
-    fn offers(&self, from: usize, to: usize) -> impl Iterator<Item = Offer> {
-        self.layout.brokers[from].partitions.iter().filter_map(move |&partition| self.offer(partition, from, to))
+    fn min_gain(&self) -> u64 {
+        let divisor = if self.returns_coordinators { COORDINATOR_GAIN_DIVISOR } else { GAIN_DIVISOR };
+        (self.mean / divisor).max(1)
     }
 
-    fn keeps_bytes(&self, (from, given): (usize, Offer), (to, returned): (usize, Offer)) -> bool {
-        let Some(copying) = self.copying else { return true };
-        let (given, returned) = (self.layout.size(given.partition), self.layout.size(returned.partition));
-        let after =
-            [self.layout.brokers[from].bytes + returned - given, self.layout.brokers[to].bytes + given - returned];
-        after.iter().all(|bytes| copying.bytes.contains(bytes))
+    /// `None` if the swap is not worthwhile.
+    fn rank(&self, from: usize, to: usize, given: Offer, returned: Option<Offer>) -> Option<Rank> {
+        let gap = self.load(from) - self.load(to);
+        let need = self.load(from) - self.mean;
+        let shifted = given.traffic.saturating_sub(returned.map_or(0, |offer| offer.traffic));
+        let gain = shifted.min(gap.saturating_sub(shifted));
+        let cost = given.cost + returned.map_or(0, |offer| offer.cost);
+
+        let is_worthwhile = gain >= self.min_gain() && shifted >= given.traffic / MIN_DIFFERENCE_DIVISOR;
+        is_worthwhile.then_some((gain.min(need), Reverse(cost)))
     }
 
-    /// The swap that gains what `from` needs at the lowest cost, or else gains the most.
-    fn best_swap(&self, from: usize, to: usize) -> Option<(Offer, Option<Offer>)> {
-        let divisor = if self.copying.is_some() { REPLICA_GAIN_DIVISOR } else { LEADER_GAIN_DIVISOR };
-        let min_gain = (self.mean / divisor).max(1);
-        let outgoing: Vec<Offer> = self.offers(from, to).filter(|it| it.traffic >= min_gain).collect();
-        if outgoing.is_empty() {
-            return None;
-        }
-        let mut incoming: Vec<Offer> = self.offers(to, from).collect();
+    /// The swap between two brokers that gains what `from` needs at the lowest cost, or else gains the most.
+    fn direct_swap(&self, from: usize, to: usize, outgoing: &[Offer]) -> Option<Vec<Handover>> {
+        let mut incoming = self.offers(to, self.returns_coordinators);
+        incoming.retain(|offer| self.layout.holds(from, offer.partition));
         incoming.sort_unstable();
 
-        let (gap, need) = (self.load(from) - self.load(to), self.load(from) - self.mean);
-        let needs_no_return =
-            self.copying.is_none() && self.layout.brokers[from].leaders > self.layout.brokers[to].leaders;
+        let gap = self.load(from) - self.load(to);
+        let needs_no_return = self.layout.brokers[from].leaders > self.layout.brokers[to].leaders;
         let mut best: Option<(Rank, Offer, Option<Offer>)> = None;
-        for given in outgoing {
-            let ideal = Offer { traffic: given.traffic.saturating_sub(gap / 2), cost: 0, partition: 0, ..given };
-            let position = incoming.partition_point(|it| *it < ideal);
+        for &given in outgoing {
+            let ideal = Offer { traffic: given.traffic.saturating_sub(gap / 2), cost: 0, partition: 0 };
+            let position = incoming.partition_point(|offer| *offer < ideal);
             let near = &incoming[position.saturating_sub(NEIGHBOURS)..incoming.len().min(position + NEIGHBOURS)];
-            let near = near.iter().filter(|it| it.is_leader == given.is_leader);
-            let near = near.filter(|it| self.keeps_bytes((from, given), (to, **it))).map(|it| Some(*it));
 
-            for returned in near.chain(needs_no_return.then_some(None)) {
-                let shifted = given.traffic.saturating_sub(returned.map_or(0, |it| it.traffic));
-                let gain = shifted.min(gap.saturating_sub(shifted));
-                let cost = given.cost.saturating_add(returned.map_or(0, |it| it.cost));
-                let rank = (gain.min(need), Reverse(cost));
-                let is_significant = gain >= min_gain && shifted >= given.traffic / MIN_DIFFERENCE_DIVISOR;
-                let is_worthwhile = is_significant && cost <= gain.saturating_mul(MAX_PAYBACK_SECONDS);
-                if is_worthwhile && best.is_none_or(|(best, ..)| rank > best) {
+            for returned in near.iter().copied().map(Some).chain(needs_no_return.then_some(None)) {
+                if let Some(rank) = self.rank(from, to, given, returned)
+                    && best.is_none_or(|(best, ..)| rank > best)
+                {
                     best = Some((rank, given, returned));
                 }
             }
         }
-        best.map(|(_, given, returned)| (given, returned))
+
+        let (_, given, returned) = best?;
+        let mut handovers = vec![(given.partition, to)];
+        handovers.extend(returned.map(|offer| (offer.partition, from)));
+        Some(handovers)
+    }
+
+    /// If `to` leads no quiet partition of which `from` has a replica, other brokers pass a quiet leadership along.
+    /// This is a breadth-first search for the shortest such chain.
+    fn swap_along_chain(&self, from: usize, to: usize, outgoing: &[Offer]) -> Option<Vec<Handover>> {
+        let ranked = outgoing.iter().filter_map(|&offer| Some((self.rank(from, to, offer, None)?, offer)));
+        let (_, given) = ranked.max()?;
+
+        // For each broker that is reached: the broker before it, and the leadership that it gets from that one.
+        let mut received: Vec<Option<(usize, Offer)>> = vec![None; self.layout.brokers.len()];
+        let mut queue = VecDeque::from([to]);
+        while received[from].is_none() {
+            let giver = queue.pop_front()?;
+            let mut quiet = self.offers(giver, self.returns_coordinators);
+            quiet.retain(|offer| offer.traffic <= given.traffic / MIN_DIFFERENCE_DIVISOR);
+            quiet.sort_unstable();
+            for offer in quiet {
+                for &next in &self.layout.replicas[offer.partition][1..] {
+                    if next != to && self.layout.brokers[next].is_available && received[next].is_none() {
+                        received[next] = Some((giver, offer));
+                        queue.push_back(next);
+                    }
+                }
+            }
+        }
+
+        // Each broker of the chain must end below the present traffic of `from`, or the swaps might never end.
+        let mut handovers = vec![(given.partition, to)];
+        let mut broker = from;
+        let mut passed_on = given;
+        loop {
+            let (giver, offer) = received[broker].unwrap_or((from, given));
+            let after = self.load(broker).saturating_add(offer.traffic).saturating_sub(passed_on.traffic);
+            if after >= self.load(from) {
+                return None;
+            }
+            if broker == to {
+                return Some(handovers);
+            }
+            handovers.push((offer.partition, broker));
+            broker = giver;
+            passed_on = offer;
+        }
     }
 }
 
@@ -154,19 +182,20 @@ impl Balance for Swaps<'_, '_> {
     }
 
     fn shift(&mut self, from: usize, to: usize) -> bool {
-        let percent = if self.copying.is_some() { REPLICA_PERCENT } else { LEADER_PERCENT };
-        let copies = self.layout.brokers[from].copies.max(self.layout.brokers[to].copies);
-        if self.load(from) <= limit(self.mean, percent) || self.copying.is_some_and(|it| copies >= it.max_copies) {
+        let percent = if self.returns_coordinators { COORDINATOR_PERCENT } else { EVEN_PERCENT };
+        if self.load(from) <= limit(self.mean, percent) {
             return false;
         }
-        let Some((given, returned)) = self.best_swap(from, to) else { return false };
+        let mut outgoing = self.offers(from, false);
+        outgoing.retain(|offer| offer.traffic >= self.min_gain() && self.layout.holds(to, offer.partition));
+        if outgoing.is_empty() {
+            return false;
+        }
 
-        for (offer, from, to) in [(Some(given), from, to), (returned, to, from)] {
-            match offer {
-                Some(offer) if self.copying.is_some() => self.layout.relocate(offer.partition, from, to),
-                Some(offer) => self.layout.promote(offer.partition, to),
-                None => {}
-            }
+        let swap = self.direct_swap(from, to, &outgoing).or_else(|| self.swap_along_chain(from, to, &outgoing));
+        let Some(handovers) = swap else { return false };
+        for (partition, leader) in handovers {
+            self.layout.promote(partition, leader);
         }
         true
     }

@@ -78,6 +78,7 @@ impl Printer {
             let acks = &node.detector.lease.acks;
             page.counter("vltava_lease_delayed_responses_total", &[], acks.delayed_responses.value());
             page.counter("vltava_lost_acks_1_records_total", &[], acks.lost_records.value());
+            page.counter("vltava_balancer_copied_bytes_total", &[], broker.throttles.balancer_follower.total());
             broker.fetch_sessions.print(page);
             broker.wal.iter().for_each(|wal| wal.print(&all, page));
             broker.remote.iter().for_each(|remote| remote.print(&all, page));
@@ -109,6 +110,9 @@ impl Printer {
         }
         controller::cluster(node, page);
         self.controller_rates.print(node, page);
+        if node.settings.is_controller() {
+            node.balancer.print(page);
+        }
         page.times("kafka_log_logflushstats_logflushrateandtimems", &[], &self.syncs);
 
         requests(node, page);

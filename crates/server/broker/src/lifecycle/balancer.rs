@@ -2,14 +2,15 @@
 //! While the balancer is off, the tasks only wait for the metadata to change, and time the brokers' outages.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use activity_reports::balancer::Call;
 use activity_reports::changes::{Change, REASON_KEY, kind, outcome};
 use balancing::directories::{self, Directory};
 use balancing::plan::{Move, Reason};
-use balancing::space::Disk;
 use broker_state::node::Node;
 use config::key;
+use controller::balancer::disk_of;
 use controller_client::live_config::is_enabled;
 use log_upkeep::moves;
 use request_path::request::partition_key;
@@ -75,15 +76,19 @@ fn add_to_history(node: &Node, change: Change) {
     }
 }
 
-/// Reports each minute, and at once to a new controller. A heartbeat does not carry it, because it can be megabytes.
+/// Reports each minute, at once to a new controller, and in each round while this broker copies a replica. A heartbeat
+/// does not carry the report, because it can be megabytes.
 async fn report(node: Arc<Node>, group: TaskGroup) {
     let first_delay = node.balancer.settings(&node.cluster.image()).full_disk_delay();
     let mut next_relief = node.clock.monotonic() + first_delay;
+    // The controller's file decides whether the balancer is on, and how soon a report is out of date.
+    let mut is_accepted = false;
+    let mut requested_interval = None;
     loop {
-        if !node.balancer.is_enabled(&node.cluster.image()) {
+        if !node.balancer.may_be_enabled(&node.cluster.image()) {
             node.broker().moves.cancel_for_balancer();
         }
-        node.cluster.wait_for(|image| node.balancer.is_enabled(image)).await;
+        node.cluster.wait_for(|image| node.balancer.may_be_enabled(image)).await;
         let (settings, controller) = (node.balancer.settings(&node.cluster.image()), node.kraft.active().get());
         // A voter's removal does not change the image, so this polls.
         let has_foreign_controller = node.balancer.foreign_controller(&node.cluster.image()).is_some();
@@ -93,8 +98,9 @@ async fn report(node: Arc<Node>, group: TaskGroup) {
         }
 
         let (worker, now) = (node.clone(), node.clock.monotonic());
+        let is_relief_due = is_accepted && now >= next_relief;
         let measured = group.blocking(move || {
-            if now >= next_relief {
+            if is_relief_due {
                 relieve_directories(&worker);
             }
             worker.load(&mut |_, _| true)
@@ -103,20 +109,39 @@ async fn report(node: Arc<Node>, group: TaskGroup) {
         if let Ok(load) = measured.await {
             // Until the files of a move are deleted, their directory looks as full as before.
             if node.broker().moves.count() > 0 {
-                next_relief = now + settings.report_lifetime();
+                next_relief = now + settings.report_lifetime() + node.delete_delay();
             }
             let call = Call { broker: node.id, load: Some(load) };
-            is_reported = node.call_balancer(call).await.is_ok_and(|status| status.is_enabled);
+            if let Ok(status) = node.call_balancer(call).await {
+                is_reported = status.is_enabled;
+                is_accepted = status.is_enabled;
+                requested_interval = status.report_interval_ms.map(Duration::from_millis);
+            }
         }
 
         // The controller may see the key a moment later than this broker. It drops the report of a fenced one.
-        let pause = if is_reported { settings.report_interval() } else { settings.round_interval() };
+        let interval = requested_interval.unwrap_or(settings.report_interval());
+        let short_pause = settings.round_interval().min(interval);
+        let pause = if is_reported { interval } else { short_pause };
         let was_active = node.cluster.image().is_active(node.id);
         tokio::select! {
             biased;
-            () = tasks::sleep(pause) => {}
+            () = sleep_unless_copying(&node, pause, short_pause) => {}
             () = node.cluster.wait_for(|it| node.balancer.settings(it) != settings || it.is_active(node.id) != was_active) => {}
             _ = node.kraft.active().wait_for(|it| *it != controller) => {}
+        }
+    }
+}
+
+/// Returns after any `step` if this broker is copying a replica, because the reports show the progress of moves.
+async fn sleep_unless_copying(node: &Node, time: Duration, step: Duration) {
+    let mut left = time;
+    while !left.is_zero() {
+        let slept = step.min(left);
+        tasks::sleep(slept).await;
+        left -= slept;
+        if node.all_partitions().iter().any(|partition| partition.is_balanced_to(node.id)) {
+            return;
         }
     }
 }
@@ -140,7 +165,7 @@ fn relieve_directories(node: &Node) {
     let described = disks.iter().zip(&replicas).map(|(disk, replicas)| match disk {
         None => Directory { is_cordoned: true, ..Directory::default() },
         Some(it) => Directory {
-            disk: Disk { total_bytes: it.total_bytes, free_bytes: it.free_bytes, evictable_bytes: it.evictable_bytes },
+            disk: disk_of(it),
             is_cordoned: it.is_cordoned,
             sizes: replicas.iter().map(|it| it.size_on_disk()).collect(),
         },

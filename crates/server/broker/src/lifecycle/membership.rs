@@ -50,6 +50,7 @@ pub(super) async fn register_controller(node: &Node) -> Result<(), String> {
             .supported_features()
             .cloned()
             .chain([balancer_feature(), private_features::range(schemas::FEATURE)])
+            .chain(node.balancer.file_feature())
             .chain(security_features(node))
             .collect(),
     });

@@ -83,12 +83,12 @@ impl Disks {
 fn measure(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
     let remote = node.broker().remote.as_ref();
     let partitions = node.all_partitions();
-    let sizes: Vec<Option<u64>> = node.directories.iter().map(|it| Some(it.space().ok()?.total)).collect();
+    let file_systems: Vec<Option<u64>> = node.directories.iter().map(|it| it.file_system_id().ok()).collect();
     let mut log_bytes: BTreeMap<u64, u64> = BTreeMap::new();
-    // Log directories of equal size may share a file system, so the partitions of all of them count for each.
+    // If log directories share a file system, the partitions of all of them count for each.
     for partition in &partitions {
-        if let Some(size) = sizes.get(partition.directory()).copied().flatten() {
-            *log_bytes.entry(size).or_default() += partition.size_on_disk();
+        if let Some(id) = file_systems.get(partition.directory()).copied().flatten() {
+            *log_bytes.entry(id).or_default() += partition.size_on_disk();
         }
     }
 
@@ -96,11 +96,12 @@ fn measure(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
         let space = directory.space().ok().filter(|_| !directory.is_offline())?;
         let cached = remote.map(|it| Cached::of(it, &partitions, index)).unwrap_or_default();
         let deleted_bytes = node.memory.connections.deleted_bytes(directory.path());
-        let own_bytes = log_bytes.get(&space.total).copied().unwrap_or(0) + deleted_bytes;
+        let file_system_id = file_systems[index];
+        let own_bytes = file_system_id.and_then(|id| log_bytes.get(&id).copied()).unwrap_or(0) + deleted_bytes;
         let disk = DiskUse {
             path: directory.path().display().to_string(),
             total_bytes: space.total,
-            file_system_id: directory.file_system_id().ok(),
+            file_system_id,
             eviction: remote.map_or(Eviction::NoStore, |it| Cached::eviction(it)),
             stored_bytes: cached.bytes,
             uploading_bytes: cached.uploading_bytes,
@@ -125,7 +126,7 @@ struct Replica {
 /// The broker's replicas; `None` while the balancer is off. The segments of tiered topics are no growth in any case.
 fn replicas(node: &Node) -> Option<BTreeMap<TopicPartition, Replica>> {
     let image = node.cluster.image();
-    if !node.balancer.is_enabled(&image) {
+    if !node.balancer.may_be_enabled(&image) {
         return None;
     }
 

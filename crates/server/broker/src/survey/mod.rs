@@ -18,7 +18,8 @@ use std::time::Duration;
 
 use conditions::table::logs::LEADER_UNREACHABLE;
 use conditions::table::nodes::{
-    CERTIFICATE_EXPIRING, CONTROLLER_UNREACHABLE, GROUP_DENIALS_IGNORED, INCOMPATIBLE_CLIENT, TOKEN_KEYS_FAILING,
+    BALANCER_BLOCKED, CERTIFICATE_EXPIRING, CONTROLLER_UNREACHABLE, GROUP_DENIALS_IGNORED, INCOMPATIBLE_CLIENT,
+    TOKEN_KEYS_FAILING,
 };
 use conditions::{Condition, Raiser};
 use controller::fitness::UnreachableController;
@@ -81,6 +82,7 @@ impl Survey {
         let found =
             found.chain(broken_links(node)).chain(ignored_group_denials(node)).chain(self.disks.conditions(node));
         let found = found.chain(unreachable_controllers(node));
+        let found = found.chain(node.balancer.obstacle().map(|cause| BALANCER_BLOCKED.because(cause)));
         let found = found.chain(self.passwords.conditions(node)).chain(self.unnamed_state.conditions(node));
         let found = found.chain(self.unserved.conditions(node)).chain(denied_services::conditions(node));
         let found = found.chain(incompatible_clients(node));

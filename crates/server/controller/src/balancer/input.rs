@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use activity_reports::load::{Mean, ReplicaLoad};
+use activity_reports::load::{Directory, Mean, ReplicaLoad};
 use balancing::balancer::{BrokerState, Cluster, DiskReport, PartitionState};
 use balancing::plan::{Reason, Traffic};
 use balancing::space::{Disk, Disks};
@@ -18,6 +18,9 @@ use wire::fitness::{Cause, Reports};
 
 use super::Report;
 
+/// The default of `log.segment.delete.delay.ms`, for a broker of an earlier version, which does not report its own.
+const DEFAULT_DELETE_DELAY: Duration = Duration::from_secs(60);
+
 /// The reported replicas by broker, topic and partition. Nothing iterates over it.
 type Replicas<'a> = HashMap<(NodeId, &'a str, i32), &'a ReplicaLoad>;
 
@@ -30,7 +33,6 @@ pub(super) fn cluster(
     now: Duration,
 ) -> Cluster {
     let reported = reports.iter().flat_map(|(id, (_, load))| load.replicas.iter().map(move |it| (*id, it)));
-    let observed = reported.clone().map(|(_, it)| it.written.seconds).fold(0.0, f32::max);
     let replicas: Replicas<'_> = reported.map(|(id, it)| ((id, it.topic.as_str(), it.partition), it)).collect();
     let mut incoming: BTreeMap<NodeId, u64> = BTreeMap::new();
     let partitions = partitions(image, file, &replicas, &mut incoming);
@@ -44,14 +46,11 @@ pub(super) fn cluster(
         // A broker without the object store still copies from a leader.
         is_unfit: causes(broker.id).any(|it| it != Cause::DeniedStore),
         is_foreign: !has_balancer(&broker.features),
-        report: reports.get(&broker.id).map(|(at, load)| {
-            let disks = load.directories.iter().filter(|it| !it.is_cordoned).map(|it| Disk {
-                total_bytes: it.total_bytes,
-                free_bytes: it.free_bytes,
-                evictable_bytes: it.evictable_bytes,
-            });
-            let incoming_bytes = incoming.get(&broker.id).copied().unwrap_or(0);
-            DiskReport { age: now.saturating_sub(*at), disks: Disks::new(disks.collect()), incoming_bytes }
+        report: reports.get(&broker.id).map(|(at, load)| DiskReport {
+            age: now.saturating_sub(*at),
+            disks: Disks::new(load.directories.iter().map(disk_of).collect()),
+            incoming_bytes: incoming.get(&broker.id).copied().unwrap_or(0),
+            delete_delay: load.delete_delay_ms.map_or(DEFAULT_DELETE_DELAY, Duration::from_millis),
         }),
     });
 
@@ -59,8 +58,18 @@ pub(super) fn cluster(
         brokers: brokers.collect(),
         partitions,
         foreign_controller,
-        observed: Duration::try_from_secs_f32(observed).unwrap_or_default(),
         is_store_failing: unfit.keys().any(|id| causes(*id).any(|it| it == Cause::DeniedStore)),
+    }
+}
+
+/// The file system of a reported log directory.
+pub fn disk_of(directory: &Directory) -> Disk {
+    Disk {
+        total_bytes: directory.total_bytes,
+        file_system_id: directory.file_system_id,
+        free_bytes: directory.free_bytes,
+        evictable_bytes: directory.evictable_bytes,
+        is_cordoned: directory.is_cordoned,
     }
 }
 

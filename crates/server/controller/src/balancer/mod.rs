@@ -8,30 +8,39 @@
 //! ```
 
 mod input;
+mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use activity_reports::balancer::{Call, Moving, Status, Wait};
+use activity_reports::balancer::{Call, Status};
 use activity_reports::load::Load;
 use balancing::balancer::{Round, Settings};
-use balancing::plan::{Move, Reason};
+use balancing::plan::Move;
 use config::key;
 use controller_client::live_config;
 use metadata::controller::{BALANCER_DRAIN, BALANCER_ENABLE, Balance, BalanceStep, drained_ids, has_balancer};
-use metadata::{Answer, ClusterImage, Command};
+use metadata::image::FeatureRange;
+use metadata::{Answer, ClusterImage, Command, ConfigResource, private_features};
+use observe::Page;
 use parking_lot::Mutex;
 use replica_manager::cluster::MetadataCache;
 use runtime::Clock;
 use types::{NodeId, TopicPartition};
 use wire::fitness::Reports;
 
+pub use self::input::disk_of;
+use self::status::Progress;
 use crate::kraft::Kraft;
 
 /// The pause after a round that a move's end has brought forward, and what each partition adds to it.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_PER_PARTITION: Duration = Duration::from_micros(50);
+
+/// A controller registers this feature if its own file turns the balancer on.
+const ENABLED_IN_FILE: &str = "vltava.balancer.enabled";
 
 /// Called when a move starts, and with the cause when one is cancelled.
 pub type Recorder<'a> = &'a (dyn Fn(&Move, Option<&'static str>) + Sync);
@@ -48,23 +57,47 @@ pub struct Balancer {
     kraft: Kraft,
     reports: Mutex<BTreeMap<NodeId, Report>>,
     status: Mutex<Option<Status>>,
+    progress: Mutex<Progress>,
+    started_moves: AtomicU64,
+    cancelled_moves: AtomicU64,
 }
 
 impl Balancer {
     pub fn new(file: &Arc<config::Settings>, clock: &Clock, cluster: &MetadataCache, kraft: &Kraft) -> Balancer {
-        let (reports, status) = Default::default();
         Balancer {
             file: file.clone(),
             clock: clock.clone(),
             cluster: cluster.clone(),
             kraft: kraft.clone(),
-            reports,
-            status,
+            reports: Mutex::default(),
+            status: Mutex::default(),
+            progress: Mutex::default(),
+            started_moves: AtomicU64::new(0),
+            cancelled_moves: AtomicU64::new(0),
         }
     }
 
+    /// Whether this node would run the balancer as the active controller.
     pub fn is_enabled(&self, image: &ClusterImage) -> bool {
         live_config::is_on(image, &self.file, BALANCER_ENABLE)
+    }
+
+    /// Whether the active controller may be running the balancer. A broker must then report, whatever its own file says.
+    pub fn may_be_enabled(&self, image: &ClusterImage) -> bool {
+        if self.is_enabled(image) {
+            return true;
+        }
+        let is_enabled_in = |features: &[FeatureRange]| features.iter().any(|feature| feature.name == ENABLED_IN_FILE);
+        let mut enabling = image.controllers().values().filter(|it| is_enabled_in(&it.features)).peekable();
+        // A value that is stored in the cluster overrides all files.
+        enabling.peek().is_some()
+            && image.config(&ConfigResource::cluster(), BALANCER_ENABLE).is_none()
+            && first_voter(enabling.map(|it| it.id), &self.kraft.status().voter_ids()).is_some()
+    }
+
+    /// The entry for this controller's registration, from which the brokers learn what its file says.
+    pub fn file_feature(&self) -> Option<FeatureRange> {
+        self.file.get_bool(BALANCER_ENABLE).then(|| private_features::range(ENABLED_IN_FILE))
     }
 
     pub fn settings(&self, image: &ClusterImage) -> Settings {
@@ -83,15 +116,21 @@ impl Balancer {
         first_voter(foreign.map(|it| it.id), &self.kraft.status().voter_ids())
     }
 
-    /// Responds to a broker. For a report, the status says only whether it was taken.
+    /// Responds to a broker. For a report, the status says only whether it was taken, and when the next one is due.
     pub fn respond(&self, call: Call) -> Status {
-        let Some(load) = call.load else { return self.status() };
         let image = self.cluster.image();
+        let Some(load) = call.load else {
+            let status = self.status();
+            // The last round may have missed a reassignment that has started since.
+            let other_reassignments = status.is_enabled.then(|| count_other_reassignments(&image));
+            return Status { other_reassignments, ..status };
+        };
         let is_enabled = self.is_enabled(&image) && image.is_active(call.broker);
         if is_enabled {
             self.reports.lock().insert(call.broker, (self.clock.monotonic(), Arc::new(load)));
         }
-        Status { is_enabled, ..Status::default() }
+        let report_interval_ms = Some(self.settings(&image).report_interval().as_millis() as u64);
+        Status { is_enabled, report_interval_ms, ..Status::default() }
     }
 
     /// The result of the last round. While it is off, rounds run as long as it has moves that it cannot cancel.
@@ -102,6 +141,30 @@ impl Balancer {
             None if !settings.is_enabled => Status { draining: settings.draining, ..Status::default() },
             None => Status::unknown(settings.draining, "the balancer is starting".to_owned()),
         }
+    }
+
+    /// What has kept the balancer of this node from acting for five minutes.
+    pub fn obstacle(&self) -> Option<String> {
+        let status = self.status.lock();
+        let blocking = status.as_ref().filter(|it| it.is_blocked)?.waits.iter().find(|wait| wait.is_blocking)?;
+        Some(blocking.text.clone())
+    }
+
+    /// Prints the metrics of a controller. The gauges are zero unless it is the active one.
+    pub fn print(&self, page: &mut Page) {
+        let is_running = self.kraft.is_active_here() && self.is_enabled(&self.cluster.image());
+        let status = self.status.lock();
+        let idle = Status::default();
+        let status = status.as_ref().unwrap_or(&idle);
+        let remaining_bytes = status.moves.iter().map(|it| it.bytes.saturating_sub(it.copied_bytes.unwrap_or(0)));
+
+        page.gauge("vltava_balancer_enabled", &[], f64::from(u8::from(is_running)));
+        page.gauge("vltava_balancer_blocked", &[], f64::from(u8::from(status.is_blocked)));
+        page.gauge("vltava_balancer_running_moves", &[], status.moves.len() as f64);
+        page.gauge("vltava_balancer_queued_moves", &[], status.queued as f64);
+        page.gauge("vltava_balancer_remaining_bytes", &[], remaining_bytes.fold(0, u64::saturating_add) as f64);
+        page.counter("vltava_balancer_started_moves_total", &[], self.started_moves.load(Ordering::Relaxed));
+        page.counter("vltava_balancer_cancelled_moves_total", &[], self.cancelled_moves.load(Ordering::Relaxed));
     }
 
     /// Runs on each controller. `unfit` returns the problems of all nodes.
@@ -166,6 +229,7 @@ impl Balancer {
     fn forget(&self) {
         self.reports.lock().clear();
         *self.status.lock() = None;
+        *self.progress.lock() = Progress::default();
     }
 
     /// Unless the image is current, a broker may have returned unseen, so its outage is timed again later.
@@ -204,21 +268,9 @@ impl Balancer {
 
         let moves = self.submit(&image, &round, record).await;
         let keys = moves.iter().map(|it| it.key.clone()).collect();
-        let waits = round.waits.into_iter().map(|it| Wait {
-            reason: (it.reason != Reason::Requested).then(|| it.reason.name().to_owned()),
-            brokers: it.brokers,
-            text: it.text,
-            ..Wait::default()
-        });
-        *self.status.lock() = Some(Status {
-            is_enabled: true,
-            is_known: true,
-            is_resting: round.is_resting,
-            moves: moves.into_iter().map(moving).collect(),
-            queued: round.queued,
-            waits: waits.collect(),
-            ..Status::default()
-        });
+        let mut progress = self.progress.lock();
+        progress.observe(&moves, &self.reports.lock());
+        *self.status.lock() = Some(status::of_round(round, moves, &progress));
         keys
     }
 
@@ -246,6 +298,8 @@ impl Balancer {
                 if cancelled.is_none() && it.added().next().is_some() {
                     running.insert(&it.key, it);
                 }
+                let counter = if cancelled.is_some() { &self.cancelled_moves } else { &self.started_moves };
+                counter.fetch_add(1, Ordering::Relaxed);
                 record(it, cancelled);
             }
             // The next round must see these moves, or it would plan their disk space and their slots again.
@@ -276,17 +330,9 @@ pub fn has_own_moves(image: &ClusterImage) -> bool {
     image.topics().flat_map(|topic| topic.partitions.values()).any(|it| it.balancer_reason.is_some())
 }
 
-fn moving(it: Move) -> Moving {
-    let (topic, reason) = (it.key.topic.to_string(), it.reason.name().to_owned());
-    Moving {
-        topic,
-        partition: it.key.partition,
-        from: it.from,
-        to: it.to,
-        bytes: it.bytes,
-        reason,
-        ..Moving::default()
-    }
+fn count_other_reassignments(image: &ClusterImage) -> usize {
+    let partitions = image.topics().flat_map(|topic| topic.partitions.values());
+    partitions.filter(|it| it.is_reassigning() && it.balancer_reason.is_none()).count()
 }
 
 #[cfg(test)]

@@ -16,13 +16,14 @@
 //! | Stale loads bounce leaders | `leaders_do_not_follow_loads_that_are_out_of_date` |
 
 mod model;
+mod month;
 
 use std::time::Duration;
 
 use runtime::Random;
 use types::NodeId;
 
-use self::model::{DISK_BYTES, GIB, HOUR, MINUTE, Model};
+use self::model::{DISK_BYTES, Directories, GIB, HOUR, MINUTE, Model};
 use crate::plan::{Reason, Traffic};
 
 fn spread(counts: &[usize]) -> usize {
@@ -81,16 +82,31 @@ fn inject_fault(model: &mut Model, random: &Random) {
     }
 }
 
+/// Changes a machine's disks, or whether it crashes or catches up.
+fn change_machine(model: &mut Model, random: &Random) {
+    let id = (random.next_u64() % model.machines.len() as u64) as NodeId + 1;
+    let machine = model.machine(id);
+    match random.next_u64() % 20 {
+        0 => (machine.is_crashing, machine.is_lagging) = (true, true),
+        1 => machine.is_lagging = true,
+        2..=4 => machine.directories = Directories::OnEqualDisks,
+        5..=7 => machine.directories = Directories::OnSharedDisk,
+        _ => (machine.is_crashing, machine.is_lagging) = (false, false),
+    }
+}
+
 #[test]
 fn safety_rules_hold_under_faults_and_the_cluster_recovers() {
     let mut reasons = std::collections::BTreeSet::new();
     for seed in 0..if types::test_size::is_short() { 12 } else { 400 } {
         let random = Random::seeded(seed);
+        let for_machines = Random::seeded(!seed);
         let mut model = Model::new(6, [0, 3][seed as usize % 2], 4);
         (model.tick, model.bytes_per_tick) = (2 * MINUTE, [GIB, 5 * GIB][seed as usize / 2 % 2]);
         model.partitions[0].is_pinned = true;
         for _ in 0..40 {
             inject_fault(&mut model, &random);
+            change_machine(&mut model, &for_machines);
             model.run_for(MINUTE * [2, 2, 10, 40][random.next_u64() as usize % 4]);
         }
 
@@ -144,7 +160,7 @@ fn rolling_restart_moves_nothing() {
     assert_eq!(model.started, []);
 }
 
-/// The means of a day vary by a few percent. All busy partitions start with one leader.
+/// The means of a day vary by a few percent. Two of the six brokers start as the leaders of all busy partitions.
 #[test]
 fn uneven_traffic_is_corrected_and_then_a_week_moves_nothing() {
     for seed in 0..if types::test_size::is_short() { 2 } else { 8 } {
@@ -153,7 +169,7 @@ fn uneven_traffic_is_corrected_and_then_a_week_moves_nothing() {
         let mut settled_after = 0;
         for hour in 0..7 * 24 {
             for (index, it) in model.partitions.iter_mut().enumerate() {
-                let mean = if index % 6 == 0 { 4 << 20 } else { 1 << 18 };
+                let mean = if index % 3 == 0 { 4 << 20 } else { 1 << 18 };
                 let written = mean / 100 * (96 + random.next_u64() % 9);
                 it.traffic = Traffic { written, served: 2 * written };
             }
@@ -161,7 +177,6 @@ fn uneven_traffic_is_corrected_and_then_a_week_moves_nothing() {
             model.run_for(HOUR);
             if model.started.len() > started {
                 settled_after = hour;
-                assert!(hour >= 22 || model.copies() == 0, "seed {seed}: replicas were swapped in hour {hour}");
             }
         }
         assert!((1..48).contains(&settled_after), "seed {seed}: the last move was in hour {settled_after}");
@@ -181,6 +196,123 @@ fn lost_broker_is_replaced_after_the_timeout_with_the_smallest_isr_first() {
     assert_eq!(model.started[0].added().count(), 2, "one move replaces both");
     model.run_for(HOUR);
     assert_eq!(model.counts(), [0, 0, 54, 54, 54, 54]);
+}
+
+#[test]
+fn broker_in_a_crash_loop_is_replaced_and_gets_nothing_until_it_stays_up() {
+    let mut model = settled(4, 0, 2);
+    model.machine(4).is_crashing = true;
+    model.machine(4).is_lagging = true;
+    model.run_for(21 * MINUTE);
+    assert!(model.started.is_empty() && model.waits_for("counts as lost in 10 min"), "{:?}", model.last);
+    model.run_for(3 * HOUR);
+    assert_eq!((model.counts(), model.copies()), (vec![24, 24, 24, 0], 18));
+    assert!(model.waits_for("broker 4 keeps restarting"), "{:?}", model.last);
+
+    model.add(4, None);
+    model.run_for(25 * MINUTE);
+    assert_eq!(model.count(4), 0);
+    model.run_for(HOUR);
+    assert_eq!(model.counts(), [18; 4]);
+}
+
+#[test]
+fn broker_that_returns_has_three_timeouts_to_catch_up() {
+    let mut model = settled(4, 0, 2);
+    model.set_running(4, false);
+    model.run_for(20 * MINUTE);
+    model.set_running(4, true);
+    model.machine(4).is_lagging = true;
+    model.run_for(86 * MINUTE);
+    assert!(model.started.is_empty() && model.waits_for("catch up; it counts as lost in 5 min"), "{:?}", model.last);
+    model.run_for(5 * MINUTE);
+    assert!(!model.started.is_empty() && model.started.iter().all(|it| it.reason == Reason::Lost));
+}
+
+#[test]
+fn replicas_that_fall_behind_on_many_brokers_are_not_replaced() {
+    let mut model = settled(5, 0, 2);
+    for id in [1, 3] {
+        model.set_running(id, false);
+        model.run_for(MINUTE);
+        model.set_running(id, true);
+        model.machine(id).is_lagging = true;
+    }
+    model.fail_over();
+    model.run_for(3 * HOUR);
+    assert!(model.started.is_empty() && model.last.is_blocked, "{:?}", model.last);
+}
+
+#[test]
+fn equal_empty_disks_take_all_replicas_of_a_drained_broker() {
+    let mut model = settled(3, 0, 8);
+    model.add(4, None);
+    model.machine(4).directories = Directories::OnEqualDisks;
+    model.settings.draining = vec![3];
+    model.run_for(2 * HOUR);
+    assert_eq!(model.counts(), [96, 96, 0, 96]);
+}
+
+#[test]
+fn full_disk_of_a_cordoned_broker_is_relieved() {
+    let mut model = settled(6, 0, 6);
+    model.machine(1).state.is_cordoned = true;
+    model.machine(1).other_bytes = 640 * GIB;
+    model.run_for(HOUR);
+    assert!((730..=750).contains(&(model.bytes(1).0 / GIB)), "{:?}", model.counts());
+}
+
+#[test]
+fn full_disk_is_not_judged_again_until_its_files_are_deleted() {
+    let mut model = settled(6, 0, 6);
+    model.machine(1).delete_delay = 20 * MINUTE;
+    model.machine(1).other_bytes = 640 * GIB;
+    model.run_for(2 * HOUR);
+    assert!((730..=750).contains(&(model.bytes(1).0 / GIB)), "{:?}", model.counts());
+}
+
+#[test]
+fn disk_that_fills_each_day_is_not_refilled_each_night() {
+    let mut model = settled(6, 0, 6);
+    model.tick = 30 * MINUTE;
+    for _ in 0..4 {
+        for other_bytes in [700 * GIB, 400 * GIB] {
+            model.machine(1).other_bytes = other_bytes;
+            model.run_for(12 * HOUR);
+        }
+    }
+    assert!(
+        model.count(1) <= 10 && model.started.iter().all(|it| !it.added().any(|id| id == 1)),
+        "{:?}",
+        model.started
+    );
+}
+
+#[test]
+fn obstacle_names_its_partitions_and_blocks_the_balancer_after_five_minutes() {
+    let mut model = settled(3, 0, 1);
+    model.settings.draining = vec![3];
+    model.run_for(5 * MINUTE);
+    assert!(!model.last.is_blocked);
+    model.run_for(MINUTE);
+    assert!(model.last.is_blocked);
+    assert_eq!(model.last.waits[0].partitions, Vec::from_iter(model.partitions.iter().map(|it| it.key.clone())));
+
+    model.add(4, None);
+    model.run_for(HOUR);
+    let replicas = Vec::from_iter(model.last.figures.values().map(|figures| figures.replicas));
+    assert_eq!((model.last.is_blocked, replicas), (false, vec![12, 12, 0, 12]));
+}
+
+#[test]
+fn traffic_that_no_leader_change_evens_out_is_reported_with_its_figure() {
+    let mut model = settled(3, 0, 1);
+    model.partitions[0].traffic = Traffic { written: 0, served: 3 << 20 };
+    model.run_for(10 * MINUTE);
+    assert!(model.waits_for("broker 1 has 300 % of the mean traffic; if that lasts"), "{:?}", model.last);
+    assert_eq!(model.last.figures[&1].traffic_percent, Some(300));
+    model.run_for(90 * MINUTE);
+    assert!(model.started.is_empty() && model.waits_for("no change of leaders evens") && !model.last.is_blocked);
 }
 
 #[test]
@@ -418,8 +550,7 @@ fn old_report_of_a_full_disk_moves_nothing_twice() {
     assert!(model.started.iter().all(|it| !it.added().any(|id| id == 1)));
 }
 
-/// Each half hour, the partitions of another leader look busy. Only with four brokers do two of the model's leaders
-/// follow each other, which a swap needs.
+/// Each half hour, the partitions of another leader look busy.
 #[test]
 fn leaders_do_not_follow_loads_that_are_out_of_date() {
     let mut model = settled(4, 0, 4);

@@ -22,6 +22,49 @@ pub(super) struct Machine {
     pub(super) other_bytes: u64,
     /// It keeps its last report.
     pub(super) is_silent: bool,
+    /// Its replicas do not join the ISR.
+    pub(super) is_lagging: bool,
+    /// It stops or starts in each round.
+    pub(super) is_crashing: bool,
+    /// The size of all its disks together.
+    pub(super) disk_bytes: u64,
+    pub(super) directories: Directories,
+    pub(super) delete_delay: Duration,
+    /// The replicas that have left it: when their files are deleted, and their size.
+    deletions: Vec<(Duration, u64)>,
+}
+
+/// A machine's log directories.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Directories {
+    #[default]
+    One,
+    /// Four directories on four disks that are equally large and equally full.
+    OnEqualDisks,
+    /// Four directories on one disk.
+    OnSharedDisk,
+}
+
+impl Machine {
+    fn disks(&self, used_bytes: u64) -> Disks {
+        let (ids, parts): (&[u64], u64) = match self.directories {
+            Directories::One => (&[1], 1),
+            Directories::OnEqualDisks => (&[1, 2, 3, 4], 4),
+            Directories::OnSharedDisk => (&[1, 1, 1, 1], 1),
+        };
+        let disk = |id: &u64| Disk {
+            total_bytes: self.disk_bytes / parts,
+            file_system_id: Some(*id),
+            free_bytes: self.disk_bytes.saturating_sub(used_bytes) / parts,
+            evictable_bytes: 0,
+            is_cordoned: self.state.is_cordoned,
+        };
+        Disks::new(ids.iter().map(disk).collect())
+    }
+
+    fn undeleted_bytes(&self, now: Duration) -> u64 {
+        self.deletions.iter().filter(|(deleted_at, _)| now < *deleted_at).map(|(_, bytes)| bytes).sum()
+    }
 }
 
 pub(super) struct Model {
@@ -39,6 +82,10 @@ pub(super) struct Model {
     copied: BTreeMap<(usize, NodeId), u64>,
     calm_since: Option<Duration>,
     moved_at: BTreeMap<usize, Duration>,
+    /// Since when each replica has been outside the ISR, or in a failed directory.
+    absent_since: BTreeMap<(usize, NodeId), Duration>,
+    /// The brokers that have gone down again before a replica had caught up.
+    relapsed: BTreeSet<NodeId>,
     pub(super) started: Vec<Move>,
     pub(super) cancelled: Vec<&'static str>,
     pub(super) last: Round,
@@ -61,6 +108,8 @@ impl Model {
             copied: BTreeMap::new(),
             calm_since: None,
             moved_at: BTreeMap::new(),
+            absent_since: BTreeMap::new(),
+            relapsed: BTreeSet::new(),
             started: Vec::new(),
             cancelled: Vec::new(),
             last: Round::default(),
@@ -91,7 +140,7 @@ impl Model {
 
     pub(super) fn add(&mut self, id: NodeId, rack: Option<String>) {
         let state = BrokerState { id, rack, is_active: true, ..BrokerState::default() };
-        self.machines.insert(id, Machine { state, ..Machine::default() });
+        self.machines.insert(id, Machine { state, disk_bytes: DISK_BYTES, ..Machine::default() });
     }
 
     pub(super) fn machine(&mut self, id: NodeId) -> &mut Machine {
@@ -99,6 +148,11 @@ impl Model {
     }
 
     pub(super) fn set_running(&mut self, id: NodeId, is_running: bool) {
+        let is_stopping = !is_running && self.machines[&id].state.is_active;
+        if is_stopping && self.absent_since.keys().any(|(_, absent)| *absent == id) {
+            self.relapsed.insert(id);
+        }
+
         let now = self.now;
         let machine = self.machine(id);
         machine.state.is_active = is_running;
@@ -114,6 +168,11 @@ impl Model {
     pub(super) fn fail_over(&mut self) {
         self.balancer = Balancer::default();
         self.moved_at.clear();
+    }
+
+    /// What `auto.leader.rebalance.enable` does after a restart.
+    pub(super) fn elect_preferred_leaders(&mut self) {
+        self.partitions.iter_mut().for_each(elect);
     }
 
     pub(super) fn count(&self, id: NodeId) -> usize {
@@ -143,7 +202,9 @@ impl Model {
 
     /// The bytes on a broker's disk, and those that its new replicas must still copy.
     pub(super) fn bytes(&self, id: NodeId) -> (u64, u64) {
-        let (mut used, mut incoming) = (self.machines[&id].other_bytes, 0);
+        let machine = &self.machines[&id];
+        let mut used = machine.other_bytes + machine.undeleted_bytes(self.now);
+        let mut incoming = 0;
         for (index, it) in self.partitions.iter().enumerate().filter(|(_, it)| it.replicas.contains(&id)) {
             let copied = self.copied.get(&(index, id)).map_or(it.bytes, |copied| it.bytes.min(*copied));
             (used, incoming) = (used + copied, incoming + it.bytes - copied);
@@ -155,6 +216,10 @@ impl Model {
         let end = self.now + time;
         while self.now < end {
             self.now += self.tick;
+            let crashing = self.machines.values().filter(|machine| machine.is_crashing);
+            for (id, was_running) in Vec::from_iter(crashing.map(|it| (it.state.id, it.state.is_active))) {
+                self.set_running(id, !was_running);
+            }
             (0..self.partitions.len()).for_each(|index| self.replicate(index));
             self.round();
         }
@@ -179,12 +244,18 @@ impl Model {
                 *copied += self.bytes_per_tick;
                 *copied
             });
-            if copied.is_none_or(|copied| copied >= it.bytes) && !it.isr.contains(&id) {
+            let has_caught_up = copied.is_none_or(|copied| copied >= it.bytes) && !self.machines[&id].is_lagging;
+            if has_caught_up && !it.isr.contains(&id) {
                 it.isr.push(id);
                 self.copied.remove(&(index, id));
             }
         }
         if it.is_reassigning() && it.target().all(|id| it.isr.contains(&id)) {
+            let now = self.now;
+            for &id in &it.removing {
+                let machine = self.machine(id);
+                machine.deletions.push((now + machine.delete_delay, it.bytes));
+            }
             let target = it.target().collect();
             end_move(&mut it, target);
         }
@@ -195,19 +266,19 @@ impl Model {
     fn round(&mut self) {
         for id in Vec::from_iter(self.machines.keys().copied()) {
             let ((used, incoming_bytes), tick) = (self.bytes(id), self.tick);
-            let disk =
-                Disk { total_bytes: DISK_BYTES, free_bytes: DISK_BYTES.saturating_sub(used), evictable_bytes: 0 };
             let machine = self.machine(id);
+            let disks = machine.disks(used);
+            let delete_delay = machine.delete_delay;
             match &mut machine.state.report {
                 Some(report) if machine.is_silent || !machine.state.is_active => {
                     (report.age, report.incoming_bytes) =
                         (report.age + tick, (used + incoming_bytes).saturating_sub(report.disks.sum().used_bytes()));
                 }
-                report => {
-                    *report = Some(DiskReport { age: Duration::ZERO, disks: Disks::new(vec![disk]), incoming_bytes })
-                }
+                report => *report = Some(DiskReport { age: Duration::ZERO, disks, incoming_bytes, delete_delay }),
             }
         }
+        self.time_absences();
+
         let is_lost = |id: NodeId| {
             self.machines[&id].down_since.is_some_and(|since| self.now >= since + self.settings.broker_timeout)
         };
@@ -216,8 +287,7 @@ impl Model {
         self.calm_since = is_calm.then(|| self.calm_since.unwrap_or(self.now));
 
         let brokers = self.machines.values().map(|it| it.state.clone()).collect();
-        let cluster =
-            Cluster { brokers, partitions: self.partitions.clone(), observed: self.now, ..Cluster::default() };
+        let cluster = Cluster { brokers, partitions: self.partitions.clone(), ..Cluster::default() };
         let round = self.balancer.step(self.now, &self.settings, &cluster);
 
         let index_of = |key: &TopicPartition| cluster.partitions.iter().position(|it| it.key == *key).unwrap();
@@ -232,6 +302,27 @@ impl Model {
         let elected = round.elections.iter().filter(|_| !self.rejects_elections);
         elected.for_each(|key| elect(&mut self.partitions[index_of(key)]));
         self.last = round;
+    }
+
+    fn time_absences(&mut self) {
+        let earlier = std::mem::take(&mut self.absent_since);
+        for (index, partition) in self.partitions.iter().enumerate() {
+            let is_absent = |id: &&NodeId| !partition.isr.contains(id) || partition.offline.contains(id);
+            for &id in partition.replicas.iter().filter(is_absent) {
+                let since = earlier.get(&(index, id)).copied().unwrap_or(self.now);
+                self.absent_since.insert((index, id), since);
+            }
+        }
+    }
+
+    fn may_count_as_lost(&self, index: usize, id: NodeId) -> bool {
+        let timeout = self.settings.broker_timeout;
+        if self.machines[&id].down_since.is_some_and(|since| self.now >= since + timeout) {
+            return true;
+        }
+        let Some(&since) = self.absent_since.get(&(index, id)) else { return false };
+        let allowed = if self.is_online(&self.partitions[index], id) { 3 * timeout } else { timeout };
+        self.now >= since + allowed || self.relapsed.contains(&id)
     }
 
     fn racks(&self, replicas: &[NodeId]) -> usize {
@@ -254,14 +345,25 @@ impl Model {
             assert!(!state.is_unfit && !state.is_cordoned && !self.settings.draining.contains(&id), "{started:?}");
         }
         let removed = || started.from.iter().filter(|id| !started.to.contains(id));
-        let down_for = |id: &NodeId| self.machines[id].down_since.map(|since| self.now - since);
         if started.reason == Reason::Lost {
             let holders: Vec<&Machine> = self.machines.values().filter(|it| self.count(it.state.id) > 0).collect();
             assert!(3 * holders.iter().filter(|it| !it.state.is_active).count() <= holders.len(), "over a third");
         }
         for id in removed().filter(|id| !self.settings.draining.contains(id)) {
-            assert!(down_for(id).is_none_or(|time| time >= self.settings.broker_timeout), "too early: {started:?}");
-            assert!(!it.is_pinned || !self.is_online(it, *id), "pinned: {started:?}");
+            let machine = &self.machines[id];
+            if started.reason == Reason::Lost || !machine.state.is_active {
+                assert!(self.may_count_as_lost(index, *id), "too early: {started:?}");
+            } else {
+                assert!(!it.is_pinned, "pinned: {started:?}");
+            }
+        }
+        if started.reason == Reason::Disk {
+            let is_full = |id: &NodeId| {
+                let machine = &self.machines[id];
+                let lasting_bytes = self.bytes(*id).0 - machine.undeleted_bytes(self.now);
+                machine.is_silent || lasting_bytes * 100 > machine.disk_bytes * 75
+            };
+            assert!(removed().any(is_full), "a disk was judged before its deletions: {started:?}");
         }
 
         if started.reason >= Reason::Racks {
@@ -271,6 +373,7 @@ impl Model {
             assert!(active.all(|it| it.state.report.as_ref().is_some_and(|it| it.age <= 3 * MINUTE)), "old reports");
         }
         if started.reason == Reason::Traffic {
+            assert_eq!(started.added().count(), 0, "a replica is copied for its traffic: {started:?}");
             assert!(self.moved_at.get(&index).is_none_or(|at| self.now >= *at + 6 * HOUR), "again: {started:?}");
         }
     }
@@ -285,7 +388,7 @@ impl Model {
             let percent = if started.reason <= Reason::Drain { 85 } else { 75 };
             // Other files can have grown since a silent broker's report.
             assert!(
-                self.machines[&id].is_silent || (used + incoming) * 100 <= DISK_BYTES * percent,
+                self.machines[&id].is_silent || (used + incoming) * 100 <= self.machines[&id].disk_bytes * percent,
                 "too full: {started:?}"
             );
         }

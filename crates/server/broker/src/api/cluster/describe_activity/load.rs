@@ -1,5 +1,5 @@
-//! The broker's load and the balancer's status. Both need Describe on the cluster, and each replica or move needs
-//! Describe on its topic.
+//! The broker's load and the balancer's status. Both need Describe on the cluster, and each replica, move or named
+//! partition needs Describe on its topic.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ pub(super) async fn balancer(context: &Context) -> Option<Status> {
         let image = node.cluster.image();
         (node.balancer.settings(&image), node.balancer.foreign_controller(&image))
     };
-    let is_enabled = settings.is_enabled;
+    let is_enabled = node.balancer.may_be_enabled(&node.cluster.image());
     if !is_enabled && (foreign.is_some() || !has_own_moves(&node.cluster.image())) {
         return Some(Status { draining: settings.draining, ..Status::default() });
     }
@@ -63,6 +63,12 @@ pub(super) async fn balancer(context: &Context) -> Option<Status> {
     let rate = cluster_long(&node.cluster.image(), &node.settings, key!("vltava.balancer.bytes.per.second"));
     status.bytes_per_second = rate.max(0) as u64;
     status.moves.retain(|it| context.would_allow(Operation::Describe, Resource::topic(&it.topic)));
+    for wait in &mut status.waits {
+        wait.partitions.retain(|name| {
+            name.rsplit_once('-')
+                .is_some_and(|(topic, _)| context.would_allow(Operation::Describe, Resource::topic(topic)))
+        });
+    }
     status.directory_moves = directory_moves(node);
     status.directory_moves.retain(|it| context.would_allow(Operation::Describe, Resource::topic(&it.topic)));
     Some(status)

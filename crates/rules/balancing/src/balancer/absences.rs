@@ -1,0 +1,142 @@
+//! Times the replicas that are outside the ISR, and decides which of them are lost.
+//!
+//! A replica's timer ends only when it joins the ISR, so a broker cannot restart it by registering again.
+//!
+//! | The replica's broker | The replica is lost |
+//! |---|---|
+//! | is down, or its directory has failed | one broker timeout after it has left the ISR |
+//! | runs | three broker timeouts after the broker was first seen running without it |
+//! | is in a crash loop | whenever it is outside the ISR |
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use types::{NodeId, TopicPartition};
+
+use super::{Context, PartitionState};
+
+/// A broker is in a crash loop if one of its replicas has stayed outside the ISR for the broker timeout, and through
+/// this many outages. An operator who restarts a broker once while it catches up causes two.
+const CRASH_LOOP_OUTAGES: u32 = 3;
+
+/// Why a replica is outside the ISR.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    BrokerDown,
+    FailedDirectory,
+    Behind,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Absence {
+    since: Duration,
+    cause: Cause,
+    /// When it was first seen `Behind`.
+    first_behind_at: Option<Duration>,
+    /// How often its broker has gone down.
+    outages: u32,
+    /// A reassignment adds it. Such a copy takes as long as its size and its throttle require.
+    is_new: bool,
+}
+
+impl Absence {
+    fn lost_at(&self, context: &Context<'_>) -> Option<Duration> {
+        match self.cause {
+            Cause::BrokerDown | Cause::Behind if self.is_new => None,
+            Cause::BrokerDown | Cause::FailedDirectory => Some(self.since + context.settings.broker_timeout),
+            Cause::Behind => Some(self.first_behind_at? + context.settings.catch_up_timeout()),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Absences {
+    replicas: BTreeMap<(TopicPartition, NodeId), Absence>,
+    /// When each broker in a crash loop was last seen down. The loop has ended when it has run for the broker timeout.
+    crash_loops: BTreeMap<NodeId, Duration>,
+    /// Over a third of the brokers run and do not catch up. The cause is then likely to be a leader, the network or
+    /// the load, and copies would add to it.
+    is_lag_widespread: bool,
+}
+
+impl Absences {
+    pub(super) fn observe(&mut self, context: &Context<'_>) {
+        let now = context.now;
+        let mut earlier = std::mem::take(&mut self.replicas);
+        for partition in &context.cluster.partitions {
+            for &id in &partition.replicas {
+                let Some(cause) = cause_of(context, partition, id) else { continue };
+                let key = (partition.key.clone(), id);
+                let before = earlier.remove(&key);
+                let has_gone_down = cause == Cause::BrokerDown && before.is_none_or(|it| it.cause != cause);
+                let absence = Absence {
+                    since: before.map_or(now, |it| it.since),
+                    cause,
+                    first_behind_at: before
+                        .and_then(|it| it.first_behind_at)
+                        .or((cause == Cause::Behind).then_some(now)),
+                    outages: before.map_or(0, |it| it.outages).saturating_add(u32::from(has_gone_down)),
+                    is_new: partition.adding.contains(&id),
+                };
+
+                let has_looped = absence.outages >= CRASH_LOOP_OUTAGES && context.has_timed_out(absence.since);
+                if has_looped && cause == Cause::BrokerDown {
+                    self.crash_loops.insert(id, now);
+                }
+                self.replicas.insert(key, absence);
+            }
+        }
+
+        self.crash_loops.retain(|id, down_at| {
+            if !context.is_active(*id) {
+                *down_at = now;
+            }
+            context.brokers.contains_key(id) && !context.has_timed_out(*down_at)
+        });
+        let overdue = self.first_losses(context, Cause::Behind).into_values().filter(|lost_at| *lost_at <= now);
+        self.is_lag_widespread = 3 * overdue.count() > context.brokers.len();
+    }
+
+    pub(super) fn is_lost(&self, context: &Context<'_>, partition: &PartitionState, id: NodeId) -> bool {
+        // This spares the lookup for nearly all replicas.
+        if partition.isr.contains(&id) && !partition.offline.contains(&id) {
+            return false;
+        }
+        let Some(absence) = self.replicas.get(&(partition.key.clone(), id)) else { return false };
+        let is_overdue = absence.lost_at(context).is_some_and(|lost_at| lost_at <= context.now);
+        let is_excused = absence.cause == Cause::Behind && self.is_lag_widespread;
+        self.is_in_crash_loop(id) || (is_overdue && !is_excused)
+    }
+
+    pub(super) fn is_in_crash_loop(&self, id: NodeId) -> bool {
+        self.crash_loops.contains_key(&id)
+    }
+
+    pub(super) fn is_lag_widespread(&self) -> bool {
+        self.is_lag_widespread
+    }
+
+    /// For each broker, when the first of its replicas that are absent for this cause counts as lost.
+    pub(super) fn first_losses(&self, context: &Context<'_>, cause: Cause) -> BTreeMap<NodeId, Duration> {
+        let mut first: BTreeMap<NodeId, Duration> = BTreeMap::new();
+        for ((_, id), absence) in self.replicas.iter().filter(|(_, absence)| absence.cause == cause) {
+            let Some(lost_at) = absence.lost_at(context) else { continue };
+            let earliest = first.entry(*id).or_insert(lost_at);
+            *earliest = lost_at.min(*earliest);
+        }
+        first
+    }
+}
+
+/// `None` for a replica in the ISR. Without a leader no replica can join the ISR, so that time does not count.
+fn cause_of(context: &Context<'_>, partition: &PartitionState, id: NodeId) -> Option<Cause> {
+    if partition.offline.contains(&id) {
+        Some(Cause::FailedDirectory)
+    } else if partition.leader.is_none() || partition.isr.contains(&id) {
+        None
+    } else if context.is_active(id) {
+        Some(Cause::Behind)
+    } else {
+        Some(Cause::BrokerDown)
+    }
+}

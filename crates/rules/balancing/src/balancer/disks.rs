@@ -1,0 +1,140 @@
+//! What the balancer remembers of each broker's disks, and the space that it lets the planner use.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use types::NodeId;
+
+use super::{Context, DiskReport, remaining};
+use crate::plan::{self, Reason};
+use crate::space::{Disk, FULL_PERCENT, RELIEVED_PERCENT, REPLACING_PERCENT};
+
+/// Limits how long a full disk waits for deletions that the balancer has not seen begin.
+const MAX_UNSEEN_DELETE_DELAY: Duration = Duration::from_secs(300);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct DiskHistory {
+    /// The brokers whose last report may still include a replica that has left them. The value is the round in which
+    /// their last such move was found to have ended, and `None` while one runs.
+    deleting: BTreeMap<NodeId, Option<Duration>>,
+    /// Since when each broker has reported that it is 80 % full.
+    filling_since: BTreeMap<NodeId, Duration>,
+    /// The brokers that have been 80 % full, and are not down to 75 % yet.
+    full: BTreeSet<NodeId>,
+    /// Only for the brokers that have been full.
+    swings: BTreeMap<NodeId, Swing>,
+}
+
+/// The range of a broker's used space during the last one to two windows. A disk whose use rises and falls each day
+/// must keep that much free. Otherwise it would be filled each night, and emptied again each day.
+#[derive(Clone, Copy, Debug)]
+struct Swing {
+    total_bytes: u64,
+    window_began: Duration,
+    /// In the previous and in the present window.
+    least_used: [u64; 2],
+    most_used: [u64; 2],
+}
+
+impl Swing {
+    fn new(now: Duration, disk: Disk) -> Swing {
+        let used = [disk.used_bytes(); 2];
+        Swing { total_bytes: disk.total_bytes, window_began: now, least_used: used, most_used: used }
+    }
+
+    /// Returns the size of the range.
+    fn observe(&mut self, context: &Context<'_>, used: u64) -> u64 {
+        if context.now >= self.window_began + context.settings.window {
+            self.window_began = context.now;
+            self.least_used = [self.least_used[1], used];
+            self.most_used = [self.most_used[1], used];
+        }
+        self.least_used[1] = self.least_used[1].min(used);
+        self.most_used[1] = self.most_used[1].max(used);
+        self.most_used[0].max(self.most_used[1]) - self.least_used[0].min(self.least_used[1])
+    }
+}
+
+impl DiskHistory {
+    /// Runs at the start of a round, before [`DiskHistory::note_deletions`] is called for the moves that still run.
+    pub(super) fn observe(&mut self, context: &Context<'_>) {
+        self.deleting.retain(|id, ended_at| {
+            let ended_at = *ended_at.get_or_insert(context.now);
+            // The broker learns of the move's end a moment later than the controller.
+            let is_after_deletion = |report: &DiskReport| {
+                let reported_at = context.now.saturating_sub(report.age);
+                reported_at.saturating_sub(ended_at + context.settings.round_interval()) > report.delete_delay
+            };
+            context.brokers.contains_key(id) && !context.report(*id).is_some_and(is_after_deletion)
+        });
+
+        // A broker that has just started does not know yet which of its segments are evictable.
+        self.filling_since.retain(|id, _| context.is_active(*id) && context.report(*id).is_some());
+        self.full.retain(|id| context.is_active(*id));
+        self.swings.retain(|id, _| context.brokers.contains_key(id));
+    }
+
+    /// These brokers are about to delete a replica.
+    pub(super) fn note_deletions(&mut self, brokers: impl Iterator<Item = NodeId>) {
+        self.deleting.extend(brokers.map(|id| (id, None)));
+    }
+
+    /// Sets the space that moves to this broker may use, and the bytes that must leave it.
+    pub(super) fn plan_space(&mut self, context: &mut Context<'_>, report: &DiskReport, planned: &mut plan::Broker) {
+        let id = planned.id;
+        let disk = report.disks.fullest_sum();
+        self.judge(context, id, disk, report.delete_delay);
+
+        let usable = report.disks.free_up_to(REPLACING_PERCENT);
+        planned.free_bytes = usable.saturating_sub(report.incoming_bytes);
+        planned.disk_bytes = report.disks.most_free_up_to(REPLACING_PERCENT);
+        let spare = report.disks.free_up_to(RELIEVED_PERCENT).saturating_sub(self.swing(context, id, report));
+        planned.reserved_bytes = usable - spare;
+
+        if self.full.contains(&id) {
+            planned.reserved_bytes = usable;
+            // Until its files are deleted and reported, the disk looks as full as before the last move.
+            if !self.deleting.contains_key(&id) {
+                planned.excess_bytes = disk.used_above(RELIEVED_PERCENT);
+            }
+        }
+    }
+
+    /// Decides whether the broker is full.
+    fn judge(&mut self, context: &mut Context<'_>, id: NodeId, disk: Disk, delete_delay: Duration) {
+        if disk.used_percent() < FULL_PERCENT {
+            self.filling_since.remove(&id);
+            if disk.used_above(RELIEVED_PERCENT) == 0 {
+                self.full.remove(&id);
+            }
+            return;
+        }
+
+        // Another client or the previous controller may just have taken replicas off it.
+        let unseen_deletions = delete_delay.min(MAX_UNSEEN_DELETE_DELAY) + context.settings.report_lifetime();
+        let delay = context.settings.full_disk_delay().max(unseen_deletions);
+        let since = *self.filling_since.entry(id).or_insert(context.now);
+        let left = (since + delay).saturating_sub(context.now);
+        if left.is_zero() {
+            self.full.insert(id);
+        } else if !self.full.contains(&id) {
+            let text =
+                format!("broker {id} is {} % full; replicas leave it in {}", disk.used_percent(), remaining(left));
+            context.wait_at([id], Reason::Disk, text);
+        }
+    }
+
+    fn swing(&mut self, context: &Context<'_>, id: NodeId, report: &DiskReport) -> u64 {
+        let disk = report.disks.sum();
+        // The past says nothing about a disk that has been enlarged or replaced. Some file systems, such as ZFS, report
+        // a size that varies a little.
+        let is_resized = |swing: &Swing| swing.total_bytes.abs_diff(disk.total_bytes) > swing.total_bytes / 20;
+        if self.swings.get(&id).is_some_and(is_resized) {
+            self.swings.remove(&id);
+        }
+        if self.full.contains(&id) {
+            self.swings.entry(id).or_insert_with(|| Swing::new(context.now, disk));
+        }
+        self.swings.get_mut(&id).map_or(0, |swing| swing.observe(context, disk.used_bytes()))
+    }
+}

@@ -1,0 +1,63 @@
+//! The figures from which the balancer decides, for its status.
+
+use std::collections::BTreeMap;
+
+use types::NodeId;
+
+use super::Context;
+use crate::plan::{self, State};
+
+/// What the balancer knows of one registered broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Figures {
+    /// The number of its replicas, with those that are arriving or leaving.
+    pub replicas: usize,
+    /// The number of partitions whose preferred leader it is after the running moves.
+    pub preferred_leaders: usize,
+    /// Its mean bytes in and out per second after the running moves, with replication.
+    pub traffic: u64,
+    /// That traffic as a percentage of the mean of the brokers that take replicas; `None` for another broker.
+    pub traffic_percent: Option<u64>,
+    /// How full its disks are; `None` without a current report.
+    pub disk_used_percent: Option<u64>,
+}
+
+pub(super) fn measure(
+    context: &Context<'_>,
+    brokers: &[plan::Broker],
+    partitions: &[plan::Partition],
+) -> BTreeMap<NodeId, Figures> {
+    let mut all: BTreeMap<NodeId, Figures> = BTreeMap::new();
+    for broker in brokers {
+        let disk_used_percent = context.report(broker.id).map(|report| report.disks.fullest_sum().used_percent());
+        all.insert(broker.id, Figures { disk_used_percent, ..Figures::default() });
+    }
+
+    for id in context.cluster.partitions.iter().flat_map(|partition| &partition.replicas) {
+        if let Some(figures) = all.get_mut(id) {
+            figures.replicas += 1;
+        }
+    }
+    for partition in partitions {
+        for (position, id) in partition.replicas.iter().enumerate() {
+            let Some(figures) = all.get_mut(id) else { continue };
+            let traffic = partition.traffic.of_replica(partition.replicas.len(), position == 0);
+            figures.traffic = figures.traffic.saturating_add(traffic);
+            figures.preferred_leaders += usize::from(position == 0);
+        }
+    }
+
+    let available = brokers.iter().filter(|broker| broker.state == State::Available);
+    let available: Vec<NodeId> = available.map(|broker| broker.id).collect();
+    let total = available.iter().map(|id| all[id].traffic).fold(0, u64::saturating_add);
+    let mean = total / available.len().max(1) as u64;
+    for (_, figures) in all.iter_mut().filter(|(id, _)| available.contains(id)) {
+        figures.traffic_percent = percent_of(figures.traffic, mean);
+    }
+    all
+}
+
+/// `None` if the mean is zero.
+pub(super) fn percent_of(traffic: u64, mean: u64) -> Option<u64> {
+    traffic.saturating_mul(100).checked_div(mean)
+}
