@@ -67,9 +67,9 @@ pub fn run(options: &Options) -> Result<(), Failure> {
 
     println!("| Figure | Measured | Target |\n|---|--:|--:|");
     println!("| Copies, over the new brokers' share | {copied:.2} | at most 1.2 |");
-    println!("| Copy rate of a new broker, over the throttle | {speed:.2} | at least 0.8 |");
+    println!("| Copy rate of a new broker, over the throttle | {speed:.2} | 0.8 to 1.1 |");
     println!("| Producer's p99, over that before | {slowdown:.2} | at most 2 |");
-    let meets_targets = copied <= 1.2 && speed >= 0.8 && slowdown <= 2.0;
+    let meets_targets = copied <= 1.2 && (0.8..=1.1).contains(&speed) && slowdown <= 2.0;
     if meets_targets { Ok(()) } else { Err(Failure::new("the balancer misses a target")) }
 }
 
