@@ -86,14 +86,14 @@ impl Disks {
 
     /// Those that take new replicas, as one.
     pub fn sum(&self) -> Disk {
-        sum_of(self.open())
+        sum_of(self.open().copied())
     }
 
     /// The sum that decides whether replicas must leave the broker. A cordoned disk offers no space to the others, so
     /// the cordoned ones count only if they make the broker fuller.
     pub fn fullest_sum(&self) -> Disk {
         let open = self.sum();
-        let all = sum_of(self.0.iter());
+        let all = sum_of(self.0.iter().copied());
         if all.used_percent() > open.used_percent() { all } else { open }
     }
 
@@ -112,7 +112,7 @@ impl Disks {
     }
 }
 
-fn sum_of<'a>(disks: impl Iterator<Item = &'a Disk>) -> Disk {
+pub(crate) fn sum_of(disks: impl Iterator<Item = Disk>) -> Disk {
     let mut total_bytes: u64 = 0;
     let mut used_bytes: u64 = 0;
     for disk in disks {

@@ -7,10 +7,13 @@ use types::NodeId;
 
 use super::{Context, DiskReport, remaining};
 use crate::plan::{self, Reason};
-use crate::space::{Disk, FULL_PERCENT, RELIEVED_PERCENT, REPLACING_PERCENT};
+use crate::space::{Disk, FULL_PERCENT, RELIEVED_PERCENT, REPLACING_PERCENT, sum_of};
 
 /// Limits how long a full disk waits for deletions that the balancer has not seen begin.
 const MAX_UNSEEN_DELETE_DELAY: Duration = Duration::from_secs(300);
+/// A broker is *tight* if it is over half full, and this many percentage points fuller than the cluster. Such a broker
+/// is the first to fill at its daily peak.
+const TIGHT_MARGIN_PERCENT: u64 = 10;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct DiskHistory {
@@ -21,7 +24,6 @@ pub(super) struct DiskHistory {
     filling_since: BTreeMap<NodeId, Duration>,
     /// The brokers that have been 80 % full, and are not down to 75 % yet.
     full: BTreeSet<NodeId>,
-    /// Only for the brokers that have been full.
     swings: BTreeMap<NodeId, Swing>,
 }
 
@@ -30,6 +32,8 @@ pub(super) struct DiskHistory {
 #[derive(Clone, Copy, Debug)]
 struct Swing {
     total_bytes: u64,
+    has_been_full: bool,
+    is_window_complete: bool,
     window_began: Duration,
     /// In the previous and in the present window.
     least_used: [u64; 2],
@@ -39,18 +43,28 @@ struct Swing {
 impl Swing {
     fn new(now: Duration, disk: Disk) -> Swing {
         let used = [disk.used_bytes(); 2];
-        Swing { total_bytes: disk.total_bytes, window_began: now, least_used: used, most_used: used }
+        Swing {
+            total_bytes: disk.total_bytes,
+            has_been_full: false,
+            is_window_complete: false,
+            window_began: now,
+            least_used: used,
+            most_used: used,
+        }
     }
 
-    /// Returns the size of the range.
-    fn observe(&mut self, context: &Context<'_>, used: u64) -> u64 {
+    fn observe(&mut self, context: &Context<'_>, used: u64) {
         if context.now >= self.window_began + context.settings.window {
             self.window_began = context.now;
+            self.is_window_complete = true;
             self.least_used = [self.least_used[1], used];
             self.most_used = [self.most_used[1], used];
         }
         self.least_used[1] = self.least_used[1].min(used);
         self.most_used[1] = self.most_used[1].max(used);
+    }
+
+    fn bytes(&self) -> u64 {
         self.most_used[0].max(self.most_used[1]) - self.least_used[0].min(self.least_used[1])
     }
 }
@@ -88,8 +102,15 @@ impl DiskHistory {
         let usable = report.disks.free_up_to(REPLACING_PERCENT);
         planned.free_bytes = usable.saturating_sub(report.incoming_bytes);
         planned.disk_bytes = report.disks.most_free_up_to(REPLACING_PERCENT);
-        let spare = report.disks.free_up_to(RELIEVED_PERCENT).saturating_sub(self.swing(context, id, report));
+
+        let swing = self.observe_swing(context, id, report);
+        let reserved_swing = if swing.has_been_full { swing.bytes() } else { 0 };
+        let spare = report.disks.free_up_to(RELIEVED_PERCENT).saturating_sub(reserved_swing);
         planned.reserved_bytes = usable - spare;
+        if is_tight(context, disk) {
+            // A new controller does not know which brokers have been full, and must not refill them in its first night.
+            planned.peak_bytes = if swing.is_window_complete { swing.bytes() - reserved_swing } else { spare };
+        }
 
         if self.full.contains(&id) {
             planned.reserved_bytes = usable;
@@ -124,7 +145,7 @@ impl DiskHistory {
         }
     }
 
-    fn swing(&mut self, context: &Context<'_>, id: NodeId, report: &DiskReport) -> u64 {
+    fn observe_swing(&mut self, context: &Context<'_>, id: NodeId, report: &DiskReport) -> Swing {
         let disk = report.disks.sum();
         // The past says nothing about a disk that has been enlarged or replaced. Some file systems, such as ZFS, report
         // a size that varies a little.
@@ -132,9 +153,16 @@ impl DiskHistory {
         if self.swings.get(&id).is_some_and(is_resized) {
             self.swings.remove(&id);
         }
-        if self.full.contains(&id) {
-            self.swings.entry(id).or_insert_with(|| Swing::new(context.now, disk));
-        }
-        self.swings.get_mut(&id).map_or(0, |swing| swing.observe(context, disk.used_bytes()))
+
+        let swing = self.swings.entry(id).or_insert_with(|| Swing::new(context.now, disk));
+        swing.has_been_full |= self.full.contains(&id);
+        swing.observe(context, disk.used_bytes());
+        *swing
     }
+}
+
+fn is_tight(context: &Context<'_>, disk: Disk) -> bool {
+    let reports = context.brokers.keys().filter_map(|id| context.report(*id));
+    let cluster = sum_of(reports.map(|report| report.disks.sum()));
+    disk.used_percent() > (cluster.used_percent() + TIGHT_MARGIN_PERCENT).max(50)
 }

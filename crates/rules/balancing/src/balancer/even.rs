@@ -170,10 +170,10 @@ fn swap_if_worthwhile(layout: &mut Layout<'_>) {
 
 fn note_lacking_space(context: &mut Context<'_>, layout: &Layout<'_>) {
     let most = layout.available.iter().map(|&broker| layout.count(broker)).max().unwrap_or(0);
-    for &broker in layout.available.iter().filter(|&&it| layout.count(it) + 1 < most && !layout.has_spare_space(it)) {
+    for &broker in layout.available.iter().filter(|&&it| layout.count(it) + 1 < most && layout.spare_bytes(it) == 0) {
         let id = layout.brokers[broker].id;
         let text =
-            format!("broker {id} has fewer replicas, because its disks are nearly full, now or at their daily peak");
+            format!("broker {id} has fewer replicas, because its disks are nearly full, or may be at their daily peak");
         context.wait(Reason::Replicas, text);
     }
 }

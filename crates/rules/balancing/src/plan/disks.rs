@@ -35,8 +35,7 @@ fn relieve_broker(layout: &mut Layout<'_>, from: usize) -> bool {
 
         let targets = layout.available.iter().copied();
         let targets = targets.filter(|&to| layout.may_move(partition, from, to) && layout.fits(partition, to));
-        let spare = |&to: &usize| layout.brokers[to].free_bytes.saturating_sub(layout.brokers[to].reserved_bytes);
-        if let Some(to) = targets.max_by_key(spare) {
+        if let Some(to) = targets.max_by_key(|&to| layout.spare_bytes(to)) {
             layout.relocate(partition, from, to);
             excess = excess.saturating_sub(size);
         }

@@ -20,6 +20,7 @@ pub(crate) struct Load {
     pub(super) free_bytes: u64,
     pub(super) disk_bytes: u64,
     pub(super) reserved_bytes: u64,
+    peak_bytes: u64,
     pub(super) excess_bytes: u64,
     pub(super) bytes: u64,
     /// Bytes in and out per second, with replication.
@@ -80,6 +81,7 @@ impl<'a> Layout<'a> {
                 free_bytes: broker.free_bytes,
                 disk_bytes: broker.disk_bytes,
                 reserved_bytes: broker.reserved_bytes,
+                peak_bytes: broker.peak_bytes,
                 excess_bytes: broker.excess_bytes,
                 ..Load::default()
             }
@@ -216,8 +218,12 @@ impl<'a> Layout<'a> {
     /// A broker without free space takes no replica, not even an empty one.
     pub(super) fn fits(&self, partition: usize, broker: usize) -> bool {
         let load = &self.brokers[broker];
-        let reserved = if self.keeps_reserve { load.reserved_bytes } else { 0 };
-        let free_capacity = load.free_bytes.saturating_sub(reserved).min(load.disk_bytes);
+        let usable = match (self.keeps_reserve, self.reason) {
+            (false, _) => load.free_bytes,
+            (true, Reason::Disk | Reason::Racks) => load.free_bytes.saturating_sub(load.reserved_bytes),
+            (true, _) => self.spare_bytes(broker),
+        };
+        let free_capacity = usable.min(load.disk_bytes);
         // A broker that is too full must not get back what it has just given away.
         let may_keep = !self.keeps_reserve || load.excess_bytes == 0;
         self.size(partition) < free_capacity || (may_keep && self.held(broker, partition))
@@ -225,13 +231,13 @@ impl<'a> Layout<'a> {
 
     /// Whether the replica would also leave the broker's reserve free.
     pub(super) fn fits_above_reserve(&self, partition: usize, broker: usize) -> bool {
-        let load = &self.brokers[broker];
-        self.size(partition) < load.free_bytes.saturating_sub(load.reserved_bytes) || self.held(broker, partition)
+        self.size(partition) < self.spare_bytes(broker) || self.held(broker, partition)
     }
 
-    /// Whether the broker has any space above its reserve.
-    pub(crate) fn has_spare_space(&self, broker: usize) -> bool {
-        self.brokers[broker].free_bytes > self.brokers[broker].reserved_bytes
+    /// The broker's space above its reserve and its daily peak.
+    pub(crate) fn spare_bytes(&self, broker: usize) -> u64 {
+        let load = &self.brokers[broker];
+        load.free_bytes.saturating_sub(load.reserved_bytes).saturating_sub(load.peak_bytes)
     }
 
     fn ids(&self, partition: usize) -> impl Iterator<Item = NodeId> + '_ {

@@ -62,6 +62,8 @@ pub struct Broker {
     pub disk_bytes: u64,
     /// The part of that space that no move may use only to even out the load.
     pub reserved_bytes: u64,
+    /// A further part that its daily peak may need. Moves for the counts leave it free, and others do if they can.
+    pub peak_bytes: u64,
     /// The bytes that it must lose because its disks are nearly full.
     pub excess_bytes: u64,
 }

@@ -9,6 +9,8 @@ use super::{Obstacle, Obstacles};
 
 /// How many replicas are compared by topic and size for one move.
 const CANDIDATES: usize = 32;
+/// A replica is busy if it has this many times the traffic of its broker's mean replica.
+const BUSY_FACTOR: u64 = 2;
 
 /// Moves every replica off the brokers, the largest first.
 pub(super) fn drain(layout: &mut Layout<'_>, ids: &[NodeId]) -> Obstacles {
@@ -127,7 +129,7 @@ impl Balance for Counts<'_, '_> {
     }
 
     /// Prefers a replica of the topic that is most uneven between the two, and then one whose size evens out the bytes.
-    /// Both spare later swaps.
+    /// Both spare later swaps. A busy topic goes first, because no later phase moves a replica for its traffic.
     fn shift(&mut self, from: usize, to: usize) -> bool {
         let layout = &*self.layout;
         let (source, target, cursor) = (&layout.brokers[from], &layout.brokers[to], self.cursors[from]);
@@ -136,9 +138,11 @@ impl Balance for Counts<'_, '_> {
         let round = source.partitions.range(cursor..).chain(source.partitions.range(..cursor)).copied();
         let movable = round.filter(|&partition| layout.may_move(partition, from, to) && layout.fits(partition, to));
         let candidates: Vec<usize> = movable.take(CANDIDATES).collect();
+        let busy_traffic = (source.traffic / layout.count(from)).saturating_mul(BUSY_FACTOR);
         let best = candidates.iter().min_by_key(|&&partition| {
             let surplus = layout.in_topic_of(from, partition)[0] - layout.in_topic_of(to, partition)[0];
-            (Reverse(surplus), layout.size(partition).abs_diff(ideal))
+            let spreads_traffic = surplus > 1 && layout.traffic_of(partition, false) > busy_traffic;
+            (!spreads_traffic, Reverse(surplus), layout.size(partition).abs_diff(ideal))
         });
         let (Some(&partition), Some(&last)) = (best, candidates.last()) else { return false };
         self.cursors[from] = last + 1;

@@ -98,7 +98,7 @@ fn change_machine(model: &mut Model, random: &Random) {
 #[test]
 fn safety_rules_hold_under_faults_and_the_cluster_recovers() {
     let mut reasons = std::collections::BTreeSet::new();
-    for seed in 0..if types::test_size::is_short() { 12 } else { 400 } {
+    for seed in 0..if types::test_size::is_short() { 18 } else { 400 } {
         let random = Random::seeded(seed);
         let for_machines = Random::seeded(!seed);
         let mut model = Model::new(6, [0, 3][seed as usize % 2], 4);
@@ -106,7 +106,10 @@ fn safety_rules_hold_under_faults_and_the_cluster_recovers() {
         model.partitions[0].is_pinned = true;
         for _ in 0..40 {
             inject_fault(&mut model, &random);
-            change_machine(&mut model, &for_machines);
+            // Such machines rarely leave the cluster calm for long enough to reach the later phases.
+            if seed >= 12 {
+                change_machine(&mut model, &for_machines);
+            }
             model.run_for(MINUTE * [2, 2, 10, 40][random.next_u64() as usize % 4]);
         }
 
@@ -286,6 +289,22 @@ fn disk_that_fills_each_day_is_not_refilled_each_night() {
         "{:?}",
         model.started
     );
+}
+
+#[test]
+fn new_controller_watches_the_fullest_disk_for_a_day_before_it_refills_it() {
+    let mut model = settled(6, 0, 6);
+    model.machine(1).other_bytes = 700 * GIB;
+    model.run_for(HOUR);
+    let relieved = model.count(1);
+
+    model.tick = 30 * MINUTE;
+    model.machine(1).other_bytes = 500 * GIB;
+    model.fail_over();
+    model.run_for(23 * HOUR);
+    assert!(model.count(1) == relieved && model.waits_for("broker 1 has fewer replicas"), "{:?}", model.last);
+    model.run_for(12 * HOUR);
+    assert!(model.count(1) > relieved, "{:?}", model.last);
 }
 
 #[test]
