@@ -1,6 +1,6 @@
 //! Turns a round into the status that clients see, and measures the progress of its moves from the brokers' reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use activity_reports::balancer::{BrokerFigures, Moving, Status, Wait};
@@ -10,19 +10,41 @@ use types::{NodeId, TopicPartition};
 
 use super::Report;
 
-/// The size of a new replica in its broker's last report.
-#[derive(Clone, Copy, Debug)]
-struct Sample {
-    at: Duration,
-    bytes: u64,
-    /// Its growth since the report before.
-    bytes_per_second: Option<u64>,
+/// A throttled replica grows in bursts, so its rate is the mean of this time.
+const RATE_WINDOW: Duration = Duration::from_secs(60);
+
+/// The sizes of a new replica in its broker's recent reports, each with the time of the report, the oldest first.
+#[derive(Debug, Default)]
+struct Sizes(VecDeque<(Duration, u64)>);
+
+impl Sizes {
+    fn add(&mut self, at: Duration, bytes: u64) {
+        // Several rounds can see the same report.
+        if self.0.back().is_none_or(|(last_at, _)| *last_at < at) {
+            self.0.push_back((at, bytes));
+        }
+        while self.0.get(1).is_some_and(|(second_at, _)| *second_at + RATE_WINDOW <= at) {
+            self.0.pop_front();
+        }
+    }
+
+    fn bytes(&self) -> u64 {
+        self.0.back().map_or(0, |(_, bytes)| *bytes)
+    }
+
+    /// `None` before the second report.
+    fn bytes_per_second(&self) -> Option<u64> {
+        let (first_at, first_bytes) = *self.0.front()?;
+        let (last_at, last_bytes) = *self.0.back()?;
+        let growth = last_bytes.saturating_sub(first_bytes) as f64;
+        (first_at < last_at).then(|| (growth / (last_at - first_at).as_secs_f64()) as u64)
+    }
 }
 
-/// The last samples of the replicas that the running moves add.
+/// The sizes of the replicas that the running moves add.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    samples: BTreeMap<(TopicPartition, NodeId), Sample>,
+    sizes: BTreeMap<(TopicPartition, NodeId), Sizes>,
 }
 
 impl Progress {
@@ -34,25 +56,25 @@ impl Progress {
             }
         }
 
-        let mut earlier = std::mem::take(&mut self.samples);
+        let mut earlier = std::mem::take(&mut self.sizes);
         for (id, keys) in copies {
             let Some((at, load)) = reports.get(&id) else { continue };
             for replica in &load.replicas {
                 let Some(&key) = keys.get(&(replica.topic.as_str(), replica.partition)) else { continue };
                 let key = (key.clone(), id);
-                let bytes_per_second = earlier.remove(&key).and_then(|before| rate_since(before, *at, replica.bytes));
-                self.samples.insert(key, Sample { at: *at, bytes: replica.bytes, bytes_per_second });
+                let mut sizes = earlier.remove(&key).unwrap_or_default();
+                sizes.add(*at, replica.bytes);
+                self.sizes.insert(key, sizes);
             }
         }
     }
 
     /// A move ends with its slowest new replica.
     fn describe(&self, moving: Move) -> Moving {
-        let samples: Option<Vec<Sample>> =
-            moving.added().map(|id| self.samples.get(&(moving.key.clone(), id)).copied()).collect();
-        let slowest = samples.and_then(|samples| samples.into_iter().min_by_key(|sample| sample.bytes));
-        let remaining_ms = slowest.and_then(|sample| {
-            moving.bytes.saturating_sub(sample.bytes).saturating_mul(1_000).checked_div(sample.bytes_per_second?)
+        let all: Option<Vec<&Sizes>> = moving.added().map(|id| self.sizes.get(&(moving.key.clone(), id))).collect();
+        let slowest = all.and_then(|all| all.into_iter().min_by_key(|sizes| sizes.bytes()));
+        let remaining_ms = slowest.and_then(|sizes| {
+            moving.bytes.saturating_sub(sizes.bytes()).saturating_mul(1_000).checked_div(sizes.bytes_per_second()?)
         });
         Moving {
             topic: moving.key.topic.to_string(),
@@ -61,19 +83,11 @@ impl Progress {
             to: moving.to,
             bytes: moving.bytes,
             reason: moving.reason.name().to_owned(),
-            copied_bytes: slowest.map(|sample| sample.bytes),
-            bytes_per_second: slowest.and_then(|sample| sample.bytes_per_second),
+            copied_bytes: slowest.map(Sizes::bytes),
+            bytes_per_second: slowest.and_then(Sizes::bytes_per_second),
             remaining_ms,
         }
     }
-}
-
-/// Several rounds can see the same report.
-fn rate_since(before: Sample, at: Duration, bytes: u64) -> Option<u64> {
-    if at <= before.at {
-        return before.bytes_per_second;
-    }
-    Some((bytes.saturating_sub(before.bytes) as f64 / (at - before.at).as_secs_f64()) as u64)
 }
 
 /// `moves` are those that run after the round.
@@ -115,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rate_and_remaining_time_follow_from_the_last_two_reports() {
+    fn rate_and_remaining_time_follow_from_the_reports_of_the_last_minute() {
         let key = TopicPartition::new("t", 0);
         let moving = Move { key, from: vec![1], to: vec![2], bytes: 1_000, reason: Reason::Drain };
         let mut progress = Progress::default();
@@ -132,6 +146,7 @@ mod tests {
         assert_eq!(after_report(10, 100), (Some(100), None, None));
         assert_eq!(after_report(20, 400), (Some(400), Some(30), Some(20_000)));
         assert_eq!(after_report(20, 400), (Some(400), Some(30), Some(20_000)));
-        assert_eq!(after_report(30, 400), (Some(400), Some(0), None));
+        assert_eq!(after_report(30, 400), (Some(400), Some(15), Some(40_000)));
+        assert_eq!(after_report(80, 400), (Some(400), Some(0), None));
     }
 }
