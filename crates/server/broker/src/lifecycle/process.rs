@@ -107,6 +107,10 @@ impl Process {
             node.cluster
                 .wait_for(|image| image.broker(node.id).is_some_and(|it| it.epoch == epoch && !it.fenced))
                 .await;
+
+            // A client may plan moves before the first survey, and must know which directories share a file system.
+            let worker = node.clone();
+            let _ = self.background.blocking(move || crate::survey::measure_disks(&worker)).await;
         }
         history::prepare(node, &self.background).await;
         Ok(())

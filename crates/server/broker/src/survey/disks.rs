@@ -41,8 +41,7 @@ impl Disks {
         if node.broker.is_none() {
             return Vec::new();
         }
-        let measured = measure(node);
-        *node.surveyed.disks.lock() = measured.iter().flatten().map(|(disk, _)| disk.clone()).collect();
+        let measured = measure_disks(node);
         let now = node.clock.monotonic();
         if now >= self.due {
             self.due = now + SAMPLE_INTERVAL;
@@ -77,6 +76,13 @@ impl Disks {
         });
         forecasts.collect()
     }
+}
+
+/// Updates what the broker reports about its log directories. Waits for the disk.
+pub(crate) fn measure_disks(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
+    let measured = measure(node);
+    *node.surveyed.disks.lock() = measured.iter().flatten().map(|(disk, _)| disk.clone()).collect();
+    measured
 }
 
 /// The use and the free bytes of each log directory; `None` for one that is offline.

@@ -25,6 +25,7 @@ use conditions::{Condition, Raiser};
 use controller::fitness::UnreachableController;
 
 use self::disks::Disks;
+pub(crate) use self::disks::measure_disks;
 pub(crate) use self::internal_topics::note_missing_topic;
 pub(crate) use self::logs::{logs, strays};
 use self::passwords::Passwords;

@@ -41,3 +41,11 @@ async fn directory_move_of_the_balancer_is_throttled_listed_and_cancelled_when_i
     assert_eq!(partition.directory(), source);
     server.stop().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn broker_knows_its_file_systems_before_its_first_request() {
+    let server = Server::start(options(Disk::memory(), &[("log.dirs", "/a,/b")])).await.unwrap();
+    let ids = ["/a", "/b"].map(|path| server.node.surveyed.disk(path)?.file_system_id);
+    assert_eq!(ids, [Some(0); 2]);
+    server.stop().await.unwrap();
+}
