@@ -106,7 +106,7 @@ pub struct Moving {
     pub reason: String,
     /// The size of the new replica that is furthest behind; `None` until its broker has reported it.
     pub copied_bytes: Option<u64>,
-    /// How fast that replica has grown between the last two reports.
+    /// How fast that replica has grown in the last minute.
     pub bytes_per_second: Option<u64>,
     /// The time that the rest takes at that rate; `None` if the replica does not grow.
     pub remaining_ms: Option<u64>,
