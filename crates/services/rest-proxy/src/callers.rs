@@ -113,7 +113,8 @@ impl Clients {
             consumer.client = admin.client.clone();
         }
         Ok(Clients {
-            producer: Producer::new(producer)?,
+            // The records of several requests share a batch.
+            producer: Producer::isolating_invalid_records(producer)?,
             admin: Admin::new(admin)?.within(ADMIN_TIMEOUT),
             is_broken: AtomicBool::new(false),
             consumer,

@@ -20,6 +20,8 @@ pub(super) enum BatchOutcome {
     Failed(SendError),
     /// The batch was split. Each entry has the exclusive end index of a part's records, and the part's completion.
     Split(Vec<(i32, Arc<Completion>)>),
+    /// The records with these indices, in ascending order, have failed. The others are sent again as one batch.
+    Isolated { errors: Vec<(i32, SendError)>, rest: Arc<Completion> },
 }
 
 /// The result that a batch's records wait for. Most deliveries are polled after the result is set, and then take no
@@ -51,8 +53,10 @@ impl Completion {
         while let Some(completion) = pending.pop() {
             let mut slot = None;
             std::future::poll_fn(|context| completion.poll_outcome(&mut slot, context).map(|_| ())).await;
-            if let Some(BatchOutcome::Split(parts)) = completion.outcome.get() {
-                pending.extend(parts.iter().map(|(_, part)| part.clone()));
+            match completion.outcome.get() {
+                Some(BatchOutcome::Split(parts)) => pending.extend(parts.iter().map(|(_, part)| part.clone())),
+                Some(BatchOutcome::Isolated { rest, .. }) => pending.push(rest.clone()),
+                _ => {}
             }
         }
     }
@@ -63,6 +67,7 @@ impl Completion {
             BatchOutcome::Written { .. } => None,
             BatchOutcome::Failed(error) => Some(error.clone()),
             BatchOutcome::Split(parts) => parts.iter().find_map(|(_, part)| part.failure()),
+            BatchOutcome::Isolated { errors, .. } => errors.first().map(|(_, error)| error.clone()),
         }
     }
 
@@ -149,6 +154,12 @@ impl Future for Delivery {
                     }));
                 }
                 BatchOutcome::Split(parts) => part_of(parts, this.index),
+                BatchOutcome::Isolated { errors, rest } => {
+                    match errors.binary_search_by_key(&this.index, |(index, _)| *index) {
+                        Ok(position) => return Poll::Ready(Err(errors[position].1.clone())),
+                        Err(failed_before) => Some(Delivery::new(rest.clone(), this.index - failed_before as i32)),
+                    }
+                }
             };
             let Some(part) = part else { return Poll::Ready(Err(SendError::Closed)) };
             *this = part;

@@ -7,6 +7,7 @@
 //! | when are batches sent? | `sender.rs` and its submodules, `request.rs` |
 //! | what keeps the order? | `window.rs` |
 //! | which errors are retried? | `response.rs` |
+//! | what happens to the valid records of a rejected batch? | `isolation.rs` |
 //! | transactions | `transaction.rs` |
 
 mod accumulator;
@@ -14,6 +15,7 @@ mod buffer_pool;
 mod delivery;
 mod error;
 mod identity;
+mod isolation;
 mod partitioner;
 mod record;
 mod request;
@@ -85,6 +87,7 @@ struct Shared {
     cluster: Cluster,
     accumulator: Arc<Accumulator>,
     transactions: Option<Arc<Transactions>>,
+    isolates_invalid_records: bool,
     clock: Clock,
 }
 
@@ -95,6 +98,24 @@ impl Producer {
     ///
     /// Panics if called outside a tokio runtime.
     pub fn new(config: ProducerConfig) -> Result<Producer, ConfigError> {
+        Producer::start(config, false)
+    }
+
+    /// Like [`new`](Producer::new), for records that are independent of each other, such as those of several callers.
+    ///
+    /// A broker rejects a whole batch with INVALID_RECORD or INVALID_TIMESTAMP if one record is invalid, and Java's
+    /// producer then fails all its records. This producer fails only the invalid ones, and sends the others again in
+    /// their order. In a transaction there is no difference, because one failed record aborts it.
+    ///
+    /// # Panics
+    ///
+    /// Panics if called outside a tokio runtime.
+    pub fn isolating_invalid_records(config: ProducerConfig) -> Result<Producer, ConfigError> {
+        let is_transactional = config.transactional_id.is_some();
+        Producer::start(config, !is_transactional)
+    }
+
+    fn start(config: ProducerConfig, isolates_invalid_records: bool) -> Result<Producer, ConfigError> {
         config.check()?;
         let cluster = Cluster::new(&config.client, &config.client.bootstrap_servers, ServerKind::Broker, true);
         let limits = Limits {
@@ -113,7 +134,7 @@ impl Producer {
 
         let accumulator = Arc::new(Accumulator::new(limits, config.buffer_memory));
         let clock = crate::environment::clock();
-        let shared = Arc::new(Shared { config, cluster, accumulator, transactions, clock });
+        let shared = Arc::new(Shared { config, cluster, accumulator, transactions, isolates_invalid_records, clock });
         let (commands, received) = mpsc::unbounded_channel();
         let task = tokio::spawn(Sender::run(shared.clone(), received)).abort_handle();
         Ok(Producer(Arc::new(Handle { shared, commands, task })))

@@ -33,6 +33,8 @@ pub(super) struct BatchResponse {
     pub(super) base_offset: i64,
     pub(super) log_append_time_ms: i64,
     pub(super) log_start_offset: i64,
+    /// The indices of the records that have caused the error, each with its own message.
+    pub(super) record_errors: Vec<(i32, Option<String>)>,
 }
 
 impl BatchResponse {
@@ -45,6 +47,7 @@ impl BatchResponse {
             base_offset: -1,
             log_append_time_ms: -1,
             log_start_offset: -1,
+            record_errors: Vec::new(),
         }
     }
 }
@@ -153,6 +156,7 @@ impl Sender {
                     base_offset: -1,
                     log_append_time_ms: -1,
                     log_start_offset: -1,
+                    record_errors: Vec::new(),
                 };
                 request
                     .batches
@@ -227,11 +231,16 @@ impl Sender {
 fn batch_response(it: &PartitionResponse) -> BatchResponse {
     let record = it.record_errors.first().and_then(|error| error.batch_index_error_message.as_ref());
     let message = it.error_message.as_ref().or(record);
+    let record_errors = it.record_errors.iter().map(|error| {
+        let message = error.batch_index_error_message.as_ref().or(message);
+        (error.batch_index, message.map(|text| text.as_str().to_owned()))
+    });
     BatchResponse {
         code: ErrorCode::from_code(it.error_code),
         message: message.map(|text| text.as_str().to_owned()),
         base_offset: it.base_offset,
         log_append_time_ms: it.log_append_time_ms,
         log_start_offset: it.log_start_offset,
+        record_errors: record_errors.collect(),
     }
 }

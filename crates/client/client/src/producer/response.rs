@@ -25,6 +25,9 @@ impl Sender {
             // The broker has written the batch, but no longer knows its offset.
             ErrorCode::DuplicateSequenceNumber => self.written(window_id, serial, None, -1),
             ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if count > 1 => self.split(window_id, serial),
+            ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp if self.shared.isolates_invalid_records => {
+                self.isolate_invalid_records(window_id, serial, response);
+            }
             code => {
                 if code.refreshes_metadata() || code == ErrorCode::RequestTimedOut {
                     self.shared.cluster.refresh();
@@ -112,7 +115,7 @@ impl Sender {
         }
     }
 
-    fn fail(&mut self, window_id: usize, serial: u64, response: BatchResponse, attempts: u32) {
+    pub(super) fn fail(&mut self, window_id: usize, serial: u64, response: BatchResponse, attempts: u32) {
         let Some(_) = self.windows[window_id].remove(serial) else { return };
         let partition = self.windows[window_id].queue.partition.clone();
         let error = SendError::Refused { partition, code: response.code, message: response.message };
@@ -145,17 +148,17 @@ impl Sender {
         self.shared.accumulator.complete(serial, BatchOutcome::Failed(failed));
     }
 
-    /// Replaces a batch that is too large for the broker with two halves.
-    fn split(&mut self, window_id: usize, serial: u64) {
+    /// Replaces a batch that the broker has rejected, usually for its size, with two halves.
+    pub(super) fn split(&mut self, window_id: usize, serial: u64) {
         let Some(at) = self.windows[window_id].batches.iter().position(|batch| batch.serial == serial) else { return };
         let Some(whole) = self.windows[window_id].batches.remove(at) else { return };
         let partition = self.windows[window_id].queue.partition.clone();
-        let parts = self.split_records(&whole).unwrap_or_default();
+        let parts = self.split_records(&whole, &|index| index >= whole.count / 2).unwrap_or_default();
         if parts.is_empty() {
             return self.abandon(window_id, serial, "the batch is too large for the broker and cannot be split");
         }
 
-        tracing::debug!(%partition, records = whole.count, "splitting a batch that is too large for the broker");
+        tracing::debug!(%partition, records = whole.count, "splitting a rejected batch");
         let mut ends: Vec<(i32, Arc<Completion>)> = Vec::new();
         let mut sequence = whole.base_sequence;
         for (position, (count, builder)) in (at..).zip(parts) {
@@ -191,10 +194,13 @@ impl Sender {
         self.shared.accumulator.complete(serial, BatchOutcome::Split(ends));
     }
 
-    /// Splits the records of a batch into two halves.
-    fn split_records(&self, whole: &SentBatch) -> Option<Vec<(i32, BatchBuilder)>> {
+    /// Divides the records of a batch between two parts by their indices, and counts those of each.
+    pub(super) fn split_records(
+        &self,
+        whole: &SentBatch,
+        is_in_second: &dyn Fn(i32) -> bool,
+    ) -> Option<Vec<(i32, BatchBuilder)>> {
         let limits = self.shared.accumulator.limits();
-        let half = whole.count / 2;
         let new = || {
             let builder = BatchBuilder::new(0).compression(limits.compression);
             if limits.transactional { builder.transactional() } else { builder }
@@ -203,7 +209,7 @@ impl Sender {
         let mut parts = vec![(0, new()), (0, new())];
         for (index, record) in (0..).zip(batch::Records::new(&whole.bytes).ok()?) {
             let record = record.ok()?;
-            let part = &mut parts[usize::from(index >= half)];
+            let part = &mut parts[usize::from(is_in_second(index))];
             let headers = record.headers.iter().map(|header| (&header.key[..], header.value.as_deref()));
             part.1.append_record(record.timestamp, record.key.as_deref(), record.value.as_deref(), headers);
             part.0 += 1;

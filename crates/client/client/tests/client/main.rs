@@ -11,6 +11,7 @@ mod credentials;
 mod fixture;
 mod groups;
 mod idempotence;
+mod invalid_records;
 mod producer;
 mod reading;
 mod released;

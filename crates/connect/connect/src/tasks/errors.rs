@@ -93,6 +93,11 @@ pub(super) struct ErrorHandler {
 }
 
 impl ErrorHandler {
+    /// Whether the task skips bad records.
+    pub fn tolerates(start: &Start) -> bool {
+        start.common.text("errors.tolerance") == "all"
+    }
+
     /// Creates the dead letter queue, if there is one. A source passes its `producer`, so that the queue is part of
     /// its transactions.
     pub async fn start(start: &Start, producer: Option<&Producer>) -> Result<Arc<ErrorHandler>> {
@@ -107,7 +112,7 @@ impl ErrorHandler {
             task: start.spec.task,
             class: config.text("connector.class").into(),
             control: start.control.clone(),
-            tolerates: config.text("errors.tolerance") == "all",
+            tolerates: ErrorHandler::tolerates(start),
             retry_timeout: retry_timeout.map(Duration::from_millis),
             max_retry_delay: config.millis("errors.retry.delay.max.ms"),
             logs_all: config.flag("errors.log.enable"),

@@ -279,6 +279,9 @@ pub(super) fn send_failure(error: &SendError) -> Failure {
             "{error}; check the time zone of the timestamp, or raise the topic's `message.timestamp.after.max.ms` or \
              `message.timestamp.before.max.ms`"
         )),
+        Some(InvalidRecord) if has_failed_schema_validation(error) => Error::data(format!(
+            "{error}; use a converter that registers schemas, such as `avro`, with the topic's subject name strategy"
+        )),
         Some(InvalidRecord) => Error::data(format!(
             "{error}; if the topic is compacted, add a key with ValueToKey, or run \
              `vltava configs alter --topic TOPIC --set cleanup.policy=delete` and restart the task; a truncate event \
@@ -292,7 +295,32 @@ pub(super) fn send_failure(error: &SendError) -> Failure {
     })
 }
 
+/// Only the message distinguishes this cause of INVALID_RECORD from a missing key.
+fn has_failed_schema_validation(error: &SendError) -> bool {
+    matches!(error, SendError::Refused { message: Some(message), .. } if message.contains("schema validation"))
+}
+
 /// A restart would meet the same bad record again, and write the records before it once more each time.
 pub(super) fn without_restart(error: Error) -> Error {
     if error.kind == ErrorKind::Data { Error::fatal(error) } else { error }
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_client::TopicPartition;
+
+    use super::*;
+
+    #[test]
+    fn advice_for_an_invalid_record_follows_its_cause() {
+        let advice = |message: &str| {
+            let partition = TopicPartition::new("t", 0);
+            let message = Some(message.to_owned());
+            send_failure(&SendError::Refused { partition, code: ErrorCode::InvalidRecord, message }).error.message
+        };
+        assert!(advice("the record has no key").contains("cleanup.policy"));
+
+        let advice = advice("record 0 of the batch fails the schema validation: its value has no schema id");
+        assert!(advice.contains("converter") && !advice.contains("cleanup.policy"), "{advice}");
+    }
 }

@@ -111,6 +111,10 @@ impl Source {
         let prober = Admin::new(AdminConfig::new(config.client.clone())).map_err(Error::fatal)?;
         let producer = match environment.settings.exactly_once {
             true => exactly_once::producer(&start, config).await?,
+            // The task skips each record that fails, so a valid one must not fail together with its batch.
+            false if ErrorHandler::tolerates(&start) => {
+                Producer::isolating_invalid_records(config).map_err(Error::fatal)?
+            }
             false => Producer::new(config).map_err(Error::fatal)?,
         };
         environment.settings.clients.add(ClientKind::Producer, producer.admin().traffic());

@@ -180,3 +180,15 @@ async fn configuration_cannot_weaken_acks() {
     let response = Api::new(&proxy.urls()[0], &[]).ok("POST /topics/t", json!({"records": [{"value": 1}]})).await;
     assert_eq!(response["offsets"][0]["offset"], 0);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn invalid_record_does_not_fail_the_others_of_its_batch() {
+    let broker = broker(1, &[("log.cleanup.policy", "compact")]).await;
+    let (_proxy, api) = start(&broker, &[("producer.linger.ms", "200")]).await;
+    let api = api.with("content-type", "application/vnd.kafka.json.v2+json");
+    let send = async |record: Value| api.call("POST /topics/t", &json!({"records": [record]}).to_string()).await;
+
+    let (invalid, valid) = tokio::join!(send(json!({"value": 1})), send(json!({"key": 2, "value": 2})));
+    assert!(invalid.text.contains("INVALID_RECORD"), "{invalid:?}");
+    assert_eq!(valid.json["offsets"][0]["offset"], 0, "{valid:?}");
+}

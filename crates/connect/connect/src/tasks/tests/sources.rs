@@ -239,6 +239,23 @@ async fn invalid_topics_and_timestamps_follow_the_error_tolerance() {
     assert_eq!(*rig.world.topics.lock(), ["lines".to_owned()].into());
 }
 
+#[tokio::test(start_paused = true)]
+async fn valid_records_in_the_batch_of_a_tolerated_one_are_written() {
+    testkit::simulate();
+    let rig = Rig::new(&[]).await;
+    let config = source(&[
+        ("errors.tolerance", "all"),
+        ("errors.deadletterqueue.topic.name", "dead"),
+        ("topic.creation.default.partitions", "1"),
+        ("topic.creation.default.replication.factor", "1"),
+    ]);
+    rig.world.append(&["a", "future", "future", "b", "c"]);
+    let _task = rig.spawn(0, &config);
+    stored(&rig, 5).await;
+    assert_eq!(rig.values("lines").await, ["a", "b", "c"]);
+    assert_eq!(rig.values("dead").await, ["future", "future"]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn secrets_are_masked_in_nested_details() {
     let rig = Rig::new(&[]).await;
