@@ -18,6 +18,7 @@ const DISKLESS: &str = "diskless.enable";
 const DIRECT: &str = "vltava.diskless.direct";
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 const REMOTE: &str = "remote.storage.enable";
+const DEFAULT_STRATEGY: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
 /// The starts of the keys that only tune how records are stored. An adoption may remove them.
 const TUNING: [&str; 8] = [
     "compression.",
@@ -174,8 +175,7 @@ fn set_keys(step: &mut Step, desired: &Topic, state: &TopicState, request: &Requ
         if old.is_some_and(|old| old.is_override && is_same(old, value)) {
             continue;
         }
-        // Brokers list the keys of schema validation only while they are set.
-        let unlisted = SchemaOptions::SWITCHES.contains(&key.as_str()).then_some("false");
+        let unlisted = unlisted_default(key);
         let risk = old.map(|old| old.value.as_str()).or(unlisted).and_then(|old| risk(key, old, Some(value)));
         // An inherited value is shown only if the change is marked.
         let shown = old.filter(|old| old.is_override || risk.is_some()).map(|old| old.value.as_str());
@@ -191,16 +191,32 @@ fn set_keys(step: &mut Step, desired: &Topic, state: &TopicState, request: &Requ
     }
 }
 
+/// Brokers list the keys of schema validation only while they are set.
+fn unlisted_default(key: &str) -> Option<&'static str> {
+    let of_switch = SchemaOptions::SWITCHES.contains(&key).then_some("false");
+    of_switch.or(SchemaOptions::STRATEGY_KEYS.contains(&key).then_some(DEFAULT_STRATEGY))
+}
+
+/// Whether this is the strategy of a schema validation that the document leaves to others.
+fn is_unmanaged_strategy(key: &str, desired: &Topic) -> bool {
+    let mut pairs = SchemaOptions::STRATEGY_KEYS.into_iter().zip(SchemaOptions::SWITCHES);
+    pairs.any(|(strategy, switch)| key == strategy && !desired.config.contains_key(switch))
+}
+
 fn remove_keys(step: &mut Step, desired: &Topic, state: &TopicState, is_adoption: bool, snapshot: &Snapshot) {
     for old in state.settings.iter().filter(|it| it.is_override && !desired.config.contains_key(&it.key)) {
         if let Some(note) = note_on_kept_storage(old, desired, state) {
             step.notes.push(note);
             continue;
         }
-        if outlasts_runs(&old.key) || is_set_by_cluster(old, state) {
+        if SchemaOptions::is_turned_on_by(&old.key, &old.value) {
+            step.notes
+                .push(format!("its schema validation stays on; write `{}: true`, or end it with `false`", old.key));
+        }
+        if outlasts_runs(&old.key) || is_unmanaged_strategy(&old.key, desired) || is_set_by_cluster(old, state) {
             continue;
         }
-        let default = snapshot.topic_defaults.get(&old.key).map(String::as_str);
+        let default = snapshot.topic_defaults.get(&old.key).map(String::as_str).or(unlisted_default(&old.key));
         let text = match default {
             Some(default) => format!("{}: {} (the brokers' default is {default})", old.key, old.value),
             None => format!("{}: {}", old.key, old.value),
@@ -233,8 +249,7 @@ fn note_on_kept_storage(old: &Setting, desired: &Topic, state: &TopicState) -> O
 /// Whether an override stays if its topic's document lacks it. An administrator may have protected the topic or its
 /// consumers, and a reassignment may have throttled it.
 pub fn outlasts_runs(key: &str) -> bool {
-    let is_of_schemas = SchemaOptions::SWITCHES.contains(&key) || SchemaOptions::STRATEGY_KEYS.contains(&key);
-    key == PROTECTION || is_of_schemas || THROTTLE_LISTS.contains(&key)
+    key == PROTECTION || SchemaOptions::SWITCHES.contains(&key) || THROTTLE_LISTS.contains(&key)
 }
 
 /// Whether the cluster has set this override. Removing it would end the topic's backup.
@@ -320,6 +335,9 @@ fn risk(key: &str, old: &str, new: Option<&str>) -> Option<&'static str> {
         }
         (REMOTE, new) if old == "true" && !new.is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) => {
             Some("deletes the records in the object store")
+        }
+        (_, Some(new)) if SchemaOptions::STRATEGY_KEYS.contains(&key) => {
+            (new.trim() != old.trim()).then_some("makes schema validation reject the subjects of the old strategy")
         }
         (_, Some(new)) => match (SchemaOptions::is_turned_on_by(key, old), SchemaOptions::is_turned_on_by(key, new)) {
             (false, true) => Some("rejects records without a registered schema"),

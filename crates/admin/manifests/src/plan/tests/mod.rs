@@ -190,6 +190,27 @@ fn schema_validation_stays_unless_the_document_names_it() {
 }
 
 #[test]
+fn subject_name_strategy_follows_a_document_that_has_the_switch() {
+    let switch = "confluent.value.schema.validation";
+    let key = "confluent.value.subject.name.strategy";
+    let by_topic = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
+    let by_record = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
+    let step = |old: &str, config| {
+        only_step(&as_shop(vec![document(Kind::Topic, json!({ "config": config }))]), &with_topic(old))
+    };
+
+    let plain = format!("{switch}=true");
+    assert!(step(&plain, json!({ switch: true, key: by_record })).is_risky());
+    assert!(!step(&plain, json!({ switch: true, key: by_topic })).is_risky());
+
+    let changed = format!("{plain} {key}={by_record}");
+    let revert = step(&changed, json!({ switch: true }));
+    assert!(revert.is_risky() && revert.change.topic.config.len() == 1);
+    assert!(lines(&revert)[0].starts_with(&format!("- {key}")));
+    assert!(step(&changed, json!({})).notes[0].starts_with("its schema validation stays on"));
+}
+
+#[test]
 fn adoption_that_takes_something_from_a_user_must_be_forced() {
     let mut snapshot = Snapshot::default();
     let state = UserState { mechanisms: vec![ScramMechanism::Sha512], ..UserState::default() };
