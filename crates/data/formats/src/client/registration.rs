@@ -11,8 +11,11 @@ use crate::wire::{Guid, SchemaId};
 use crate::{Error, SubjectStrategy};
 
 const SUBJECT_NOT_FOUND: u32 = 40401;
-/// The most subjects that are queried one by one. A Protobuf file can have thousands of messages.
+const VERSION_NOT_FOUND: u32 = 40402;
+/// The most subjects or contexts that are queried one by one. A Protobuf file can have thousands of messages.
 const MAX_LOOKUPS: usize = 16;
+/// The most versions of a subject that are read one by one.
+const MAX_VERSIONS: usize = 64;
 
 /// One of the ids of a GUID.
 #[derive(Deserialize)]
@@ -41,26 +44,76 @@ impl Client {
         };
         let prefix = if *strategy == SubjectStrategy::TopicRecord { format!("{topic}-") } else { String::new() };
 
-        match self.find_registration(id, named, &prefix).await {
-            Err(Error::UnknownSchema(_) | Error::Registry { code: SCHEMA_NOT_FOUND, .. }) => Ok(false),
-            other => other,
+        match (unknown_as_false(self.find_registration(id, named.clone(), &prefix, None).await), named) {
+            // The id may be of another topic, whose subjects this client may not see.
+            (Err(denial @ Error::Registry { status: 403, .. }), Some(subject)) => {
+                self.is_among_versions(&subject, id).await?.ok_or(denial)
+            }
+            (Ok(false), None) if matches!(id, SchemaId::Id(0..)) => self.find_in_contexts(id, &prefix).await,
+            (result, _) => result,
         }
     }
 
-    /// Without a `named` subject, the subjects are the schema's record names after the `prefix`.
-    async fn find_registration(&self, id: SchemaId, named: Option<String>, prefix: &str) -> Result<bool, Error> {
-        let subjects = self.subjects_with(id, named.as_deref()).await?;
+    /// Each context numbers its schemas separately. Without a subject, the registry cannot tell which one is meant.
+    async fn find_in_contexts(&self, id: SchemaId, prefix: &str) -> Result<bool, Error> {
+        let contexts = match self.contexts().await {
+            // An older registry has no contexts.
+            Err(Error::Registry { status: 404, .. }) => return Ok(false),
+            contexts => contexts?,
+        };
+        for context in contexts.iter().filter(|context| *context != ".").take(MAX_LOOKUPS) {
+            let qualifier = format!(":{context}:");
+            if unknown_as_false(self.find_registration(id, None, prefix, Some(&qualifier)).await)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether a version of the subject has the id. `None` if there are too many versions.
+    async fn is_among_versions(&self, subject: &str, id: SchemaId) -> Result<Option<bool>, Error> {
+        let mut numbers = match self.versions(subject, true).await {
+            Err(Error::Registry { code: SUBJECT_NOT_FOUND, .. }) => return Ok(Some(false)),
+            numbers => numbers?,
+        };
+        if numbers.len() > MAX_VERSIONS {
+            return Ok(None);
+        }
+
+        // A list from a registry's cache can lack the newest version.
+        numbers.push(numbers.iter().max().map_or(1, |last| last.saturating_add(1)));
+        for number in numbers {
+            match self.version(subject, Some(number), true).await {
+                Ok(version) if has_id(&version, id) => return Ok(Some(true)),
+                Ok(_) | Err(Error::Registry { code: VERSION_NOT_FOUND, .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Some(false))
+    }
+
+    /// Without a `named` subject, the subjects are the schema's record names after the `prefix`, and the id is of the
+    /// `context`, which has the form `:.name:`.
+    async fn find_registration(
+        &self,
+        id: SchemaId,
+        named: Option<String>,
+        prefix: &str,
+        context: Option<&str>,
+    ) -> Result<bool, Error> {
+        let subjects = self.subjects_with(id, named.as_deref().or(context)).await?;
         let is_listed = |wanted: &String| subjects.iter().any(|it| it == wanted || without_context(it) == wanted);
         if named.as_ref().is_some_and(is_listed) {
             return Ok(true);
         }
 
-        let definition = self.schema(id, named.as_deref()).await?;
+        let definition = self.schema(id, named.as_deref().or(context)).await?;
         let wanted: Vec<String> = match named {
             Some(subject) => vec![subject],
             None => {
                 let resolved = self.resolve(definition.clone(), subjects.first().map(String::as_str)).await?;
-                record_names(resolved.schema()).iter().map(|name| format!("{prefix}{name}")).collect()
+                let context = context.unwrap_or_default();
+                record_names(resolved.schema()).iter().map(|name| format!("{context}{prefix}{name}")).collect()
             }
         };
         if wanted.iter().any(is_listed) {
@@ -101,15 +154,26 @@ impl Client {
     async fn has_version_with(&self, subject: &str, definition: &Definition, id: SchemaId) -> Result<bool, Error> {
         let request = Request::new(Method::POST, &["subjects", subject]).flag("deleted", true);
         match self.0.send::<Version>(request.body(json!(definition))).await {
-            Ok(version) => Ok(match id {
-                SchemaId::Id(number) => version.id == number,
-                SchemaId::Guid(guid) => version.guid.as_deref().and_then(Guid::parse) == Some(guid),
-            }),
+            Ok(version) => Ok(has_id(&version, id)),
             Err(Error::Registry { code: SUBJECT_NOT_FOUND | SCHEMA_NOT_FOUND, .. }) => Ok(false),
             // The name cannot be a subject, or the schema cannot be one of its versions.
             Err(Error::Config(_) | Error::Registry { status: 422, .. }) => Ok(false),
             Err(error) => Err(error),
         }
+    }
+}
+
+fn unknown_as_false(result: Result<bool, Error>) -> Result<bool, Error> {
+    match result {
+        Err(Error::UnknownSchema(_) | Error::Registry { code: SCHEMA_NOT_FOUND, .. }) => Ok(false),
+        other => other,
+    }
+}
+
+fn has_id(version: &Version, id: SchemaId) -> bool {
+    match id {
+        SchemaId::Id(number) => version.id == number,
+        SchemaId::Guid(guid) => version.guid.as_deref().and_then(Guid::parse) == Some(guid),
     }
 }
 

@@ -202,3 +202,41 @@ async fn client_verifies_the_certificate_against_its_trust_store() {
     assert_eq!(trusting(own.cert.pem()).mode(None, true).await.unwrap().unwrap(), "IMPORT");
     assert!(matches!(trusting(other.cert.pem()).mode(None, true).await, Err(Error::Unavailable(_))));
 }
+
+#[tokio::test]
+async fn id_that_the_client_may_not_read_is_compared_with_the_subjects_versions() {
+    let denied = json!({"error_code": 40301, "message": "denied"});
+    let script = [
+        ("GET /schemas/ids/1/subjects?subject=t-value&deleted=true", denied.clone()),
+        ("GET /schemas/ids/9/subjects?subject=t-value&deleted=true", denied.clone()),
+        ("GET /subjects/t-value/versions?deleted=true", json!([1])),
+        ("GET /subjects/t-value/versions/1?deleted=true", version("\"int\"", Value::Null)),
+        ("GET /subjects/t-value/versions/2?deleted=true", json!({"error_code": 40402, "message": "no version"})),
+        ("GET /schemas/ids/1/subjects?subject=hidden-value&deleted=true", denied.clone()),
+        ("GET /subjects/hidden-value/versions?deleted=true", denied),
+    ];
+    let client = Server::start(&script, None).await.client();
+    let look_up = async |id, topic| client.is_registered(SchemaId::Id(id), topic, false, &SubjectStrategy::Topic).await;
+
+    assert!(!look_up(1, "t").await.unwrap());
+    assert!(look_up(9, "t").await.unwrap());
+    assert!(matches!(look_up(1, "hidden").await, Err(Error::Registry { status: 403, .. })));
+}
+
+#[tokio::test]
+async fn id_of_another_context_is_found_by_its_record_name() {
+    let named = |name: &str| version(&json!({"type": "record", "name": name, "fields": []}).to_string(), Value::Null);
+    let script = [
+        ("GET /schemas/ids/1/subjects?deleted=true", json!(["other-value"])),
+        ("GET /schemas/ids/1", named("Other")),
+        ("GET /contexts", json!([".", ".empty", ".stage"])),
+        ("GET /schemas/ids/1/subjects?subject=%3A.stage%3A&deleted=true", json!([":.stage:t-A"])),
+        ("GET /schemas/ids/1?subject=%3A.stage%3A", named("A")),
+    ];
+    let client = Server::start(&script, None).await.client();
+    let look_up =
+        async |topic| client.is_registered(SchemaId::Id(1), topic, false, &SubjectStrategy::TopicRecord).await;
+
+    assert!(look_up("t").await.unwrap());
+    assert!(!look_up("u").await.unwrap());
+}
