@@ -340,6 +340,19 @@ async fn known_ids_pass_in_a_long_outage_and_a_deleted_one_stops_passing_after_i
     eventually_eq("the refresh notices the deletion", attempt, InvalidRecord).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn unused_id_is_confirmed_again_before_it_passes_unless_the_registry_is_silent() {
+    testkit::simulate();
+    let (cluster, registry) = start(combined(1), &[1]).await;
+    write(&cluster, 1, "t", &[&framed(1, "before"), &framed(2, "before")]).await;
+    registry.delete("t-value", 1);
+    tokio::time::sleep(Duration::from_secs(400)).await;
+    assert_eq!(produce(&cluster, 1, &request(&[framed(1, "deleted")])).await, InvalidRecord);
+
+    registry.set_paused(true);
+    assert_eq!(produce(&cluster, 1, &request(&[framed(2, "known")])).await, OK);
+}
+
 /// How a producer with five requests in flight retries.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Retries {

@@ -18,7 +18,11 @@ pub(super) fn conditions(node: &Node) -> Vec<Condition> {
         let key = format!("confluent.{}.schema.validation", rejected.part.name());
         let value = image.config(&ConfigResource::topic(&rejected.topic), &key);
         if value.is_some_and(|value| SchemaOptions::is_turned_on_by(&key, value)) {
-            let cause = format!("rejected batches: {}; the last came from {}", rejected.batches, rejected.example);
+            let mut cause = format!("rejected batches: {}; the last came from {}", rejected.batches, rejected.example);
+            let others = rejected.other_producers();
+            if !others.is_empty() {
+                cause = format!("{cause}; also rejected: {}", others.join(", "));
+            }
             let condition = SCHEMA_IDS_REJECTED.because(cause).topic(&rejected.topic);
             found.push(condition.with("setting", format!("{key}=false")));
         }

@@ -1,7 +1,7 @@
 //! `Cache`: the schemas that the registry has confirmed for each subject.
 //!
-//! An entry never expires, so known ids pass for as long as the registry is down. One that is in use is confirmed again
-//! in the background, which notices a permanent deletion.
+//! Known ids pass for as long as the registry is down. An entry in use is confirmed again in the background, which
+//! notices a permanent deletion. After a time without use, the next batch waits briefly for that confirmation.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -18,6 +18,8 @@ const MAX_ENTRIES: usize = 50_000;
 const REFRESH_MS: TimestampMs = 300_000;
 /// The pause before the next attempt at that.
 const REFRESH_RETRY_MS: TimestampMs = 5_000;
+/// An entry that nobody has used for this long after its refresh was due is overdue.
+const OVERDUE_MS: TimestampMs = 60_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Cache(RwLock<Entries>);
@@ -35,6 +37,8 @@ pub(super) enum Cached {
     Yes,
     /// The caller should start a refresh. The other callers get `Yes` meanwhile.
     Stale,
+    /// The caller should wait for a refresh, and then call [`Cache::postpone`].
+    Overdue,
 }
 
 impl Cache {
@@ -44,11 +48,23 @@ impl Cache {
         let Some(due_ms) = entries.subjects.get(subject).and_then(|schemas| schemas.get(&schema)) else {
             return Cached::No;
         };
-        if now_ms < due_ms.load(Ordering::Relaxed) {
+        let late_ms = now_ms - due_ms.load(Ordering::Relaxed);
+        if late_ms < 0 {
             return Cached::Yes;
+        }
+        if late_ms > OVERDUE_MS {
+            return Cached::Overdue;
         }
         due_ms.store(now_ms + REFRESH_RETRY_MS, Ordering::Relaxed);
         Cached::Stale
+    }
+
+    /// Lets an overdue entry pass again, if its refresh has not removed it.
+    pub(super) fn postpone(&self, subject: &Subject, schema: SchemaRef, now_ms: TimestampMs) {
+        let entries = self.0.read();
+        if let Some(due_ms) = entries.subjects.get(subject).and_then(|schemas| schemas.get(&schema)) {
+            due_ms.fetch_max(now_ms + REFRESH_RETRY_MS, Ordering::Relaxed);
+        }
     }
 
     pub(super) fn insert(&self, subject: &Subject, schema: SchemaRef, now_ms: TimestampMs) {

@@ -17,6 +17,8 @@ const MIN_REPORTED_OUTAGE: Duration = Duration::from_secs(5);
 const REPORTED_FOR: Duration = Duration::from_secs(60);
 const MAX_OUTAGES: usize = 1024;
 const MAX_TOPICS: usize = 100;
+/// The other producers that are named for a topic.
+const MAX_OTHERS: usize = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Problems {
@@ -43,7 +45,17 @@ pub struct RejectedRecords {
     pub part: RecordPart,
     /// The last producer and its error.
     pub example: String,
+    /// The recent producers with the time of their last rejection. The last producer comes first.
+    producers: Vec<(String, Instant)>,
     last: Instant,
+}
+
+impl RejectedRecords {
+    /// The producers besides the last one, so that a busy one does not hide them.
+    pub fn other_producers(&self) -> Vec<&str> {
+        let recent = self.producers.iter().skip(1).filter(|(_, at)| tasks::now() < *at + REPORTED_FOR);
+        recent.map(|(producer, _)| producer.as_str()).collect()
+    }
 }
 
 impl Problems {
@@ -64,15 +76,30 @@ impl Problems {
         self.silent_since = None;
     }
 
+    /// Whether the last lookup has failed, and did so lately.
+    pub(super) fn is_silent(&mut self) -> bool {
+        self.forget_old(tasks::now());
+        self.silent_since.is_some() && !self.outages.is_empty()
+    }
+
     pub(super) fn failing_since(&self, key: &(Subject, SchemaRef)) -> Option<Instant> {
         let outage = self.outages.get(key)?;
         (tasks::now() < outage.last + MAX_FAILURE_GAP).then_some(outage.since)
     }
 
-    pub(super) fn note_rejection(&mut self, topic: &str, part: RecordPart, example: String) {
+    pub(super) fn note_rejection(&mut self, topic: &str, part: RecordPart, producer: &str, error: String) {
         if self.rejections.len() < MAX_TOPICS || self.rejections.contains_key(topic) {
-            let batches = self.rejections.get(topic).map_or(0, |earlier| earlier.batches) + 1;
-            let rejected = RejectedRecords { topic: topic.to_owned(), batches, part, example, last: tasks::now() };
+            let last = tasks::now();
+            let earlier = self.rejections.remove(topic);
+            let batches = earlier.as_ref().map_or(0, |earlier| earlier.batches) + 1;
+
+            let mut producers = earlier.map(|earlier| earlier.producers).unwrap_or_default();
+            producers.retain(|(other, _)| other != producer);
+            producers.truncate(MAX_OTHERS);
+            producers.insert(0, (producer.to_owned(), last));
+
+            let example = format!("{producer}: {error}");
+            let rejected = RejectedRecords { topic: topic.to_owned(), batches, part, example, producers, last };
             self.rejections.insert(topic.to_owned(), rejected);
         }
     }
@@ -93,5 +120,26 @@ impl Problems {
     fn forget_old(&mut self, now: Instant) {
         self.outages.retain(|_, outage| now < outage.last + MAX_FAILURE_GAP);
         self.rejections.retain(|_, rejected| now < rejected.last + REPORTED_FOR);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn busy_producer_does_not_hide_a_quiet_one() {
+        let mut problems = Problems::default();
+        let mut reject = |producer| {
+            problems.note_rejection("t", RecordPart::Value, producer, "no id".to_owned());
+            problems.rejections().remove(0)
+        };
+        reject("quiet");
+        for _ in 0..2 * MAX_OTHERS {
+            assert_eq!(reject("busy").other_producers(), ["quiet"]);
+        }
+
+        tokio::time::sleep(REPORTED_FOR).await;
+        assert_eq!(reject("busy").other_producers(), [""; 0]);
     }
 }

@@ -27,6 +27,8 @@ use super::{SchemaError, SchemaRegistry, Subject};
 /// the registry. Later requests fail at once, so that they do not delay the other batches of their connections.
 pub const MAX_WAIT: Duration = Duration::from_secs(10);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a batch waits for the refresh of an overdue entry, before the entry counts again.
+const REFRESH_WAIT: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The rate limit is 100 unsuccessful lookups a second, after a burst of 500.
@@ -114,7 +116,7 @@ impl SchemaValidator {
         match error {
             SchemaError::Invalid { part, .. } => {
                 self.counters.invalid_batches.add(1);
-                self.problems.lock().note_rejection(topic, *part, format!("{producer}: {error}"));
+                self.problems.lock().note_rejection(topic, *part, producer, error.to_string());
             }
             _ => self.counters.unchecked_batches.add(1),
         }
@@ -137,7 +139,7 @@ impl SchemaValidator {
         if cached == Cached::Stale {
             self.join_lookup(&(subject.clone(), schema), MAX_PENDING_FOR_REFRESH);
         }
-        cached != Cached::No
+        matches!(cached, Cached::Yes | Cached::Stale)
     }
 
     /// Whether the schema is registered. `None` if the registry does not tell that in time.
@@ -148,6 +150,10 @@ impl SchemaValidator {
         deadline: Instant,
     ) -> Option<bool> {
         let key = (subject.clone(), schema);
+        if self.cache.get(subject, schema, self.clock.now_ms()) == Cached::Overdue {
+            self.refresh(&key, deadline).await;
+        }
+
         let mut has_waited = false;
         loop {
             if self.accepts(subject, schema, self.clock.now_ms()) {
@@ -168,6 +174,16 @@ impl SchemaValidator {
             }
             has_waited = true;
         }
+    }
+
+    /// Gives the registry a moment to report that an overdue schema was deleted. An outage delays nobody.
+    async fn refresh(self: &Arc<Self>, key: &Key, deadline: Instant) {
+        let is_down = self.problems.lock().is_silent();
+        if let Some(lookup) = self.join_lookup(key, MAX_PENDING).filter(|_| !is_down) {
+            let time_left = deadline.saturating_duration_since(tasks::now()).min(REFRESH_WAIT);
+            tasks::timeout(time_left, lookup.wait_for(|progress| matches!(progress, Progress::Done(_)))).await;
+        }
+        self.cache.postpone(&key.0, key.1, self.clock.now_ms());
     }
 
     /// How long a request may still wait for this lookup, if at all.
