@@ -44,10 +44,14 @@ pub fn is_served(api: Api, version: i16) -> bool {
     (0..*api.versions().start()).contains(&version) && APIS.contains(&api)
 }
 
-/// Whether ApiVersions includes the API's removed versions. Every client picks the highest common version, so a lower
-/// minimum changes no choice. But librdkafka enables features if the range of Fetch includes version 1 or 2.
-pub(crate) fn is_advertised(api: Api) -> bool {
-    APIS.contains(&api) && api != Api::Fetch
+/// The first removed version that ApiVersions includes. Every client picks the highest common version, so a lower
+/// minimum changes no choice.
+pub(crate) fn first_advertised(api: Api, for_controllers: bool) -> Option<i16> {
+    match api {
+        // Java's client 0.10.2 needs version 3. librdkafka enables features if the range includes version 1 or 2.
+        Api::Fetch => (!for_controllers).then_some(3),
+        _ => APIS.contains(&api).then_some(0),
+    }
 }
 
 /// The version in which the handler gets a request of a removed version.

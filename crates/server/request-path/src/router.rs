@@ -276,6 +276,10 @@ fn note_removed_version(context: &Context, now: Duration) {
         });
     }
     usage.note_request(context.api(), context.version());
+
+    if let Some(client) = context.session.client() {
+        context.node.activity.removed_versions.add(client.into(), context.api(), context.version(), now);
+    }
 }
 
 /// The response to an ApiVersions request of a version that the node does not know: version 0, with the supported

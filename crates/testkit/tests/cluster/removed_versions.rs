@@ -266,6 +266,8 @@ async fn each_advertised_removed_version_is_served_and_other_ranges_are_kafkas()
             assert_eq!(range.max_version, *api.stable_versions().end(), "{api}");
             match api {
                 Api::Produce => assert_eq!(range.min_version, 0),
+                // Java's client 0.10.2 has only version 3.
+                Api::Fetch if address == broker.address() => assert_eq!(range.min_version, 3),
                 Api::Fetch => assert_eq!(range.min_version, first),
                 _ => {
                     for version in range.min_version..first {

@@ -56,6 +56,45 @@ async fn rejected_client_is_named_by_the_condition_the_list_of_clients_and_the_l
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn client_of_a_removed_version_stays_listed_after_its_connection() {
+    let cluster = TestCluster::combined(1).start().await;
+    let operator = Operator::of(cluster.address(1));
+    // ListOffsets 0 from a consumer, without topics.
+    let frame = [&[0, 0, 0, 21, 0, 2, 0, 0, 0, 0, 0, 1, 0, 3][..], b"job", &[0xff; 4], &[0; 4]].concat();
+    let mut client = Client::connect(cluster.address(1)).await;
+    client.send_raw(&frame).await;
+    assert!(client.receive_raw().await.is_some());
+    drop(client);
+
+    let list = async || serde_json::from_str::<Value>(&operator.run("vltava clients --search job --json")).unwrap();
+    wait_until("the connection is closed", list, |listed| listed["clients"][0]["connections"] == 0).await;
+    let listed = operator.run("vltava clients");
+    assert!(
+        listed.contains("'job' at 127.0.0.1 uses versions that Apache Kafka 4 has removed: ListOffsets v0"),
+        "{listed}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn client_that_expects_its_offsets_in_zookeeper_is_named() {
+    let cluster = TestCluster::combined(1).start().await;
+    let operator = Operator::of(cluster.address(1));
+    operator.run("vltava topics create t");
+    let mut client = Client::connect(cluster.address(1)).await;
+
+    // Version 0 for the group g and partition 0 of t. Nobody has looked for a coordinator, so there is none.
+    let partition = [0, 1, b'g', 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 1, 0, 0, 0, 0];
+    for (api, key, offset_and_metadata) in [("OffsetFetch", 9, &[][..]), ("OffsetCommit", 8, &[0; 10][..])] {
+        let frame = [&[0, key, 0, 0, 0, 0, 0, 1, 0, 3][..], b"job", &partition, offset_and_metadata].concat();
+        client.send_raw(&[&(frame.len() as i32).to_be_bytes()[..], &frame].concat()).await;
+        assert!(client.receive_raw().await.is_some());
+        operator
+            .wait_for_output("vltava clients", &format!("{api} v0 is rejected: it expects offsets in ZooKeeper"))
+            .await;
+    }
+}
+
 /// The broker that rejects the member's requests is not the group's coordinator.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rebalances_of_a_rejected_client_are_not_blamed_on_restarts() {

@@ -17,6 +17,7 @@ mod lags;
 mod old_passwords;
 mod rates;
 mod rejected_requests;
+mod removed_versions;
 mod topic_users;
 mod user_bytes;
 
@@ -31,6 +32,7 @@ pub use lags::{Lags, Progress};
 pub use old_passwords::{ClientName, OldPasswordLogins};
 pub use rates::{Rates, SAMPLE_INTERVAL_MS};
 pub use rejected_requests::RejectedRequests;
+pub use removed_versions::RemovedVersions;
 pub use topic_users::{TopicUsers, replica_bytes};
 pub use user_bytes::UserBytes;
 
@@ -66,6 +68,7 @@ pub struct RecentActivity {
     pub denials: Denials,
     pub old_password_logins: OldPasswordLogins,
     pub rejected_requests: RejectedRequests,
+    pub removed_versions: RemovedVersions,
     pub census: LastCensus,
     pub topic_users: TopicUsers,
     pub connector_topics: ConnectorTopics,
@@ -90,6 +93,7 @@ impl RecentActivity {
             denials: Denials::default(),
             old_password_logins: OldPasswordLogins::default(),
             rejected_requests: RejectedRequests::default(),
+            removed_versions: RemovedVersions::default(),
             census: LastCensus::default(),
             topic_users: TopicUsers::open(node, directory, clock.now_ms()),
             connector_topics: ConnectorTopics::default(),

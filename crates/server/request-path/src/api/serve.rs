@@ -64,10 +64,13 @@ impl Row {
 
     /// The versions in ApiVersions. Produce is advertised from 0 as in Kafka (KAFKA-18659), because librdkafka derives
     /// features from the range. Versions below 3 are not supported.
-    pub fn advertised(&self) -> RangeInclusive<i16> {
+    pub fn advertised(&self, for_controllers: bool) -> RangeInclusive<i16> {
         let served = self.api.stable_versions();
-        let starts_at_zero = self.api == Api::Produce || removed_versions::is_advertised(self.api);
-        if starts_at_zero { 0..=*served.end() } else { served }
+        let first = match self.api {
+            Api::Produce => 0,
+            api => removed_versions::first_advertised(api, for_controllers).unwrap_or(*served.start()),
+        };
+        first..=*served.end()
     }
 
     /// Like [`Row::call`], for a request whose version [`removed_versions::is_served`].

@@ -1,5 +1,5 @@
 //! Names the client of a request that has an unsupported version or is malformed. Such a request closes its connection,
-//! as in Kafka, so the client itself sees only a disconnect.
+//! as in Kafka, so the client itself sees only a disconnect. A client that expects its offsets in ZooKeeper is named too.
 //!
 //! The log gets a line, and `vltava clients` and the condition `incompatible-client` read the node's list of rejections.
 
@@ -11,12 +11,16 @@ use wire::{Api, DecodeError};
 
 use super::{Context, Session};
 
-const UPGRADE: &str = "use Java's client 0.11, librdkafka 1.0, kafka-python 1.4, ruby-kafka 0.7 or a later release, and set \
-     any fixed Kafka version to 0.11 or later, such as Config.Version in Sarama or api_version in kafka-python";
+const UPGRADE: &str = "use Java's client 0.11, librdkafka 0.11, kafka-python 1.4, ruby-kafka 0.7, KafkaJS 1.16 or a later \
+     release; set any fixed Kafka version to 0.11 or later, such as Config.Version in Sarama or api_version in \
+     kafka-python; remove api.version.request=false from librdkafka; replace kafka-node and pykafka, which have no \
+     such release";
 const LOWER_VERSION: &str =
     "lower the Kafka version that the client is set to, such as Config.Version in Sarama, or upgrade Vltava";
 const USE_BROKER: &str = "set the client's bootstrap servers to the listeners of brokers";
 const USE_CONTROLLER: &str = "send this request to a controller's listener";
+const USE_COORDINATOR: &str = "its offsets are not stored or read; use a consumer that keeps them in Kafka, such as \
+     ConsumerGroup instead of Consumer in kafka-node";
 const REPAIR: &str = "upgrade the client's library, and check any proxy between it and the broker";
 
 /// What is wrong with a request.
@@ -27,9 +31,11 @@ pub(crate) enum Fault {
     Version,
     /// The request cannot be parsed at this field.
     Malformed { error: DecodeError, field: Option<String> },
+    /// It is for offsets in ZooKeeper, and has not reached the group's coordinator. The connection stays open.
+    NoCoordinator,
 }
 
-/// A request that closes its connection.
+/// A request that its client cannot repeat with success.
 pub(crate) struct Incompatible<'r> {
     pub(crate) api: Api,
     pub(crate) version: i16,
@@ -47,9 +53,11 @@ impl Incompatible<'_> {
 
         static UNSUPPORTED: RateLimitedLog = RateLimitedLog::new();
         static MALFORMED: RateLimitedLog = RateLimitedLog::new();
+        static MISDIRECTED: RateLimitedLog = RateLimitedLog::new();
         let (line, summary) = match self.fault {
-            Fault::Api | Fault::Version => (&UNSUPPORTED, "unsupported API or version"),
-            Fault::Malformed { .. } => (&MALFORMED, "cannot parse the request"),
+            Fault::Api | Fault::Version => (&UNSUPPORTED, "closed a connection: unsupported API or version"),
+            Fault::Malformed { .. } => (&MALFORMED, "closed a connection: cannot parse the request"),
+            Fault::NoCoordinator => (&MISDIRECTED, "rejected a request for offsets in ZooKeeper"),
         };
         line.log(now, |left_out| {
             tracing::warn!(
@@ -62,7 +70,7 @@ impl Incompatible<'_> {
                 reason,
                 advice,
                 left_out,
-                "closed a connection: {summary}"
+                "{summary}"
             );
         });
 
@@ -94,12 +102,16 @@ impl Incompatible<'_> {
             Fault::Version => (format!("the version is too old, and the first supported one is {first}"), UPGRADE),
             Fault::Malformed { error, field: Some(field) } => (format!("it is malformed at {field} ({error})"), REPAIR),
             Fault::Malformed { error, field: None } => (format!("it is malformed ({error})"), REPAIR),
+            Fault::NoCoordinator => (
+                "it expects offsets in ZooKeeper, and this broker is not the group's coordinator".to_owned(),
+                USE_COORDINATOR,
+            ),
         }
     }
 }
 
 impl Context {
-    /// Reports this request, which the caller then rejects by closing the connection.
+    /// Reports this request, which the caller then rejects.
     pub(crate) fn report_incompatible(&self, fault: Fault) {
         let request = Incompatible { api: self.api, version: self.sent_version, client_id: self.client_id(), fault };
         request.report(&self.node, &self.session);

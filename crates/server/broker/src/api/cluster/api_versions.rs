@@ -44,7 +44,7 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
             // Other clients see exactly the APIs that Apache Kafka has.
             .filter(|row| !row.api.is_vltava_only() || request.client_software_name == CLIENT_SOFTWARE_NAME)
             .filter(|row| !telemetry::is_hidden(&context, row.api))
-            .map(|row| range(row.api, row.advertised()))
+            .map(|row| range(row.api, row.advertised(context.session.is_for_controllers())))
             .collect(),
         supported_features: supported
             .filter(|feature| version >= 4 || feature.minimum > 0)

@@ -4,8 +4,10 @@ use coordinators::coordinator::Asked;
 use groups::{Answer, Command, GroupCoordinator};
 use metadata::features::{GROUP_VERSION, STREAMS_VERSION};
 use types::{CONSUMER_OFFSETS, ErrorCode};
+use wire::Api;
 
 use crate::request::Context;
+use crate::request::incompatible::Fault;
 
 /// Submits a command to the group's coordinator, which has handled it when this returns.
 pub fn start(context: &Context, group_id: &str, command: Command) -> Result<Asked<GroupCoordinator>, ErrorCode> {
@@ -16,9 +18,23 @@ pub fn start(context: &Context, group_id: &str, command: Command) -> Result<Aske
 
 /// Submits a command to the group's coordinator, and waits for the result.
 pub async fn ask(context: &Context, group_id: &str, command: Command) -> Result<Answer, ErrorCode> {
-    match start(context, group_id, command)?.answer().await {
-        Answer::Done(code) if !code.is_none() => Err(code),
+    let asked = start(context, group_id, command).inspect_err(|code| note_error(context, *code))?;
+    match asked.answer().await {
+        Answer::Done(code) if !code.is_none() => {
+            note_error(context, code);
+            Err(code)
+        }
         answer => Ok(answer),
+    }
+}
+
+/// In Kafka 3, any broker serves OffsetCommit 0 and OffsetFetch 0 from ZooKeeper. Their clients therefore look for no
+/// coordinator, and some ignore the error.
+#[cold]
+fn note_error(context: &Context, code: ErrorCode) {
+    let is_for_zookeeper = context.sent_version() == 0 && matches!(context.api(), Api::OffsetCommit | Api::OffsetFetch);
+    if is_for_zookeeper && matches!(code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable) {
+        context.report_incompatible(Fault::NoCoordinator);
     }
 }
 

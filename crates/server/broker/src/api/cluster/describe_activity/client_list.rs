@@ -28,11 +28,13 @@ pub(super) fn list(context: &Context, query: &ClientQuery) -> (Vec<Client>, bool
     let mut clients = connected(context);
     let is_full = add_traffic(context, &mut clients);
     add_rejections(context, &mut clients);
+    add_removed_versions(context, &mut clients);
     let only_principal = only_principal(context);
 
     let mut list = Vec::new();
     for (identity, client) in clients {
-        let is_present = client.connections > 0 || client.bytes_per_second() > 0.0 || !client.rejected.is_empty();
+        let is_active = client.connections > 0 || client.bytes_per_second() > 0.0;
+        let is_present = is_active || !client.rejected.is_empty() || !client.oldest_versions.is_empty();
         if is_present && only_principal.as_deref().is_none_or(|own| own == identity.principal.as_str()) {
             let Identity { client_id, principal, host } = identity;
             list.push(Client {
@@ -77,6 +79,16 @@ fn add_rejections(context: &Context, clients: &mut BTreeMap<Identity, Client>) {
     let recent = context.node.activity.rejected_requests.recent(context.node.clock.monotonic());
     for (ClientName { principal, client_id, host }, requests) in recent {
         clients.entry(Identity { client_id, principal, host }).or_default().rejected = requests;
+    }
+}
+
+/// These stay listed after their connections have closed.
+fn add_removed_versions(context: &Context, clients: &mut BTreeMap<Identity, Client>) {
+    let recent = context.node.activity.removed_versions.recent(context.node.clock.monotonic());
+    for (ClientName { principal, client_id, host }, api, version) in recent {
+        let client = clients.entry(Identity { client_id, principal, host }).or_default();
+        let oldest = client.oldest_versions.entry(api).or_insert(version);
+        *oldest = version.min(*oldest);
     }
 }
 
