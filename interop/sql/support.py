@@ -90,7 +90,7 @@ class Sql:
 
 
 @contextmanager
-def running(folder: Path) -> Iterator[Sql]:
+def running(folder: Path, settings: Mapping[str, int] | None = None) -> Iterator[Sql]:
     registry = reserve_address()
-    with SingleNode(folder, {**NODE_SETTINGS, "vltava.registry.listener": registry}) as node:
+    with SingleNode(folder, {**NODE_SETTINGS, **(settings or {}), "vltava.registry.listener": registry}) as node:
         yield Sql(node, f"http://{registry}")

@@ -5,16 +5,19 @@ import random
 import subprocess
 import time
 from collections import Counter
+from datetime import datetime
+from functools import partial
 
 import pytest
+from confluent_kafka.admin import AdminClient, ConfigResource
 
 from connect.servers import Worker
 from harness.environment import IS_LONG
-from harness.topics import create_topic
+from harness.topics import client_settings, command, create_topic
 from harness.waiting import wait_for
 from sql.support import SEED, START_MS, Record, running, to_json
 from sql.test_standing import WORKER_SETTINGS, written
-from sql.test_types import produce
+from sql.test_types import change, produce
 
 KILLS = 10 if IS_LONG else 2
 HOT = "SELECT _key, :end AS at FROM {} GROUP BY _key HAVING sum(load) > 10"
@@ -174,6 +177,68 @@ def test_a_connector_follows_a_protobuf_field_until_it_is_removed(sql, worker, f
     send("reserved 1; int32 us = 2;", [{"us": 4}] * 1_000)
     assert last_of(1_602) is None
     wait_for("the warning", lambda: "lack the field ms" in json.dumps(worker.call("GET", "/connectors/slowest/status")))
+
+
+def test_a_running_connector_follows_renamed_columns_and_values(sql, worker, folder):
+    def send_level(name):
+        schema = f'syntax = "proto3"; message Log {{ Level level = 1; enum Level {{ OK = 0; {name} = 1; }} }}'
+        produce(sql, folder / "log.proto", "levels", schema, [{"level": name}])
+
+    create_topic(sql.node, "levels", 1)
+    send_level("ERR")
+    sql.fill("costs", [Record("1", change("c", {"cost": 1}), now_ms())])
+    statements = {"by_cost": "SELECT cost FROM costs",
+                  "by_old": "SELECT level FROM levels WHERE level = 'ERR'",
+                  "by_new": "SELECT level FROM levels WHERE level = 'ERROR' OR _offset = 0"}
+    for name, text in statements.items():
+        create(sql, worker, name, text, "--every", "500ms", "--from", "earliest")
+    wait_for("the first rows", lambda: all(written(sql, name) for name in statements))
+
+    ids = json.dumps({"lineage": 7, "version": 1, "ids": {"price": ["cost", 0]}})
+    sql.producer.produce("costs", change("c", {"price": 2}), "2", headers={"__vltava.column.ids": ids})
+    sql.send("costs", [])
+    send_level("ERROR")
+    for name, last in [("by_cost", {"cost": 2}), ("by_old", {"level": "ERR"}), ("by_new", {"level": "ERROR"})]:
+        assert wait_for("the next row", partial(written, sql, name), until=lambda rows: len(rows) == 2)[1] == last
+    wait_for("the warning", lambda: "add 'ERROR'" in json.dumps(worker.call("GET", "/connectors/by_old/status")))
+
+
+def test_a_new_query_starts_with_the_first_step_that_is_not_due(sql, worker):
+    # A punctual record of these steps would otherwise be late, and count in the step of the query's start.
+    sql.fill("shipped", [Record(None, "x")])
+    text = "SELECT :start, count(*) FROM shipped"
+    before_ms = now_ms()
+    [(start_ms, _)] = sql.rows(text, "--every", "200ms", "--delay", "1h", "--count", "1")
+    assert before_ms - 200 <= start_ms + 3_600_000 <= now_ms()
+
+    create(sql, worker, "shipped_out", text, "--every", "1m", "--delay", "1h")
+    start = datetime.fromisoformat(worker.call("GET", "/connectors/shipped_out/config")["from"])
+    assert before_ms <= start.timestamp() * 1_000 + 3_600_000 <= now_ms()
+
+
+def test_an_age_of_a_field_beyond_the_window_gets_a_warning(sql, worker):
+    sql.fill("stamped", [Record(None, '{"at": "2026-01-01T00:00:00Z"}')])
+    done = create(sql, worker, "stamped_out", "SELECT count(*) FROM stamped WHERE at > ago('5m')", "--every", "1m")
+    assert "make the window at least 5m long" in done.stderr
+
+
+def test_the_rows_of_past_steps_are_kept_as_long_as_their_input(folder):
+    with running(folder, {"log.retention.ms": 3_600_000}) as sql, Worker(folder, sql.node, "backfill") as worker:
+        def warnings(topic, start):
+            done = sql.run("SELECT _value FROM history", "--every", "1d", "--from", start, "--into", topic,
+                           "--connect-url", worker.url)
+            assert done.returncode == 0, done.stderr
+            return done.stderr
+
+        command(sql.node, "topics", "create", "history", "--config", "retention.ms=86400123")
+        create_topic(sql.node, "existing")
+        assert "retention" not in warnings("recent", "10m")
+        assert "--topic existing --set retention.ms=86400123" in warnings("existing", "earliest")
+        assert "has got retention.ms=86400123" in warnings("kept", "earliest")
+        resource = ConfigResource("topic", "kept")
+        admin = AdminClient(dict(client_settings(sql.node)))
+        wait_for("the retention",
+                 lambda: admin.describe_configs([resource])[resource].result()["retention.ms"].value == "86400123")
 
 
 def test_a_connector_that_skips_errors_restarts_after_a_change_of_a_type(sql, worker):

@@ -398,3 +398,93 @@ def test_a_column_that_some_changes_lack_gets_a_warning(sql):
     sql.fill("migrated", [Record(json.dumps({"id": row["id"]}), change("c", row)) for row in rows])
     assert "lack the column new" in sql.run('SELECT sum(new) FROM "migrated@latest"').stderr
     assert sql.run('SELECT sum(id) FROM "migrated@latest"').stderr == ""
+
+
+def test_one_path_reads_a_field_in_every_branch_of_a_union(sql, folder):
+    union = [avro_record("Click", {"name": "n"}), avro_record("View", {"name": "n"})]
+    events = [{"n": 1}, {"View": {"n": 2}}]
+    produce(sql, folder / "top.avsc", "alike", json.dumps(union), events)
+    nested = json.dumps(avro_record("Event", {"name": "e", "type": union}))
+    produce(sql, folder / "nested.avsc", "nested_alike", nested, [{"e": it} for it in events])
+
+    assert sql.rows("""SELECT sum(n), sum("View" ->> 'n') FROM alike""") == [(3, 2)]
+    assert sql.rows("SELECT sum(e ->> 'n'), sum(e ->> 'View.n') FROM nested_alike") == [(3, 2)]
+    assert sql.rows("SELECT e FROM nested_alike") == [(it,) for it in events]
+
+
+def test_an_integer_that_becomes_an_enum_has_the_newest_type(sql, folder):
+    history = [("int32 state = 1;", 1), ("State state = 1; enum State { UNSET = 0; OK = 1; }", "OK")]
+    for topic, ordered in [("to_enum", history), ("to_integer", history[::-1])]:
+        for fields, state in ordered:
+            schema = f'syntax = "proto3"; message {topic} {{ {fields} }}'
+            produce(sql, folder / "job.proto", topic, schema, [{"state": state}])
+        assert sql.rows(f"SELECT state, count(*) FROM {topic} GROUP BY 1") == [(ordered[-1][1], 2)]
+
+
+def enveloped(fields, payload):
+    return json.dumps({"schema": {"type": "struct", "fields": fields}, "payload": payload})
+
+
+def enveloped_change(columns, row):
+    fields = [{"field": "after", "type": "struct", "name": "Row", "fields": columns},
+              {"field": "source", "type": "struct", "fields": []}, {"field": "op", "type": "string"}]
+    schema = {"type": "struct", "name": "Envelope", "fields": fields}
+    return json.dumps({"schema": schema, "payload": {"after": row, "source": {}, "op": "c"}})
+
+
+def test_a_type_that_is_compared_as_text_gets_a_warning(sql, folder):
+    columns = [{"field": "sev", "type": "string", "name": "io.debezium.data.Enum",
+                "parameters": {"allowed": "low,high"}},
+               {"field": "u", "type": "string", "name": "io.debezium.data.Uuid"},
+               {"field": "due", "type": "int32", "name": "io.debezium.time.Date"},
+               {"field": "ip", "type": "string"}, {"field": "tags", "type": "array", "items": {"type": "string"}}]
+    row = {"sev": "low", "u": str(uuid.UUID(int=10)), "due": 1, "ip": "10.0.0.10", "tags": []}
+    key = enveloped([{"field": "name", "type": "string"}], {"name": "api"})
+    sql.fill("odd_types", [Record(key, enveloped_change(columns, row))])
+    schema = """syntax = "proto3"; message Log { Level level = 1; Inner inner = 2; repeated fixed64 ids = 3; }
+                message Inner { Level level = 1; } enum Level { WARN = 0; ERROR = 1; }"""
+    produce(sql, folder / "log.proto", "ranked", schema, [{"inner": {}, "ids": [2**64 - 1]}])
+    level = {"name": "level", "type": {"type": "enum", "name": "Level", "symbols": ["WARN", "ERROR"]}}
+    produce(sql, folder / "log.avsc", "ranked_avro", json.dumps(avro_record("Log", level)), [{"level": "WARN"}])
+
+    for text, warning in [
+        ("SELECT max(sev) FROM odd_types", "CASE sev WHEN 'low' THEN 1 WHEN 'high' THEN 2"),
+        ("SELECT 1 FROM ranked WHERE level >= 'WARN'", "is an enum"),
+        ("""SELECT 1 FROM ranked ORDER BY "inner" ->> 'level'""", "is an enum"),
+        ("SELECT level FROM ranked_avro ORDER BY 1", "is an enum"),
+        (f"SELECT 1 FROM odd_types WHERE u = '{row['u'].upper()}'", "in lower case"),
+        ("SELECT 1 FROM odd_types WHERE ip > '10.0.0.9'", "GLOB"),
+        ("SELECT 1 FROM odd_types WHERE tags = '{}'", "json_array_length"),
+        ("SELECT 1 FROM odd_types a JOIN odd_types b ON a._key = b.ip", "_key ->> 'payload.name'"),
+        ("""SELECT 1 FROM odd_types WHERE _key = '{"name":"api"}'""", "_key ->> 'payload.name'"),
+        ("SELECT _key ->> 'name' FROM odd_types", "_key ->> 'payload.name'"),
+        ("SELECT 1 FROM ranked WHERE time(_timestamp) BETWEEN '9:00' AND '17:00'", "write '09:00'"),
+        ("SELECT strftime('%H:%M:%S.%f', _timestamp) FROM ranked", "write %f"),
+        ("SELECT value FROM ranked, json_each(ids)", "ids -> fullkey"),
+    ]:
+        done = sql.run(text)
+        assert (done.returncode, warning in done.stderr) == (0, True), f"{text}: {done.stderr}"
+    assert "WHERE sees" in sql.run("SELECT 1 FROM odd_types", "--filter", "value.payload.after.due > 0").stderr
+
+    assert sql.rows("SELECT CAST(ids -> fullkey AS TEXT) FROM ranked, json_each(ids)") == [(str(2**64 - 1),)]
+    harmless = "SELECT 1 FROM odd_types a JOIN odd_types USING (_key) WHERE a.sev IN ('low', 'high')"
+    assert sql.run(harmless + " AND a._key ->> 'payload.name' = 'api'").stderr == ""
+
+
+def test_a_default_in_place_of_a_captured_column_gets_a_warning(sql):
+    columns = [{"field": "id", "type": "int32"}, {"field": "serial", "type": "int32", "default": 0}]
+    events = [enveloped_change(columns[:1], {"id": 1}), enveloped_change(columns, {"id": 2, "serial": 2})]
+    sql.fill("widened", [Record(str(number), it) for number, it in enumerate(events)])
+    assert "lack the column serial" in sql.run('SELECT min(serial) FROM "widened@latest"').stderr
+
+
+def test_a_renamed_column_has_its_value_and_not_its_default(sql):
+    create_topic(sql.node, "repriced", 1)
+    for version, name in enumerate(["cost", "price"]):
+        ids = {"lineage": 1, "version": 1, "ids": {"price": ["cost", 0]}}
+        event = enveloped_change([{"field": name, "type": "int32", "default": 0}], {name: 5})
+        headers = {"__vltava.column.ids": json.dumps(ids)} if version else {}
+        sql.producer.produce("repriced", event, name, headers=headers)
+    sql.send("repriced", [])
+    done = sql.run("SELECT sum(price) AS total FROM repriced", "--json")
+    assert (json.loads(done.stdout), done.stderr) == ({"total": 10}, "")

@@ -46,7 +46,8 @@ fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mu
         Avro::Float => Shape::of(Kind::Float),
         Avro::Double => Shape::of(Kind::Double),
         Avro::Bytes | Avro::Fixed(_) => Shape::of(Kind::Binary),
-        Avro::String | Avro::Enum(_) => Shape::of(Kind::String),
+        Avro::String => Shape::of(Kind::String),
+        Avro::Enum(declared) => Shape { labels: declared.symbols.clone(), ..Shape::of(Kind::String) },
         Avro::Array(item) => Shape::nested(Kind::List, [inner(*item)]),
         Avro::Map(value) => Shape::nested(Kind::Map, [Shape::of(Kind::String), inner(*value)]),
         // Only its presence carries information, as in a union of markers.
@@ -89,7 +90,7 @@ fn logical(node: &Node) -> Option<Shape> {
             let is_unknown = *precision == 64 && node.properties().any(|(key, _)| key == "connect.name");
             return Some(Shape::decimal((!is_unknown).then_some(*precision), (*scale).try_into().ok()?));
         }
-        Logical::Uuid => return Some(Shape::of(Kind::String)),
+        Logical::Uuid => return Some(Shape { is_uuid: true, ..Shape::of(Kind::String) }),
         Logical::Date => return Some(Shape::of(Kind::Date)),
         Logical::Time(unit) => (Kind::Time, unit),
         Logical::Timestamp(unit) => (Kind::TimestampTz, unit),

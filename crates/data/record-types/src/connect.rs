@@ -76,6 +76,11 @@ pub(crate) fn with_logical_name(shape: Shape, name: &str, parameter: &dyn Fn(&st
         (_, Some(Kind::Binary)) if name == "io.debezium.data.Bits" => {
             Shape { bits_width: Some(bits_width(parameter)), has_bits: true, ..shape }
         }
+        (_, Some(Kind::String)) if name == "io.debezium.data.Enum" => {
+            let labels = parameter("allowed").map(|allowed| allowed.split(',').map(str::to_owned).collect());
+            Shape { labels: labels.unwrap_or_default(), ..shape }
+        }
+        (_, Some(Kind::String)) if name == "io.debezium.data.Uuid" => Shape { is_uuid: true, ..shape },
         // Each value has its own scale, so only text can hold them all.
         _ if is_variable_scale => Shape { kind: Some(Kind::String), encoding: Encoding::VariableScale, ..shape },
         _ => shape,

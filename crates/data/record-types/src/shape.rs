@@ -33,6 +33,10 @@ pub struct Shape {
     pub aliases: Vec<String>,
     /// The number and the name of each value of a Protobuf enum.
     pub symbols: Vec<(i32, String)>,
+    /// The values of another format's enum, in their order. A position does not identify a value across versions.
+    pub labels: Vec<String>,
+    /// Whether it is the text of a UUID.
+    pub is_uuid: bool,
     /// The fields of a struct, the element of a list, or the key and the value of a map.
     pub children: Vec<Arc<Shape>>,
     /// The types of a union in JSON, whose values do not name their branch.

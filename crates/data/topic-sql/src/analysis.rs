@@ -35,6 +35,8 @@ pub(crate) struct Analysis {
     pub(crate) late_checks: Vec<LateCheck>,
     /// The `AGE` of each `_timestamp > ago('AGE')`.
     pub(crate) ages: Vec<String>,
+    /// The other expressions that have such a lower bound, each with its `AGE`.
+    pub(crate) field_ages: Vec<(String, String)>,
     /// For each column of the result. It is empty if they are not known.
     pub(crate) shapes: Vec<Shape>,
 }

@@ -43,10 +43,15 @@ impl ColumnIds {
         Some(ColumnIds { lineage: json["lineage"].as_i64()?, version: json["version"].as_i64()?, ids })
     }
 
+    /// Whether these are the ids of events without a header, whose columns all have their first names.
+    fn is_unset(&self) -> bool {
+        self.version == 0 && self.ids.is_empty()
+    }
+
     /// The other name that the column `name` has in an event with this header, if that is known.
     pub(crate) fn other_name(&self, name: &str, header: Option<&[u8]>) -> Option<String> {
         let of_event = match header {
-            Some(header) => Self::parse(header).filter(|it| it.lineage == self.lineage)?,
+            Some(header) => Self::parse(header).filter(|it| self.is_unset() || it.lineage == self.lineage)?,
             None => ColumnIds::default(),
         };
         let id = self.ids.get(name).cloned().unwrap_or_else(|| (name.to_owned(), 0));

@@ -2,11 +2,13 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::declared::Declared;
 use crate::fields::Layer;
 use crate::functions::TIME_COLLATION;
 use crate::operand::Sort;
+use crate::quirks::Quirk;
 use crate::units::Unit;
 
 /// The positions of the columns that every table has. The fields follow them.
@@ -132,6 +134,7 @@ pub struct Column {
     pub(crate) layer: Layer,
     /// What the newest schema with its field says.
     pub(crate) declared: Option<Declared>,
+    pub(crate) quirk: Option<Arc<Quirk>>,
 }
 
 impl Column {
@@ -149,6 +152,7 @@ impl Column {
             may_be_padded: false,
             layer,
             declared: None,
+            quirk: None,
         }
     }
 

@@ -42,10 +42,11 @@ pub fn config(text: &str, schedule: &Schedule, options: &Options, topic: &str) -
     keys.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
-/// Gives a new connector the present as its start, unless it has one. Its task starts a moment later, and must see
-/// every record that is written once its creator has been told that it exists.
+/// Gives a new connector the first step that is not due yet as its start, unless it has one. Its task starts a moment
+/// later, and must see every record that is written once its creator has been told that it exists.
 pub fn start_at_creation(config: &mut BTreeMap<String, String>, now_ms: i64) {
-    config.entry("from".to_owned()).or_insert_with(|| record_filter::time::format(now_ms));
+    let delay_ms = config.get("delay.ms").and_then(|text| text.parse().ok()).unwrap_or(Schedule::DEFAULT_DELAY_MS);
+    config.entry("from".to_owned()).or_insert_with(|| record_filter::time::format(now_ms - delay_ms));
 }
 
 /// The URLs of a registry for a connector. A password in a URL is the caller's own, and does not belong in the
@@ -62,9 +63,11 @@ pub fn without_credentials(urls: &str) -> String {
 /// status. The caller runs [`Check::task`] with its own credentials, and passes each event to [`Check::take`].
 #[derive(Debug)]
 pub struct Check {
-    target: String,
+    pub(crate) target: String,
     /// The topics that the statement reads.
     pub inputs: BTreeSet<String>,
+    /// Those of them whose records it reads step by step.
+    pub(crate) windowed: BTreeSet<String>,
     /// The warnings with which the connector will start.
     pub warnings: Vec<String>,
 }
@@ -72,7 +75,7 @@ pub struct Check {
 impl Check {
     /// `target` is the topic for the rows.
     pub fn new(target: &str) -> Check {
-        Check { target: target.to_owned(), inputs: BTreeSet::new(), warnings: Vec::new() }
+        Check { target: target.to_owned(), inputs: BTreeSet::new(), windowed: BTreeSet::new(), warnings: Vec::new() }
     }
 
     /// The task whose events the check needs.
@@ -86,7 +89,10 @@ impl Check {
             Event::Table { topic, .. } if topic == self.target => {
                 return Err(Error::invalid(format!("the query reads {topic}, so it cannot write to it")));
             }
-            Event::Table { topic, .. } => _ = self.inputs.insert(topic),
+            Event::Table { topic, is_latest, .. } => {
+                self.windowed.extend((!is_latest).then(|| topic.clone()));
+                self.inputs.insert(topic);
+            }
             Event::Warning(text) | Event::Waiting(text) => self.warnings.push(text),
             _ => {}
         }
@@ -94,14 +100,19 @@ impl Check {
     }
 }
 
+/// Whether the topic is known not to exist.
+pub(crate) async fn is_missing(admin: &Admin, topic: &str) -> bool {
+    let described = admin.describe_topics([topic.to_owned()]).await;
+    let mut errors = described.into_values().filter_map(Result::err);
+    errors.any(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition))
+}
+
 /// Creates the topic for the rows if it is missing. Without `auto.create.topics.enable`, the task would wait for it at
 /// the first row. Returns a warning if that fails, because the connector may still be allowed to create it.
 ///
 /// Call it after the worker has accepted the connector, so that a rejected connector leaves no topic.
 pub async fn create_topic(admin: &Admin, topic: &str) -> Option<String> {
-    let described = admin.describe_topics([topic.to_owned()]).await;
-    let mut errors = described.into_values().filter_map(Result::err);
-    if !errors.any(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition)) {
+    if !is_missing(admin, topic).await {
         return None;
     }
 

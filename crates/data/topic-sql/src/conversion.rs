@@ -46,6 +46,8 @@ pub(crate) enum Conversion {
     WithoutZone,
     /// The new name of each renamed value of a Protobuf enum.
     Symbols(BTreeMap<String, String>),
+    /// The JSON for each value of a Protobuf field that has changed between an integer and an enum.
+    Retyped(BTreeMap<String, String>),
     BytesToText(ByteText),
     TextToBytes(ByteText),
     Struct(Members),
@@ -62,6 +64,8 @@ pub(crate) struct Branch {
     pub(crate) conversion: Conversion,
     /// An earlier map can have any keys, so the record is always under its name then.
     follows_map: bool,
+    /// The fields that are repeated beside that name, so that one path reads them in every branch.
+    lifted: BTreeSet<String>,
 }
 
 /// The differences between the members of a written struct and those that a query sees.
@@ -111,6 +115,14 @@ impl Conversion {
             },
             (Some(Kind::Binary), Some(Kind::String)) if is_plain(newest) => Conversion::BytesToText(bytes),
             (Some(Kind::String), Some(Kind::Binary)) => Conversion::TextToBytes(bytes),
+            (Some(Kind::Int | Kind::Long), _) if !newest.symbols.is_empty() => {
+                let pairs = newest.symbols.iter().rev();
+                Conversion::Retyped(pairs.map(|(number, name)| (number.to_string(), format!("\"{name}\""))).collect())
+            }
+            (_, Some(Kind::Int | Kind::Long)) if !written.symbols.is_empty() => {
+                let pairs = written.symbols.iter();
+                Conversion::Retyped(pairs.map(|(number, name)| (format!("\"{name}\""), number.to_string())).collect())
+            }
             (Some(Kind::String), _) if !written.symbols.is_empty() => Conversion::of_enum(written, newest),
             // Avro's decoder always writes a fraction.
             (Some(Kind::Float | Kind::Double), _) if bytes == ByteText::Base64 => Conversion::Real,
@@ -183,31 +195,53 @@ impl Conversion {
         Conversion::Struct(members)
     }
 
-    /// Keeps only the former names that a statement uses. Others would repeat members in each object that it selects.
-    pub(crate) fn retain_former_names(&mut self, is_used: &impl Fn(&str) -> bool) {
-        self.for_each_struct(&mut |members| {
-            members.changed.values_mut().for_each(|member| member.former_names.retain(|name| is_used(name)));
+    /// Keeps only the repeated members that a statement uses. Others would appear in each object that it selects.
+    pub(crate) fn retain_repeated_members(&mut self, is_used: &impl Fn(&str) -> bool) {
+        self.for_each_part(&mut |part| match part {
+            Conversion::Struct(members) => {
+                members.changed.values_mut().for_each(|member| member.former_names.retain(|name| is_used(name)));
+            }
+            Conversion::Union(branches) => {
+                branches.iter_mut().for_each(|branch| branch.lifted.retain(|name| is_used(name)));
+            }
+            _ => {}
         });
     }
 
-    /// For a schema that is newer than the query's own. A field that it has removed must be null, and not 0.
-    pub(crate) fn remove_defaults(&mut self) {
-        self.for_each_struct(&mut |members| members.defaults.clear());
+    /// For a schema that is newer than the query's own. A field that it has removed must be null, and not 0. A renamed
+    /// value of an enum keeps its new name, unless the statement has only the old one. Returns what was renamed.
+    pub(crate) fn follow_newer_schema(&mut self, is_used: &impl Fn(&str) -> bool) -> Vec<String> {
+        let mut changes = Vec::new();
+        self.for_each_part(&mut |part| match part {
+            Conversion::Struct(members) => members.defaults.clear(),
+            Conversion::Symbols(old_names) => old_names.retain(|new, old| {
+                let keeps_old = is_used(old) && !is_used(new);
+                changes.push(if keeps_old {
+                    format!("has renamed '{old}' to '{new}'; add '{new}' to the statement before the query restarts")
+                } else {
+                    format!("has renamed '{old}' to '{new}'; older records have the old name until the query restarts")
+                });
+                keeps_old
+            }),
+            _ => {}
+        });
+        changes
     }
 
-    fn for_each_struct(&mut self, visit: &mut dyn FnMut(&mut Members)) {
+    /// Visits it and the conversions within it.
+    fn for_each_part(&mut self, visit: &mut dyn FnMut(&mut Conversion)) {
+        visit(self);
         match self {
             Conversion::Struct(members) => {
-                visit(members);
                 for member in members.changed.values_mut() {
-                    member.conversion.for_each_struct(visit);
+                    member.conversion.for_each_part(visit);
                 }
             }
-            Conversion::List(element) => element.for_each_struct(visit),
-            Conversion::Map(parts) => parts[1].for_each_struct(visit),
+            Conversion::List(element) => element.for_each_part(visit),
+            Conversion::Map(parts) => parts[1].for_each_part(visit),
             Conversion::Union(branches) => {
                 for branch in branches {
-                    branch.conversion.for_each_struct(visit);
+                    branch.conversion.for_each_part(visit);
                 }
             }
             _ => {}
@@ -218,21 +252,21 @@ impl Conversion {
         if let Conversion::Struct(members) = self { Some(members) } else { None }
     }
 
-    /// For an object of a union, the conversion of its record, and whether the record is under its name.
-    pub(crate) fn branch_of(&self, json: &str) -> Option<(&Conversion, bool)> {
+    /// For an object of a union, its branch, and whether the record is under its name.
+    pub(crate) fn branch_of(&self, json: &str) -> Option<(&Branch, bool)> {
         let Conversion::Union(branches) = self else { return None };
         let members = members_of(json).ok()?;
 
         if let [(label, _)] = &members[..]
             && let Some(branch) = branches.iter().find(|it| label.rsplit('.').next() == Some(it.written.name.as_str()))
         {
-            return Some((&branch.conversion, true));
+            return Some((branch, true));
         }
         let has_members = |branch: &&Branch| {
             let names = fields(&branch.written).map(|field| field.name.as_str());
             !branch.follows_map && names.eq(members.iter().map(|(name, _)| &**name))
         };
-        branches.iter().find(has_members).map(|branch| (&branch.conversion, false))
+        branches.iter().find(has_members).map(|branch| (branch, false))
     }
 
     /// Converts a valid JSON value.
@@ -254,8 +288,8 @@ impl Conversion {
         let is_written = match (self, json.as_bytes().first()) {
             (Conversion::Struct(members), Some(b'{')) => return members.write(json, out),
             (Conversion::Union(_), Some(b'{')) => match self.branch_of(json) {
-                Some((record, true)) => return write_object(json, out, |_| record),
-                Some((record, false)) => return record.write(json, out),
+                Some((branch, true)) => return branch.write_labelled(json, out),
+                Some((branch, false)) => return branch.conversion.write(json, out),
                 None => None,
             },
             (Conversion::List(element), Some(b'[')) => {
@@ -284,6 +318,7 @@ impl Conversion {
             (Conversion::Symbols(new_names), _) => {
                 new_names.get(json.trim_matches('"')).map(|name| write_utf8_string(out, name))
             }
+            (Conversion::Retyped(values), _) => values.get(json).map(|value| out.extend_from_slice(value.as_bytes())),
             (Conversion::WithoutZone, _) => json.strip_suffix("Z\"").and_then(|start| write!(out, "{start}\"").ok()),
             (Conversion::BytesToText(bytes), _) => match bytes.decode(json).map(String::from_utf8) {
                 Some(Err(_)) => return Err("its bytes are not text, as the newest schema says".to_owned()),
@@ -308,11 +343,33 @@ impl Branch {
             if child.kind == Some(Kind::Struct) {
                 let newest_child = branch_named(newest, &child.name).unwrap_or(child);
                 let conversion = Conversion::between(child, newest_child, ByteText::Characters);
-                branches.push(Branch { written: child.clone(), conversion, follows_map });
+                let all_fields = fields(child).chain(fields(newest_child));
+                let lifted = all_fields.flat_map(|field| field.aliases.iter().chain([&field.name])).cloned().collect();
+                branches.push(Branch { written: child.clone(), conversion, follows_map, lifted });
             }
         }
-        let is_same = branches.iter().all(|branch| matches!(branch.conversion, Conversion::Unchanged));
+        let is_same = match &branches[..] {
+            [only] => !only.follows_map && matches!(only.conversion, Conversion::Unchanged),
+            others => others.is_empty(),
+        };
         if is_same { Conversion::Unchanged } else { Conversion::Union(branches) }
+    }
+
+    /// Converts `{"NAME": RECORD}`.
+    fn write_labelled(&self, json: &str, out: &mut Vec<u8>) -> Result<(), String> {
+        out.push(b'{');
+        for (label, record) in members_of(json)? {
+            let record = self.conversion.apply(record)?;
+            write_member(&label, &record, &Conversion::Unchanged, out)?;
+            // A mask can have replaced the record.
+            for (name, value) in members_of(&record).unwrap_or_default() {
+                if name != label && self.lifted.contains(&*name) {
+                    write_member(&name, value, &Conversion::Unchanged, out)?;
+                }
+            }
+        }
+        close(b'}', out);
+        Ok(())
     }
 }
 

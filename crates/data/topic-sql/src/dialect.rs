@@ -7,7 +7,8 @@ const INTERVAL: &str = "for INTERVAL, write ago('1h') for a past time, or epoch_
 const TIME_LITERAL: &str = "a time needs no type: write '2026-01-31', or epoch_ms('2026-01-31') for milliseconds";
 const ITEMS: &str = "json_each lists an array, as in FROM orders, json_each(items)";
 const SUBTOTALS: &str = "for subtotals, combine one SELECT for each grouping with UNION ALL";
-const EXTRACT: &str = "SQLite has no extract; the hour is CAST(strftime('%H', TIME) AS INTEGER), and the year has '%Y'";
+const EXTRACT: &str = "SQLite has no extract; the hour is CAST(strftime('%H', TIME) AS INTEGER), and the year has '%Y'; \
+    the epoch is epoch_ms(TIME) / 1000.0";
 const LIST: &str = "SQLite has no lists; write x IN (1, 2), or call the function once for each value";
 pub(crate) const ROW_VALUE: &str = "to count different pairs, write count(DISTINCT json_array(a, b))";
 const ANY: &str = "for ANY or ALL, write x IN (…), or compare with (SELECT max(…) …)";
@@ -18,7 +19,11 @@ const SYNTAX: &[(&str, &str)] = &[
     ("ILIKE", "for ILIKE, write LIKE, which ignores the case of ASCII letters"),
     ("INTERVAL STRING", INTERVAL),
     ("INTERVAL NUMBER", INTERVAL),
-    ("WITHIN GROUP", "for WITHIN GROUP (ORDER BY x), make x the first argument: percentile_cont(x, 0.9)"),
+    (
+        "WITHIN GROUP",
+        "for WITHIN GROUP (ORDER BY x), make x the first argument: percentile_cont(x, 0.9); with DESC, \
+         write -percentile_cont(-x, 0.9)",
+    ),
     ("QUALIFY", "for QUALIFY, use a subquery: SELECT * FROM (SELECT *, row_number() OVER (…) AS n FROM t) WHERE n = 1"),
     (
         "DISTINCT ON",
@@ -26,6 +31,8 @@ const SYNTAX: &[(&str, &str)] = &[
          FROM t) WHERE n = 1",
     ),
     ("SIMILAR TO", "for SIMILAR TO, write regexp_full_match(x, PATTERN)"),
+    ("~ *", "for x ~* PATTERN, write regexp_like(x, PATTERN, 'i')"),
+    ("! ~ *", "for x !~* PATTERN, write NOT regexp_like(x, PATTERN, 'i')"),
     ("~", "for x ~ PATTERN, write regexp_like(x, PATTERN)"),
     ("! ~", "for x !~ PATTERN, write NOT regexp_like(x, PATTERN)"),
     ("AT TIME ZONE", "for AT TIME ZONE, give the zone to a function: datetime(TIME, 'Europe/Prague')"),
@@ -48,6 +55,8 @@ const SYNTAX: &[(&str, &str)] = &[
     ("ALL (", ANY),
     ("LATERAL", ITEMS),
     ("UNNEST (", ITEMS),
+    ("DESCRIBE", "for DESCRIBE, run `vltava sql --describe TOPIC`"),
+    ("SHOW TABLES", "each topic is a table, and `vltava topics list` lists them"),
     ("PIVOT", "for PIVOT, write a column for each value: sum(x) FILTER (WHERE k = 'a') AS a"),
     ("IGNORE NULLS", "for IGNORE NULLS, leave the nulls out with WHERE in a subquery"),
     ("ASOF JOIN", "for ASOF JOIN, use a subquery: (SELECT x FROM b WHERE b.t <= a.t ORDER BY b.t DESC LIMIT 1)"),
@@ -62,6 +71,7 @@ const FUNCTIONS: &[(&str, &str)] = &[
     ("to_timestamp from_unixtime", "iso_time(1000 * x) is the time for seconds since 1970"),
     ("epoch", "epoch_ms(TIME) / 1000.0 is the seconds since 1970"),
     ("to_char", "strftime('%Y-%m-%d', TIME) formats a time, and format('%.2f', x) a number"),
+    ("strptime to_date", "epoch_ms(TEXT) reads ISO 8601; rearrange another form with regexp_replace first"),
     ("date_diff datediff age", "epoch_ms(a) - epoch_ms(b) is the milliseconds between two times"),
     ("date_add date_sub dateadd", INTERVAL),
     ("date_bin", "time_bucket('5m', TIME) is the start of an interval"),
@@ -221,6 +231,13 @@ mod tests {
             ("SELECT 1 FROM t WHERE a NOT ILIKE 'x%'", "write LIKE"),
             ("SELECT 1 FROM t WHERE a > b - INTERVAL '1 hour'", "ago('1h')"),
             ("SELECT a - INTERVAL '1 hour' FROM t", "ago('1h')"),
+            ("SELECT 1 FROM t WHERE a ~* 'x'", "regexp_like(x, PATTERN, 'i')"),
+            ("SELECT 1 FROM t WHERE a !~* 'x'", "NOT regexp_like(x, PATTERN, 'i')"),
+            ("SELECT percentile_cont(0.9) WITHIN GROUP (ORDER BY a DESC) FROM t", "with DESC"),
+            ("SELECT extract(epoch FROM a) FROM t", "epoch_ms(TIME) / 1000.0"),
+            ("DESCRIBE t", "--describe"),
+            ("SHOW TABLES", "topics list"),
+            ("SELECT strptime(a, 'x') FROM t", "regexp_replace"),
             ("SELECT a - INTERVAL 1 HOUR FROM t", "ago('1h')"),
             ("SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY a) FROM t", "percentile_cont(x, 0.9)"),
             ("SELECT extract(hour FROM t.a) FROM t", "strftime('%H'"),

@@ -198,6 +198,16 @@ impl Engine {
         }
         for table in &self.tables {
             let name = &table.name;
+            let mut converted = table.columns.iter().filter(|column| table.is_captured && column.meaning().is_some());
+            let paths = options.filter.paths();
+            let is_filtered = |field: &str| paths.iter().any(|path| path.source().rsplit('.').next() == Some(field));
+            if let Some(column) = converted.find(|column| column.field.as_deref().is_some_and(is_filtered)) {
+                self.session.warn(format!(
+                    "a filter sees {0} as {name} has it, where a decimal can be Base64 and a time a number; WHERE sees \
+                     the type of {0}",
+                    column.name
+                ))?;
+            }
             if table.is_latest() && options.from.is_some() {
                 self.session.warn(format!("{name} has all keys, also those whose last record is before the start"))?;
             }
@@ -257,6 +267,7 @@ impl Engine {
                 (false, _) => session.resolve(warning)?,
             }
         }
+        self.tables.iter().try_for_each(|table| table.report_schema_changes())?;
         if self.is_standing {
             self.tables.iter().try_for_each(|table| table.report_missing_fields())?;
         }

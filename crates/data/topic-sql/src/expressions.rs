@@ -305,7 +305,10 @@ impl Walk<'_> {
 
         let path = tree::string(path);
         self.found.paths.extend(path.clone());
-        Term { is_json: operator == "->", is_constant: json.is_constant, places, ..Term::nested(path) }
+        let outer = json.quirk.as_ref().zip(path.as_deref());
+        self.found.warnings.extend(outer.and_then(|(quirk, path)| quirk.of_path(path)));
+        let quirk = outer.and_then(|(quirk, path)| quirk.at(path));
+        Term { is_json: operator == "->", is_constant: json.is_constant, quirk, places, ..Term::nested(path) }
     }
 
     fn case(
@@ -349,6 +352,11 @@ impl Walk<'_> {
         let warnings_before = self.found.warnings.len();
         let format = arguments.first().filter(|_| is_among(name, "printf format")).and_then(tree::string);
         let formatted_numbers = format.as_deref().map(signatures::numbers_in_format).unwrap_or_default();
+        if name == "strftime" && arguments.first().and_then(tree::string).is_some_and(|it| it.contains("%S.%f")) {
+            let warning = "in strftime, %f has the seconds and three digits of their fraction; write %f for %S.%f";
+            self.found.warnings.push(warning.to_owned());
+        }
+
         let mut visited = Vec::new();
         for (position, argument) in arguments.iter().enumerate() {
             let argument = self.visit(argument, scope);

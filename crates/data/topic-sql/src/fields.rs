@@ -48,8 +48,10 @@ pub(crate) struct Place<'a> {
 /// A field of one record.
 pub(crate) struct Field<'a> {
     pub(crate) place: Place<'a>,
-    /// Whether it repeats another field under a name that the field had earlier.
+    /// Whether it repeats a value of the record, under an earlier name or outside of its union's label.
     pub(crate) is_former: bool,
+    /// Whether the record lacks it, and its value is the default of the newest schema.
+    pub(crate) is_default: bool,
     json: &'a str,
     conversion: &'a Conversion,
 }
@@ -57,7 +59,7 @@ pub(crate) struct Field<'a> {
 impl<'a> Field<'a> {
     #[inline]
     fn new(place: Place<'a>, json: &'a str, conversion: &'a Conversion) -> Self {
-        Field { place, is_former: false, json, conversion }
+        Field { place, is_former: false, is_default: false, json, conversion }
     }
 
     /// Its JSON in the form of its type.
@@ -135,7 +137,7 @@ impl<'a> Opened<'a> {
         let shape = self.schema.as_ref().and_then(|schema| row_shape(&schema.shape));
         let mut is_present = shape.is_some_and(|shape| conversion::fields(shape).any(|field| field.name == name));
         if !is_present {
-            let _ = self.for_each_field(false, |field| is_present |= field.place.name == name);
+            let _ = self.for_each_field(false, |field| is_present |= field.place.name == name && !field.is_default);
         }
         !is_present
     }
@@ -256,22 +258,47 @@ fn for_each_member(
     is_shown: bool,
     take: &mut impl FnMut(Field<'_>),
 ) -> Result<(), String> {
-    let mut take_named = |name: &str, json: &str, conversion: &Conversion, is_shown: bool, is_former: bool| {
-        take(Field { place: Place { layer: layer(name), name, is_shown }, is_former, json, conversion });
+    let Some((branch, is_labelled)) = conversion.branch_of(json) else {
+        return for_each_of_record(json, conversion, &layer, is_shown, take);
     };
-    let (conversion, of_each_member) = match conversion.branch_of(json) {
-        Some((record, true)) => (&Conversion::Unchanged, record),
-        Some((record, false)) => (record, &Conversion::Unchanged),
-        None => (conversion, &Conversion::Unchanged),
-    };
+    if !is_labelled {
+        return for_each_of_record(json, &branch.conversion, &layer, is_shown, take);
+    }
+
+    // The record's fields are columns too, as they are for a branch that needs no label.
+    let mut read = Ok(());
+    row::members(json, &mut |label, record| {
+        let mut take_inner = |field: Field<'_>| take(Field { is_former: true, ..field });
+        if record.starts_with('{') {
+            read = for_each_of_record(record, &branch.conversion, &layer, false, &mut take_inner);
+        }
+        take(Field::new(Place { layer: layer(&label), name: &label, is_shown }, record, &branch.conversion));
+    })?;
+    read
+}
+
+#[inline]
+fn for_each_of_record(
+    json: &str,
+    conversion: &Conversion,
+    layer: &impl Fn(&str) -> Layer,
+    is_shown: bool,
+    take: &mut impl FnMut(Field<'_>),
+) -> Result<(), String> {
     let Some(members) = conversion.members() else {
-        return row::members(json, &mut |name, json| take_named(&name, json, of_each_member, is_shown, false));
+        return row::members(json, &mut |name, json| {
+            take(Field::new(Place { layer: layer(&name), name: &name, is_shown }, json, &Conversion::Unchanged));
+        });
     };
 
     // The defaults come first, so that a member which its JSON Schema does not declare replaces them.
     for (name, default) in &members.defaults {
-        take_named(name, default, &Conversion::Unchanged, is_shown, false);
+        let field = Field::new(Place { layer: layer(name), name, is_shown }, default, &Conversion::Unchanged);
+        take(Field { is_default: true, ..field });
     }
+    let mut take_named = |name: &str, json: &str, conversion: &Conversion, is_shown: bool, is_former: bool| {
+        take(Field { is_former, ..Field::new(Place { layer: layer(name), name, is_shown }, json, conversion) });
+    };
     row::members(json, &mut |name, json| {
         let member = members.get(&name);
         let conversion = member.map_or(&Conversion::Unchanged, |member| &member.conversion);

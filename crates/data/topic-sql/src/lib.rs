@@ -12,14 +12,14 @@
 //! | How does a schema give a value its type? | `schemas.rs`, `conversion.rs`; for envelopes `fields.rs`; for the order of times `collation.rs` |
 //! | How is a statement parsed, and what replaces another dialect's syntax? | `tokens.rs`, `tree.rs`, `dialect.rs` |
 //! | What is known of its expressions? | `analysis.rs`, `scopes.rs`, `expressions.rs`, `term.rs`, `signatures.rs` |
-//! | Which uses of a value would mislead? | `usages.rs`, `operand.rs`, `units.rs`, `grouping.rs`; while it runs `guards/`, `paths.rs` |
+//! | Which uses of a value would mislead? | `usages.rs`, `operand.rs`, `quirks.rs`, `units.rs`, `grouping.rs`; while it runs `guards/`, `paths.rs` |
 //! | How does a record become a row? | `topic.rs`, `decode.rs`, `scan.rs`, `row.rs`, `skipped.rs` |
 //! | How does SQLite read a table? | `virtual_table.rs`, `plan.rs`, `table.rs`; for joins `join_index.rs` |
 //! | What is in `TOPIC@latest`? | `latest.rs` |
 //! | Which records belong to a step? | `steps.rs`, driven by `standing.rs` |
 //! | Which rows of a step does the caller get, and when? | `alerts.rs`, `held_rows.rs` |
 //! | Which statements do not fit their window? | `windows.rs` |
-//! | How does a standing query become a connector? | `connector.rs` |
+//! | How does a standing query become a connector? | `connector.rs`, `retention.rs` |
 //! | Which queries does `vltava dev demo` run? | `demo.rs` |
 //! | Which functions are added or replaced? | `functions/` |
 
@@ -50,7 +50,9 @@ mod operand;
 mod options;
 mod paths;
 mod plan;
+mod quirks;
 mod reads;
+pub mod retention;
 mod row;
 mod run;
 mod sample;

@@ -120,7 +120,7 @@ pub struct Schedule {
     pub window_ms: i64,
     /// How long after its end a step runs.
     pub delay_ms: i64,
-    /// A time in the first step. `None` is now, and 0 the time of the topics' first record.
+    /// A time in the first step. `None` is now minus the delay, and 0 the time of the topics' first record.
     pub from_ms: Option<i64>,
     /// Where an earlier run of the query has ended. It overrides `from_ms`.
     pub position: Option<Position>,

@@ -18,6 +18,13 @@ pub(crate) fn is_exact_integer(json: &str) -> bool {
     json.parse::<i64>().is_ok_and(|integer| integer.unsigned_abs() <= MAX_EXACT_INTEGER)
 }
 
+/// Whether the JSON seems to have an integer beyond 64 bits.
+pub(crate) fn has_long_integer(json: &str) -> bool {
+    let is_long = |word: &str| word.len() > 18 && word.parse::<i64>().is_err();
+    let is_integer = |word: &str| word.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
+    json.split([',', ':', '[', ']', '}']).map(str::trim_ascii).any(|word| is_long(word) && is_integer(word))
+}
+
 /// Passes the name and the JSON text of each member to `take`. Fails unless all of `json` is a valid object.
 pub(crate) fn members<'a>(json: &'a str, take: &mut dyn FnMut(Cow<'a, str>, &'a str)) -> Result<(), String> {
     let mut scanner = Scanner::new(json.trim_start_matches('\u{feff}'), Syntax::Strict, MAX_DEPTH);
@@ -41,7 +48,9 @@ pub(crate) fn object_text<'a>(part: &'a Part, raw: Option<&'a [u8]>) -> Result<O
     match (part, raw) {
         (Part::Undecodable(reason), _) => Err(reason.clone()),
         (Part::Decoded(json, _), _) => Ok(Some(json)),
-        (Part::Raw, Some(bytes)) => str::from_utf8(bytes).map(Some).map_err(|_| "it is not a JSON object".to_owned()),
+        (Part::Raw, Some(bytes)) => str::from_utf8(bytes).map(Some).map_err(|error| {
+            format!("it is not a JSON object, because its byte {} is not valid UTF-8", error.valid_up_to())
+        }),
         (Part::Raw, None) => Ok(None),
     }
 }

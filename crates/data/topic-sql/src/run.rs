@@ -37,6 +37,8 @@ pub enum Event {
     Table {
         /// The topic, without `@latest`.
         topic: String,
+        /// Whether the table has only the latest value of each key.
+        is_latest: bool,
         /// The table's columns.
         columns: Vec<Column>,
     },

@@ -18,6 +18,7 @@ use crate::decode::{Decoding, Part};
 use crate::error::Result;
 use crate::fields::{self, Layer, Opened, Place};
 use crate::operand::Sort;
+use crate::quirks::Quirk;
 use crate::schemas::{Schema, Schemas, Written};
 use crate::session::Session;
 use crate::texts::Texts;
@@ -43,6 +44,9 @@ pub(crate) struct Sample {
     /// For the whole key and value, the number of their values of each type, and what their texts are.
     parts: [BTreeMap<Type, u64>; 2],
     part_texts: [Option<Sort>; 2],
+    /// What the first key with a structure is, and whether another key has none.
+    key_quirk: Option<Arc<Quirk>>,
+    has_plain_key: bool,
     /// The number of values, and of those that are objects.
     pub(crate) values: u64,
     objects: u64,
@@ -212,7 +216,17 @@ impl Sample {
             if index == 0 && reads::has_filler_key(record) {
                 continue;
             }
-            let kind = match row::of_part(&parts[index], raw.as_deref(), Type::Text, index == 0) {
+            let value = row::of_part(&parts[index], raw.as_deref(), Type::Text, index == 0);
+            if index == 0
+                && !self.has_plain_key
+                && let Ok(Some(key)) = value.as_ref().map(Value::text)
+            {
+                let quirk = Quirk::of_key(&key);
+                self.has_plain_key = quirk.is_none();
+                self.key_quirk = self.key_quirk.take().or(quirk);
+            }
+
+            let kind = match value {
                 Ok(Value::Null) | Err(_) => continue,
                 Ok(Value::Boolean(_)) => Type::Boolean,
                 Ok(Value::Integer(_)) => Type::Integer,
@@ -282,6 +296,7 @@ impl Sample {
             let Some(field) = self.field(Place { is_shown: place.is_shown && !is_newest, ..place }) else { return };
             if is_typed && (is_newest || field.column.declared.is_none()) {
                 field.column.declared = Declared::of(shape, schema.bytes);
+                field.column.quirk = Quirk::of_shape(shape);
             }
         });
     }
@@ -350,6 +365,7 @@ impl Sample {
         let fields = self.fields.iter().map(SampledField::to_column).collect();
         let mut columns = columns::of_fields(self.parts.each_ref().map(part_type), fields, text_columns);
         [columns[KEY].texts, columns[VALUE].texts] = self.part_texts.clone();
+        columns[KEY].quirk = self.key_quirk.clone().filter(|_| !self.has_plain_key);
 
         // `*` must show something of the values that have no fields.
         let is_mixed = (1..self.values).contains(&self.objects);

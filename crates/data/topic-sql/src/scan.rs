@@ -55,6 +55,8 @@ pub(crate) struct Scan<'a> {
     renames: Option<(Option<Vec<u8>>, Vec<Rename>)>,
     /// Whether the plan uses the columns that `*` stands for, and not the whole value.
     may_be_star: bool,
+    /// Whether the statement may list the items of a field, and the scan has not warned that this rounds one.
+    may_round_items: bool,
     selection: Selection,
     /// The timestamps that both the options and the bounds allow.
     times_ms: std::ops::Range<i64>,
@@ -129,6 +131,7 @@ impl<'a> Scan<'a> {
             renames: None,
             may_be_star: slots[VALUE].is_none()
                 && columns.iter().zip(&slots).all(|(it, at)| it.is_hidden || at.is_some()),
+            may_round_items: ["json_each", "json_tree"].iter().any(|name| session.words.lock().contains(*name)),
             slots,
             new_records: 0,
             is_found: vec![false; plan.used.len()],
@@ -300,7 +303,8 @@ impl<'a> Scan<'a> {
             let Some(slot) = self.slots[column] else { return };
             self.is_found[slot] = true;
             let kind = &mut self.kinds[column];
-            inner_fields += usize::from(field.place.layer == Layer::Inner && self.complete_columns.contains(&column));
+            let is_written = field.place.layer == Layer::Inner && !field.is_default;
+            inner_fields += usize::from(is_written && self.complete_columns.contains(&column));
             let is_checked = !table.columns[column].is_forced_to_text && !table.session.options.has_untyped_json;
             let presence = if is_checked { opened.check_presence(field) } else { Ok(()) };
             let json = presence.and_then(|()| field.typed());
@@ -313,6 +317,14 @@ impl<'a> Scan<'a> {
                         let name = &table.columns[column].name;
                         self.warnings.push(format!(
                             "{name} has integers and fractions, and `/` truncates some integers; divide 1.0 * {name}"
+                        ));
+                    }
+                    if self.may_round_items && matches!(&value, Value::Json(json) if row::has_long_integer(json)) {
+                        self.may_round_items = false;
+                        let name = &table.columns[column].name;
+                        self.warnings.push(format!(
+                            "{name} has an integer beyond 64 bits, which json_each and json_tree round; {name} -> \
+                             fullkey gives its text"
                         ));
                     }
                     values[slot] = value;
@@ -342,8 +354,9 @@ impl<'a> Scan<'a> {
         };
         for column in self.complete_columns.extract_if(.., is_missing) {
             self.warnings.push(format!(
-                "some rows of {} lack the column {}, which was added, renamed or dropped, and have null in it; \
-                 `vltava connect snapshot --replace` reads the table again",
+                "some rows of {} lack the column {}, which was added, renamed or dropped. They have null in it, or \
+                 the schema's default, which is 0 or 1970 if the database computes it; \
+                 `vltava connect snapshot CONNECTOR TABLE --replace` reads the table again",
                 table.name, table.columns[column].name
             ));
         }

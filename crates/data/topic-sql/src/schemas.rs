@@ -16,6 +16,9 @@ const MAX_CACHED: usize = 64;
 /// The text of a longer schema in an envelope is not kept.
 const MAX_CACHED_BYTES: usize = 256 << 10;
 
+/// The renamed values of one schema that get a warning.
+const MAX_CHANGES: usize = 10;
+
 /// Stands for the name of a top-level Avro union, which has none. No record can have this name.
 const UNION: &str = "[]";
 
@@ -67,6 +70,8 @@ pub(crate) struct Schemas {
     is_untyped: bool,
     /// See [`crate::session::Session::words`].
     words: BTreeSet<String>,
+    /// What the schemas that are newer than the sample have renamed, until it is reported.
+    pub(crate) changes: BTreeSet<String>,
 }
 
 impl Schemas {
@@ -136,7 +141,7 @@ impl Schemas {
     }
 
     fn resolve(
-        &self,
+        &mut self,
         shape: Shape,
         format: Option<SchemaType>,
         name: Option<String>,
@@ -152,9 +157,11 @@ impl Schemas {
         let of_type = of_type.filter(|(_, newest)| !(self.is_untyped && is_branch(newest)));
         let newest = of_type.max_by_key(|(age, _)| **age).map_or(&shape, |(_, newest)| newest);
         let mut conversion = Conversion::between(&shape, newest, bytes);
-        conversion.retain_former_names(&|name: &str| self.words.contains(&name.to_ascii_lowercase()));
+        let is_used = |name: &str| self.words.contains(&name.to_ascii_lowercase());
+        conversion.retain_repeated_members(&is_used);
         if is_newer {
-            conversion.remove_defaults();
+            let changes = conversion.follow_newer_schema(&is_used);
+            self.changes.extend(changes.into_iter().filter(|_| !self.is_untyped).take(MAX_CHANGES));
         }
         let conversion = if self.is_untyped { conversion.without_changed_values() } else { conversion };
         Arc::new(Schema { shape, has_envelope: format.is_none(), bytes, conversion, type_name, aliases })
@@ -234,6 +241,7 @@ impl Schemas {
     /// Forgets the conversions that were made before the newest schemas were known. Returns those, the oldest first.
     pub(crate) fn end_sample(&mut self) -> Vec<Arc<Schema>> {
         self.cache.clear();
+        self.changes.clear();
         self.newest.sort_by_key(|(age, _)| *age);
         let newest = self.newest.iter().map(|(_, schema)| schema.clone()).collect();
 

@@ -1,12 +1,14 @@
 //! What functions take and return. Nothing is assumed of one that is missing here, so its result gets guards.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
-use crate::FUNCTIONS;
 use crate::operand::Sort;
+use crate::quirks::Quirk;
 use crate::term::{Class, Term};
 use crate::tokens::is_among;
 use crate::units::Unit;
+use crate::{FUNCTIONS, Value};
 
 const BUILT_IN_AGGREGATES: &str = "count sum total avg min max group_concat string_agg json_group_array \
     json_group_object jsonb_group_array jsonb_group_object";
@@ -110,6 +112,15 @@ pub(crate) fn class_of_type(name: &str) -> Class {
     classes.into_iter().find(|(names, _)| is_among(name, names)).map_or(Class::Any, |(_, class)| class)
 }
 
+fn starts_with_two_digits(name: &str, arguments: &[Term]) -> bool {
+    match (name, arguments.first().and_then(|first| first.literal.as_ref())) {
+        ("strftime", Some(Value::Text(format))) => {
+            ["%H", "%I", "%M", "%S", "%R", "%T", "%d", "%m"].iter().any(|start| format.starts_with(start))
+        }
+        _ => name == "time",
+    }
+}
+
 /// The result of a function that passes no argument on.
 pub(crate) fn result(name: &str, arguments: &[Term]) -> Term {
     let time = |form: &str| Term { sort: Some(Sort::Time(Some(form.to_owned()))), ..Term::of_class(Class::Text) };
@@ -142,7 +153,10 @@ pub(crate) fn result(name: &str, arguments: &[Term]) -> Term {
         _ if is_among(name, "ltrim replace rtrim substr substring trim") => {
             Term { lacks_zone: true, is_ordered_by_time: true, ..Term::of_class(Class::Text) }
         }
-        _ if is_among(name, TEXT_RESULTS) => Term { lacks_zone: true, ..Term::of_class(Class::Text) },
+        _ if is_among(name, TEXT_RESULTS) => {
+            let quirk = starts_with_two_digits(name, arguments).then(|| Arc::new(Quirk::Padded));
+            Term { lacks_zone: true, quirk, ..Term::of_class(Class::Text) }
+        }
         _ if is_among(name, JSON_RESULTS) => Term { is_json: true, ..Term::of_class(Class::Text) },
         _ => Term::default(),
     }

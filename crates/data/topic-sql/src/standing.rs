@@ -210,7 +210,8 @@ impl Followed {
 impl<'a> Standing<'a> {
     fn new(session: &'a Arc<Session>, schedule: &'a Schedule) -> Standing<'a> {
         let resumed = schedule.position.as_ref().map(|position| position.end_ms);
-        let start_ms = resumed.or(schedule.from_ms).unwrap_or_else(|| session.clock.now_ms());
+        // The steps that are not due yet can still get punctual records, which would be late for any later first step.
+        let start_ms = resumed.or(schedule.from_ms).unwrap_or_else(|| session.clock.now_ms() - schedule.delay_ms);
         let end_ms = step_end_ms(start_ms.clamp(0, i64::MAX / 2), schedule.every_ms) - schedule.every_ms;
         Standing {
             session,
@@ -261,6 +262,9 @@ impl<'a> Standing<'a> {
         // The timestamps of an `@latest` table can be of any age. Its columns in use are known only after binding.
         if !engine.tables.iter().any(|table| table.is_latest() && (warning.is_some() || table.uses_timestamp())) {
             windows::check_ages(text, self.schedule).map_err(Error::invalid)?;
+        }
+        if engine.tables.iter().any(|table| !table.is_latest()) {
+            windows::doubt_ages(text, self.schedule).into_iter().try_for_each(|doubt| session.warn(doubt))?;
         }
         Ok((engine, warning))
     }
@@ -360,6 +364,9 @@ impl<'a> Standing<'a> {
                     Some(None) => from_the_start(&topic.ranges[&partition]),
                 };
                 steps.reads_all = reads_all;
+                if stored.is_none() {
+                    steps.held_back_end = topic.held_back.get(&partition).copied().unwrap_or(0);
+                }
                 (partition, steps)
             };
             let partitions = history.into_iter().map(steps).collect();

@@ -135,6 +135,8 @@ pub(crate) struct Steps {
     resumed_ms: i64,
     /// The records before this offset existed before the query. Only their timestamps decide their steps.
     history_end: Offset,
+    /// So did those before this offset, which an open transaction hid at that time.
+    pub(crate) held_back_end: Offset,
     /// Whether one of those is in a later step than its timestamp.
     pub(crate) has_late_history: bool,
     /// Whether a newer record has arrived after its own step had run.
@@ -154,6 +156,7 @@ impl Steps {
             resumed: Window::default(),
             resumed_ms: i64::MIN,
             history_end: history.end,
+            held_back_end: 0,
             has_late_history: false,
             has_late_arrival: false,
             reads_all: false,
@@ -217,7 +220,7 @@ impl Steps {
             return;
         }
 
-        let is_history = offset < self.history_end;
+        let is_history = offset < self.history_end.max(self.held_back_end);
         let first_open_ms = if is_history && !self.reads_all { i64::MIN } else { times.open_end_ms };
         // After several changes of the steps' length, even the open step can end before the stored position.
         let first_open_ms = first_open_ms.max(step_end_ms(self.resumed_ms, times.every_ms));
@@ -324,6 +327,16 @@ mod tests {
         assert!(!steps.has_late_arrival);
         steps.add(6, 999, times);
         assert!(steps.has_late_arrival);
+    }
+
+    #[test]
+    fn old_records_behind_a_transaction_are_not_in_the_first_step() {
+        let times = Times { every_ms: 10, delay_ms: 5, open_end_ms: 1_010, now_ms: 1_015 };
+        let mut steps = Steps { held_back_end: 2, ..Steps::new(0..0) };
+        for (offset, timestamp_ms) in (0..).zip([900, 901, 1_000]) {
+            steps.add(offset, timestamp_ms, times);
+        }
+        assert_eq!(steps.cuts(&(1_000..1_010), 1_000).offsets(), 2..3);
     }
 
     /// A partition, and a query over it that drives [`Steps`] as `standing.rs` does.

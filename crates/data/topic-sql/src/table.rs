@@ -116,7 +116,7 @@ impl Table {
         if sample.has_closed_envelopes {
             session.warn(format!("{name}: {CLOSED_ENVELOPES}"))?;
         }
-        session.send(Ok(Event::Table { topic: topic_name.to_owned(), columns: columns.clone() }))?;
+        session.send(Ok(Event::Table { topic: topic_name.to_owned(), is_latest, columns: columns.clone() }))?;
 
         let mut positions = <[BTreeMap<String, usize>; 2]>::default();
         for (position, column) in columns.iter().enumerate() {
@@ -133,7 +133,8 @@ impl Table {
             has_values: sample.values > 0,
             schemas: sample.schemas,
             is_captured: sample.is_captured,
-            column_ids: sample.column_ids,
+            // A standing query can meet the first rename later.
+            column_ids: sample.column_ids.or_else(|| sample.is_captured.then(ColumnIds::default)),
             has_closed_envelopes: sample.has_closed_envelopes,
             decoding_failure: sample.failure,
             positions,
@@ -274,6 +275,12 @@ impl Table {
             }
         }
         Ok(())
+    }
+
+    pub(crate) fn report_schema_changes(&self) -> Result<()> {
+        let changes = std::mem::take(&mut self.schemas.lock().changes);
+        let topic = &self.topic.name;
+        changes.into_iter().try_for_each(|change| self.session.warn(format!("the schema of {topic} {change}")))
     }
 
     pub(crate) fn report_skipped(&self) -> Result<()> {

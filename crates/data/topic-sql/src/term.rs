@@ -1,9 +1,12 @@
 //! What is known of an expression's values before the query runs. The default knows nothing, and so gets every guard.
 
+use std::sync::Arc;
+
 use crate::columns::{FIRST_FIELD, KEY, OFFSET, PARTITION, TIMESTAMP, VALUE};
 use crate::conversion::ByteText;
 use crate::guards::Place;
 use crate::operand::{Operand, Origin, Scale, Sort};
+use crate::quirks::Quirk;
 use crate::units::Unit;
 use crate::{Column, Type, Value};
 
@@ -36,6 +39,7 @@ pub(crate) struct Term {
     pub(crate) is_decimal: bool,
     /// How its texts stand for bytes, if a schema says that they do.
     pub(crate) bytes: Option<ByteText>,
+    pub(crate) quirk: Option<Arc<Quirk>>,
     /// Whether it is certainly binary, and so equals no text.
     pub(crate) is_binary: bool,
     /// Whether it is a field that holds objects or arrays.
@@ -143,6 +147,7 @@ impl Term {
             column: Some(access),
             is_decimal: column.declared.as_ref().is_some_and(|declared| declared.is_decimal),
             bytes: column.declared.as_ref().and_then(|declared| declared.bytes),
+            quirk: column.quirk.clone(),
             is_structure: position >= FIRST_FIELD && column.kind == Type::Json,
             is_ordered_by_time: column.is_ordered_by_time(),
             has_time_collation: column.is_ordered_by_time(),
@@ -215,6 +220,7 @@ impl Term {
             is_json: main.is_json && other.is_json,
             is_decimal: main.is_decimal || other.is_decimal,
             bytes: main.bytes.filter(|_| is_default || main.bytes == other.bytes),
+            quirk: main.quirk.or(other.quirk),
             is_binary: main.is_binary && other.is_binary,
             is_structure: main.is_structure || other.is_structure,
             sampling_guard: main.sampling_guard.or(other.sampling_guard),

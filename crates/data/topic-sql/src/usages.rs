@@ -15,7 +15,7 @@ use crate::scopes::{Named, Scope};
 use crate::term::{Access, Class, Term};
 use crate::tokens::is_among;
 use crate::units::Unit;
-use crate::{Value, signatures, tree};
+use crate::{Value, quirks, signatures, tree};
 
 /// An expression with what is known of it.
 #[derive(Clone)]
@@ -110,6 +110,17 @@ fn has_twins(literal: &Term) -> bool {
 fn is_json_text(term: &Term) -> bool {
     let is_json = |text: &str| text.starts_with(['"', '{', '[']) || is_among(text, "true false null");
     term.is_json || matches!(&term.literal, Some(Value::Text(text)) if is_json(text))
+}
+
+/// The `AGE` of `ago('AGE')`.
+fn age_of(expression: &Expr<'_>) -> Option<String> {
+    let Expr::FunctionCall { name, args: Some([age]), .. } = expression else { return None };
+    tree::string(age).filter(|_| is_among(name.0, "ago"))
+}
+
+/// It also finds a converted one, as in `ago('5m') / 1000`.
+fn age_within(expression: &Expr<'_>) -> Option<String> {
+    age_of(expression).or_else(|| tree::operands(expression).into_iter().find_map(age_within))
 }
 
 fn start_of_call(guard: usize) -> String {
@@ -300,6 +311,7 @@ impl Walk<'_> {
         if term.is_opaque {
             return;
         }
+        self.found.warnings.extend(term.quirk.as_ref().and_then(|quirk| quirk.of_order(&written)));
         let may_be_time = (term.is_nested && !term.is_json) || (term.watched_column.is_some() && term.sort.is_none());
         if may_be_time || term.sampling_guard.is_some() || (term.is_ordered_by_time && !term.has_time_collation) {
             self.collate_by_time(expression);
@@ -353,6 +365,10 @@ impl Walk<'_> {
 
     /// Reports what is known against a comparison, and returns whether there is anything.
     fn object(&mut self, left: &Visited<'_>, operator: &'static str, right: &Visited<'_>) -> bool {
+        for (own, other) in [(left, right), (right, left)] {
+            let name = || tree::written(own.expression);
+            self.found.warnings.extend(quirks::of_comparison(&own.term, name, operator != "=", &other.term));
+        }
         self.add_age(left, operator, right);
         self.add_age(right, mirrored(operator), left);
         if is_converted_time(&left.term, &right.term) || is_converted_time(&right.term, &left.term) {
@@ -372,12 +388,21 @@ impl Walk<'_> {
     }
 
     fn add_age(&mut self, left: &Visited<'_>, operator: &str, right: &Visited<'_>) {
-        if let Expr::FunctionCall { name, args: Some([age]), .. } = right.expression
-            && is_among(name.0, "ago")
-            && is_among(operator, "> >=")
-            && tree::column_name(left.expression).is_some_and(|name| name == "_timestamp")
-        {
-            self.found.ages.extend(tree::string(age));
+        if !is_among(operator, "> >=") || left.term.is_constant {
+            return;
+        }
+        if tree::column_name(left.expression).is_some_and(|name| name == "_timestamp") {
+            self.found.ages.extend(age_of(right.expression));
+        } else if right.term.is_constant {
+            let ages = age_within(right.expression).map(|age| (tree::written(left.expression), age));
+            self.found.field_ages.extend(ages);
+        }
+    }
+
+    /// For an equality that has no expression of its own. Each term has its text.
+    fn use_in_match(&mut self, [left, right]: [(&Term, &str); 2]) {
+        for ((own, name), (other, _)) in [(left, right), (right, left)] {
+            self.found.warnings.extend(quirks::of_comparison(own, || name.to_owned(), false, other));
         }
     }
 
@@ -480,6 +505,7 @@ impl Walk<'_> {
     /// For `IN` with a query, whose only column is `column`.
     pub(crate) fn use_in_query(&mut self, value: &Visited<'_>, query: &Select<'_>, column: &Named) {
         let written = [tree::written(value.expression), column.written.clone()];
+        self.use_in_match([(&value.term, &written[0]), (&column.term, &written[1])]);
         let member = match &query.body.select {
             OneSelect::Select { columns: [ResultColumn::Expr(member, _)], .. } if query.body.compounds.is_none() => {
                 Some(member)
@@ -572,6 +598,7 @@ impl Walk<'_> {
 
     /// For a column of USING, which SQLite compares with the collation of its left side.
     pub(crate) fn use_as_shared(&mut self, name: &str, left: &Term, right: &Term) {
+        self.use_in_match([(left, name), (right, name)]);
         let has_other_form = matches!(left.sort, Some(Sort::Time(_))) && left.sort != right.sort;
         if has_other_form && right.is_ordered_by_time && !left.has_time_collation {
             self.found.errors.push(format!(

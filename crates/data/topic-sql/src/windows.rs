@@ -41,6 +41,19 @@ pub(crate) fn check_ages(text: &str, schedule: &Schedule) -> Result<(), String> 
     Ok(())
 }
 
+/// The warnings for such a bound on a field. It is no error, because the field may be a date of birth.
+pub(crate) fn doubt_ages(text: &str, schedule: &Schedule) -> Vec<String> {
+    let ages = Analysis::of(&dialect::translated(text), &[], &|| false).field_ages;
+    let is_beyond = |age: &str| config::units::duration_ms(age).is_some_and(|age_ms| age_ms > schedule.window_ms);
+    let warning = |(name, age): (String, String)| {
+        format!(
+            "ago('{age}') reaches back before the window, and a step reads only its window; if {name} is the time of \
+             its record, make the window at least {age} long, and otherwise write :end - duration('{age}')"
+        )
+    };
+    ages.into_iter().filter(|(_, age)| is_beyond(age)).map(warning).collect()
+}
+
 pub(crate) fn has_name(tokens: &[Token<'_>], name: &str) -> bool {
     tokens.iter().any(|token| !token.text.starts_with('\'') && tokens::name(token.text) == name)
 }
@@ -65,6 +78,13 @@ mod tests {
         for text in ["SELECT a FROM t WHERE t._new", "SELECT Sum (a) FROM t", "SELECT :end, a FROM t"] {
             assert!(check_overlap(text, &SCHEDULE).is_ok(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_lower_bound_on_a_field_beyond_the_window_gets_a_warning() {
+        let count = |condition: &str| doubt_ages(&format!("SELECT 1 FROM t WHERE {condition}"), &SCHEDULE).len();
+        assert_eq!(["ts > ago('5m')", "ago('5m') / 1000 <= x ->> 'ts'"].map(count), [1, 1]);
+        assert_eq!(["ts > ago('1m')", "due < ago('5m')", "ts > :end - duration('5m')"].map(count), [0, 0, 0]);
     }
 
     #[test]

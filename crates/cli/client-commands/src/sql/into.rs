@@ -10,6 +10,7 @@ use terminal::http::{self, CONNECT_URL_KEY};
 use terminal::output::Report;
 use terminal::pairs;
 use topic_sql::connector::{self, Check, without_credentials};
+use topic_sql::retention::Backfill;
 use topic_sql::{Options, Schedule};
 use types::ErrorCode;
 use vltava_client::AclFilter;
@@ -77,7 +78,7 @@ impl Sql {
         let name = self.name.as_deref().unwrap_or(topic);
         let mut config = connector::config(&text, schedule, &options, topic);
 
-        let inputs = self.check_query(settings, options, &text, schedule, topic).await?;
+        let check = self.check_query(settings, options, &text, schedule, topic).await?;
         let worker = self.worker_of_cluster(settings).await?;
         let existing = worker.config(name).await.map_err(explain_denial)?;
         if let Some(existing) = &existing {
@@ -93,6 +94,10 @@ impl Sql {
                     "the connector lacks `typed.json=true`, so it reads and writes values without the types that \
                      `vltava sql` gives them; setting that key can change the columns and the types of its rows",
                 );
+            }
+            let had_longer_window = existing.get("window.ms").is_some_and(|it| Some(it) != existing.get("every.ms"));
+            if had_longer_window && schedule.window_ms == schedule.every_ms {
+                terminal::warn("the connector's window is now one step long; --window sets it");
             }
             for (key, flag) in [
                 ("delay.ms", "--delay"),
@@ -111,10 +116,17 @@ impl Sql {
             connector::start_at_creation(&mut config, runtime::Clock::system().now_ms());
         }
 
+        let admin = self.connect.admin()?;
+        let backfill = Backfill::of(&admin, &check, schedule, runtime::Clock::system().now_ms()).await;
         self.set_registry(settings, &mut config);
         worker.put_config(name, &config).await.map_err(explain_denial)?;
         if existing.is_none()
-            && let Some(warning) = connector::create_topic(&self.connect.admin()?, topic).await
+            && let Some(warning) = connector::create_topic(&admin, topic).await
+        {
+            terminal::warn(&warning);
+        }
+        if let Some(backfill) = backfill
+            && let Some(warning) = backfill.keep_rows(&admin).await
         {
             terminal::warn(&warning);
         }
@@ -124,9 +136,9 @@ impl Sql {
         report.line(format!("{verb} connector {name}, which writes to {topic}."));
         report.line(format!("`vltava connect status {name}` shows how far it is."));
         // These notes are left out only if they are known not to apply.
-        let acls = self.connect.admin()?.describe_acls(&AclFilter::default()).await;
+        let acls = admin.describe_acls(&AclFilter::default()).await;
         if !acls.is_err_and(|error| error.code() == Some(ErrorCode::SecurityDisabled)) {
-            report.line(needed_grants(&inputs, topic));
+            report.line(needed_grants(&Vec::from_iter(check.inputs), topic));
         }
         let expects_new_start = existing.is_none() || schedule.from_ms.is_some();
         if expects_new_start && !matches!(worker.has_offsets(name).await, Ok(false)) {
@@ -174,7 +186,7 @@ impl Sql {
         }
     }
 
-    /// Prints the statement's warnings, and returns the topics that it reads.
+    /// Prints the statement's warnings, and returns the finished check.
     async fn check_query(
         &self,
         settings: &Settings,
@@ -182,7 +194,7 @@ impl Sql {
         text: &str,
         schedule: &Schedule,
         target: &str,
-    ) -> Result<Vec<String>, Failure> {
+    ) -> Result<Check, Failure> {
         let mut check = Check::new(target);
         let mut run = self.start(settings, options, Check::task(text, schedule))?;
         let outcome: Result<(), Failure> = async {
@@ -197,7 +209,7 @@ impl Sql {
         for warning in &check.warnings {
             terminal::warn(&terminal::visible(warning));
         }
-        outcome.map(|()| Vec::from_iter(check.inputs))
+        outcome.map(|()| check)
     }
 
     /// A worker of another cluster would run the query over other topics.

@@ -108,7 +108,15 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
 /// The nanoseconds since 1970, if the text is a time that starts with its year.
 pub(crate) fn nanos_of(text: &str) -> Option<i128> {
     let starts_with_date = matches!(text.as_bytes(), [_, _, _, _, b'-' | b'/', _, _, b'-' | b'/', _, _, ..]);
-    starts_with_date.then(|| WrittenTime::parse(text, &[])).flatten().map(|time| time.nanos)
+    starts_with_date.then(|| written_time(text)).flatten().map(|time| time.nanos)
+}
+
+/// It also reads Go's `2026-01-31 12:00:00 +0100 CET`, whose words after the offset add nothing.
+fn written_time(text: &str) -> Option<WrittenTime> {
+    WrittenTime::parse(text, &[]).or_else(|| {
+        let (end, _) = text.match_indices(' ').nth(2)?;
+        WrittenTime::parse(&text[..end], &[]).filter(|time| time.has_zone)
+    })
 }
 
 fn warn_of_other_unit(session: &Session, value: &Value) -> Result<(), String> {
@@ -126,7 +134,7 @@ fn warn_of_other_unit(session: &Session, value: &Value) -> Result<(), String> {
 fn warn_of_local_text(session: &Session, name: &str, value: &Value, zone: Option<&Value>) -> Result<(), String> {
     let (Value::Text(text), Some(Value::Text(zone))) = (value, zone) else { return Ok(()) };
     let has_time_of_day = text.len() > "2026-01-31".len();
-    if zone == "UTC" || !has_time_of_day || WrittenTime::parse(text, &[]).is_none_or(|time| time.has_zone) {
+    if zone == "UTC" || !has_time_of_day || written_time(text).is_none_or(|time| time.has_zone) {
         return Ok(());
     }
     let warning = format!(
@@ -271,7 +279,7 @@ fn time(value: &Value, zone: &TimeZone) -> Result<Timestamp, String> {
     let time = match value {
         Value::Integer(ms) => Timestamp::from_millisecond(*ms).ok(),
         Value::Real(ms) => Timestamp::from_millisecond(ms.floor() as i64).ok(),
-        Value::Text(text) => WrittenTime::parse(text, &[]).and_then(|written| {
+        Value::Text(text) => written_time(text).and_then(|written| {
             let time = Timestamp::from_nanosecond(written.nanos).ok()?;
             if written.has_zone { Some(time) } else { zone.to_timestamp(Offset::UTC.to_datetime(time)).ok() }
         }),
@@ -347,6 +355,14 @@ fn start_as_text(start: Timestamp, digits: usize, zone: Option<&TimeZone>) -> Va
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_of_go_has_its_offset() {
+        for text in ["1970-01-01 02:00:01 +0200 CEST", "1970-01-01 00:00:01 +0000 UTC m=+0.01"] {
+            assert_eq!(nanos_of(text), Some(1_000_000_000), "{text}");
+        }
+        assert_eq!(nanos_of("1970-01-01 02:00:01 CEST and more"), None);
+    }
 
     #[test]
     fn buckets_follow_the_clocks_of_their_zone() {

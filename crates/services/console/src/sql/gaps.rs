@@ -25,7 +25,7 @@ pub(super) fn longest_line_ms(statement: &str, times_ms: &[i64]) -> i64 {
     // Days and months differ in their lengths, so their starts lie on no even grid.
     let is_calendar = (DAY_MS - HOUR_MS..=DAY_MS + HOUR_MS).contains(&shortest) || shortest >= 28 * DAY_MS - HOUR_MS;
     let grid_ms = distances.iter().copied().fold(0, greatest_common_divisor);
-    let interval_ms = match named_interval_ms(statement) {
+    let interval_ms = match named_interval_ms(statement, shortest) {
         // The rows alone cannot tell: if every tenth second has one, they look like intervals of ten seconds.
         Some(named_ms) => named_ms,
         None if grid_ms < MIN_INTERVAL_MS => return distances[distances.len() / 2].saturating_mul(PAUSE_FACTOR),
@@ -35,8 +35,9 @@ pub(super) fn longest_line_ms(statement: &str, times_ms: &[i64]) -> i64 {
     interval_ms.saturating_add(interval_ms / 2)
 }
 
-/// The longest interval that the statement names. An outer query can group the intervals of an inner one.
-fn named_interval_ms(statement: &str) -> Option<i64> {
+/// The longest interval that the statement names. An outer query can group the intervals of an inner one. An interval
+/// that would hold two rows is not that of the result, as with a day in WHERE.
+fn named_interval_ms(statement: &str, shortest_ms: i64) -> Option<i64> {
     let length_ms = |argument: &str| match argument.to_ascii_lowercase().trim_end_matches('s') {
         "second" => Some(1_000),
         "minute" => Some(60_000),
@@ -48,7 +49,9 @@ fn named_interval_ms(statement: &str) -> Option<i64> {
         "year" => Some(366 * DAY_MS),
         _ => config::units::duration_ms(argument),
     };
-    INTERVAL.as_ref()?.captures_iter(statement).filter_map(|call| length_ms(&call[1])).max()
+    let named = INTERVAL.as_ref()?.captures_iter(statement).filter_map(|call| length_ms(&call[1]));
+    // February and the day on which the clocks change are shorter than their names say.
+    named.filter(|named_ms| named_ms - named_ms / 8 <= shortest_ms).max()
 }
 
 fn greatest_common_divisor(a: i64, b: i64) -> i64 {
@@ -77,6 +80,12 @@ mod tests {
         assert_eq!(joined("SELECT time_bucket('1s', _timestamp)", 1_000, &[0, 10, 20]), [false, false]);
         assert_eq!(joined("SELECT TIME_BUCKET ('10s', _timestamp)", 1_000, &[0, 10, 20]), [true, true]);
         assert_eq!(joined("SELECT date_trunc('month', day)", DAY_MS, &[0, 59, 90]), [false, true]);
+    }
+
+    #[test]
+    fn an_interval_in_a_condition_hides_no_gap() {
+        let statement = "SELECT time_bucket('1h', ts) FROM t WHERE ts >= date_trunc('day', 'now')";
+        assert_eq!(joined(statement, HOUR_MS, &[0, 1, 14]), [true, false]);
     }
 
     #[test]

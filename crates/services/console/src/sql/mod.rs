@@ -235,7 +235,7 @@ impl Page {
                 break;
             }
             match (event, &mut self.result) {
-                (Event::Table { topic, columns }, _) => {
+                (Event::Table { topic, columns, .. }, _) => {
                     context.report_read(&topic);
                     self.examples.get_or_insert_with(|| (topic.clone(), examples::of(&topic, &columns)));
                     self.tables.insert(topic, describe(columns));

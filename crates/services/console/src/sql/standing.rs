@@ -11,6 +11,7 @@ use reqwest::Method;
 use serde::Serialize;
 use serde_json::json;
 use topic_sql::connector::{self, Check};
+use topic_sql::retention::Backfill;
 use topic_sql::{Options, Schedule};
 
 use super::run::{self, Running};
@@ -107,17 +108,23 @@ fn duration_ms(form: &mut Form, field: &str) -> Option<i64> {
 
 /// Returns the warnings.
 async fn create(context: &Context, worker: &Connect, request: &Request) -> Result<Vec<String>, Error> {
-    let mut warnings = check_statement(context, request).await?;
+    let check = check_statement(context, request).await?;
     check_worker(context, worker).await?;
+    let admin = context.admin();
+    let backfill = Backfill::of(&admin, &check, &request.schedule, context.now_ms()).await;
 
     let body = json!({ "name": request.name, "config": config_of(context, request) });
     worker.call(Method::POST, &["connectors"], "", Some(&body)).await.map_err(explain_denial)?;
-    warnings.extend(connector::create_topic(&context.admin(), &request.topic).await);
+
+    let mut warnings = check.warnings;
+    warnings.extend(connector::create_topic(&admin, &request.topic).await);
+    if let Some(backfill) = backfill {
+        warnings.extend(backfill.keep_rows(&admin).await);
+    }
     Ok(warnings)
 }
 
-/// Returns the warnings.
-async fn check_statement(context: &Context, request: &Request) -> Result<Vec<String>, Error> {
+async fn check_statement(context: &Context, request: &Request) -> Result<Check, Error> {
     let mut check = Check::new(&request.topic);
     let task = Check::task(&request.text, &request.schedule);
     let mut running = Running::start(context, request.options.clone(), task, "a query").await?;
@@ -132,7 +139,7 @@ async fn check_statement(context: &Context, request: &Request) -> Result<Vec<Str
              their masks. Ask a user for whom they are not masked, or use vltava sql --into.",
         ));
     }
-    Ok(check.warnings)
+    Ok(check)
 }
 
 /// A worker of another cluster would run the query over other topics.
