@@ -23,7 +23,7 @@ async fn send(producer: &Producer, records: &[ProducerRecord<'_>]) -> Vec<Result
     outcomes
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_the_records_that_the_broker_names_fail() {
     let fixture = Fixture::start().await;
     // The first records, scattered ones, whole batches, and the last record.
