@@ -130,7 +130,9 @@ fn wrong_nonce_header_or_proof_is_rejected() {
 /// CVE-2024-56128: Kafka compared only the server's half of the nonce.
 #[test]
 fn the_whole_nonce_is_compared() {
-    for half in ["r=", "r=another"] {
+    let extended = format!("r=another{CLIENT_NONCE}");
+    let tripled = format!("r={}", CLIENT_NONCE.repeat(3));
+    for half in ["r=", "r=another", &extended, &tripled] {
         let mut client = ScramClient::new(ScramHash::Sha256, "user", "pencil", CLIENT_NONCE);
         let refused = exchange(ScramHash::Sha256, &client.first(), |challenge| {
             let last = String::from_utf8(client.prove(challenge).unwrap()).unwrap();

@@ -64,7 +64,21 @@ struct Exchange {
     gs2_header: String,
     client_first_bare: String,
     server_first: String,
+    client_nonce: String,
+    /// The client's nonce, followed by the server's.
     nonce: String,
+}
+
+impl Exchange {
+    /// Compares the whole nonce, not only the server's part (CVE-2024-56128).
+    ///
+    /// librdkafka before 2.6.1 puts its own nonce in front once more. That form still has the whole nonce, and the
+    /// proof covers it, so it cannot be replayed either.
+    fn is_its_nonce(&self, received: &str) -> bool {
+        let with_repeated_start = format!("{}{}", self.client_nonce, self.nonce);
+        same_secret(received.as_bytes(), self.nonce.as_bytes())
+            || same_secret(received.as_bytes(), with_repeated_start.as_bytes())
+    }
 }
 
 impl ScramServer {
@@ -131,6 +145,7 @@ impl ScramServer {
             passwords,
             gs2_header: first.gs2_header.to_owned(),
             client_first_bare: first.bare.to_owned(),
+            client_nonce: first.nonce.to_owned(),
             user: first.user,
             by_token: first.by_token,
             nonce,
@@ -139,8 +154,7 @@ impl ScramServer {
 
     fn finish(&mut self, exchange: Exchange, message: &[u8]) -> Result<Step, Refused> {
         let last = client_final(message).ok_or(Refused::log_only("the final message is malformed"))?;
-        // Compare the whole nonce, not only the server's part (CVE-2024-56128).
-        if !same_secret(last.nonce.as_bytes(), exchange.nonce.as_bytes()) {
+        if !exchange.is_its_nonce(last.nonce) {
             return Err(Refused::log_only("the nonce in the final message does not match"));
         }
         // Java's client always repeats the default header `n,,`, whichever header it sent.
