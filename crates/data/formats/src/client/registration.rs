@@ -102,8 +102,9 @@ impl Client {
         context: Option<&str>,
     ) -> Result<bool, Error> {
         let subjects = self.subjects_with(id, named.as_deref().or(context)).await?;
-        let is_listed = |wanted: &String| subjects.iter().any(|it| it == wanted || without_context(it) == wanted);
-        if named.as_ref().is_some_and(is_listed) {
+        if let Some(subject) = &named
+            && self.lists_subject(&subjects, subject, id).await?
+        {
             return Ok(true);
         }
 
@@ -113,12 +114,15 @@ impl Client {
             None => {
                 let resolved = self.resolve(definition.clone(), subjects.first().map(String::as_str)).await?;
                 let context = context.unwrap_or_default();
-                record_names(resolved.schema()).iter().map(|name| format!("{context}{prefix}{name}")).collect()
+                let names = record_names(resolved.schema());
+                let wanted: Vec<String> = names.iter().map(|name| format!("{context}{prefix}{name}")).collect();
+                let is_wanted = |listed: &String| wanted.iter().any(|it| it == listed || it == without_context(listed));
+                if subjects.iter().any(is_wanted) {
+                    return Ok(true);
+                }
+                wanted
             }
         };
-        if wanted.iter().any(is_listed) {
-            return Ok(true);
-        }
 
         // The list lacks aliases and the subjects that this client may not see. It can also come from a registry's
         // cache, which the response to a failed lookup never does.
@@ -128,6 +132,28 @@ impl Client {
             }
         }
         Ok(false)
+    }
+
+    /// Whether the subjects of an id include this one, or its namesake in another context.
+    ///
+    /// Each context counts its ids from 1. So if the client's own context has the subject, a namesake's id does not
+    /// count: it would also let in the unrelated schema that has the same id there. A GUID is never ambiguous.
+    async fn lists_subject(&self, listed: &[String], subject: &str, id: SchemaId) -> Result<bool, Error> {
+        if listed.iter().any(|name| name == subject) {
+            return Ok(true);
+        }
+        if !listed.iter().any(|name| without_context(name) == subject) {
+            return Ok(false);
+        }
+        if matches!(id, SchemaId::Guid(_)) {
+            return Ok(true);
+        }
+
+        match self.versions(subject, true).await {
+            Ok(_) => Ok(false),
+            Err(Error::Registry { code: SUBJECT_NOT_FOUND, .. }) => Ok(true),
+            Err(error) => Err(error),
+        }
     }
 
     /// The subjects that have the schema. `subject` selects the context of an id, as it does for a deserializer.
@@ -142,7 +168,15 @@ impl Client {
             SchemaId::Guid(guid) => guid.to_string(),
         };
 
-        let ids: Vec<ContextId> = self.0.send(Request::get(&["schemas", "guids", &guid, "ids"])).await?;
+        let ids: Vec<ContextId> = match self.0.send(Request::get(&["schemas", "guids", &guid, "ids"])).await {
+            // An older registry lacks this route, and has never issued a GUID. Any other server lacks the route too, so
+            // a second request confirms that this is a registry.
+            Err(Error::Registry { status: 404, code: 404, .. }) => {
+                self.0.send::<Vec<String>>(Request::get(&["schemas", "types"])).await?;
+                return Err(Error::UnknownSchema(id));
+            }
+            ids => ids?,
+        };
         let mut subjects = Vec::new();
         for ContextId { context, id } in ids {
             let context = (context != ".").then(|| format!(":{context}:"));

@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use vltava_formats::client::{Client, ClientOptions, ResolvedSchema};
 use vltava_formats::schema::SchemaType;
-use vltava_formats::wire::SchemaId;
+use vltava_formats::wire::{Guid, SchemaId};
 use vltava_formats::{Decoder, Encoder, EncoderOptions, Error, Lookup, Selection, SubjectStrategy};
 
 const GUID: &str = "00112233-4455-6677-8899-aabbccddeeff";
@@ -64,10 +64,15 @@ async fn respond(stream: impl AsyncRead + AsyncWrite + Unpin, script: &Script, r
     requests.lock().push([target.into(), header("authorization: ").into(), String::from_utf8(body).unwrap()]);
     let not_found = json!({"error_code": 40403, "message": target});
     let response = script.iter().find(|(request, _)| request == target).map_or(&not_found, |(_, response)| response);
-    let (status, body) = (response["error_code"].as_u64().map_or(200, |code| code / 100), response.to_string());
+    let (status, body) = (response["error_code"].as_u64().map_or(200, status_of), response.to_string());
     let response = format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     stream.write_all(response.as_bytes()).await.unwrap();
     stream.flush().await.unwrap();
+}
+
+/// A registry's own codes have five digits, and an unknown route gets the plain status.
+fn status_of(error_code: u64) -> u64 {
+    if error_code < 1000 { error_code } else { error_code / 100 }
 }
 
 fn version(schema: &str, references: Value) -> Value {
@@ -239,4 +244,35 @@ async fn id_of_another_context_is_found_by_its_record_name() {
 
     assert!(look_up("t").await.unwrap());
     assert!(!look_up("u").await.unwrap());
+}
+
+#[tokio::test]
+async fn id_of_another_context_counts_only_if_the_own_context_lacks_the_subject() {
+    let script = [
+        ("GET /schemas/ids/1/subjects?subject=t-value&deleted=true", json!([":.stage:t-value"])),
+        ("GET /schemas/ids/1?subject=t-value", version("\"long\"", Value::Null)),
+        ("GET /subjects/t-value/versions?deleted=true", json!([1])),
+        ("GET /schemas/ids/1/subjects?subject=u-value&deleted=true", json!([":.stage:u-value"])),
+        ("GET /subjects/u-value/versions?deleted=true", json!({"error_code": 40401, "message": "no subject"})),
+    ];
+    let client = Server::start(&script, None).await.client();
+    let look_up = async |topic| client.is_registered(SchemaId::Id(1), topic, false, &SubjectStrategy::Topic).await;
+
+    assert!(!look_up("t").await.unwrap());
+    assert!(look_up("u").await.unwrap());
+}
+
+#[tokio::test]
+async fn guid_is_unknown_to_a_registry_without_guids_but_not_to_another_server() {
+    let no_route = json!({"error_code": 404, "message": "HTTP 404 Not Found"});
+    let route = format!("GET /schemas/guids/{GUID}/ids");
+    let look_up = async |types: Value| {
+        let script = [(route.as_str(), no_route.clone()), ("GET /schemas/types", types)];
+        let client = Server::start(&script, None).await.client();
+        let guid = SchemaId::Guid(Guid::parse(GUID).unwrap());
+        client.is_registered(guid, "t", false, &SubjectStrategy::Topic).await
+    };
+
+    assert!(!look_up(json!(["AVRO", "JSON", "PROTOBUF"])).await.unwrap());
+    assert!(matches!(look_up(no_route.clone()).await, Err(Error::Registry { status: 404, .. })));
 }
