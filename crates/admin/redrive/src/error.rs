@@ -25,7 +25,7 @@ pub enum Error {
     NoSource,
     #[error(
         "the record at offset {offset} of {partition} {reason}{}",
-        if *has_copy { "; --use-copies sends its key and value without headers" } else { "" }
+        if *has_copy { "; --use-copies sends its key and value without the application's headers" } else { "" }
     )]
     NoOriginal { partition: TopicPartition, offset: Offset, reason: Mismatch, has_copy: bool },
     #[error("the group has no offsets in {0}; --allow-topic sends to that topic anyway")]

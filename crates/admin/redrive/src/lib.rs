@@ -1,6 +1,6 @@
 //! Sends the dead letters of a share group (KIP-1191) back to their partitions, for the CLI and the console.
 //!
-//! A dead letter never has the record's headers, and often no key or value, so the original record is read again.
+//! A dead letter lacks the application's headers, and often no key or value, so the original record is read again.
 //! Progress is the committed offset of a consumer group. It moves past a dead letter only after the record is stored.
 
 mod error;

@@ -12,6 +12,9 @@ use crate::reader::Reader;
 use crate::sender::{self, Sender};
 use crate::{Error, Letter, Mismatch, Pending, pending, progress_group};
 
+/// The only headers of a record that its copy in a letter has. They name the schemas of its key and its value.
+const SCHEMA_HEADERS: [&str; 2] = ["__key_schema_id", "__value_schema_id"];
+
 /// The limits of a round. An interrupted run repeats at most one round.
 const MAX_ROUND_RECORDS: usize = 500;
 const MAX_ROUND_BYTES: usize = 1 << 20;
@@ -201,7 +204,9 @@ impl Run<'_> {
             match (self.original(Letter(&letter), &target, offset).await?, Letter(&letter).copy()) {
                 (Ok(original), _) => (original, true),
                 (Err(_), Some((key, value))) if self.options.use_copies => {
-                    (ConsumerRecord { key, value, headers: Vec::new(), offset, ..letter }, false)
+                    let mut copy = ConsumerRecord { key, value, offset, ..letter };
+                    copy.headers.retain(|header| SCHEMA_HEADERS.iter().any(|name| header.key == *name));
+                    (copy, false)
                 }
                 (Err(reason), copy) => {
                     return Err(Error::NoOriginal { partition: target, offset, reason, has_copy: copy.is_some() });

@@ -28,8 +28,9 @@ impl RecordPart {
         }
     }
 
+    /// The name of the record header that can hold this part's schema id.
     #[inline(always)]
-    fn header(self) -> &'static [u8] {
+    pub fn header(self) -> &'static [u8] {
         match self {
             RecordPart::Key => b"__key_schema_id",
             RecordPart::Value => b"__value_schema_id",

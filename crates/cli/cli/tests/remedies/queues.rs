@@ -239,6 +239,19 @@ async fn letters_in_a_compacted_topic_have_unique_keys_and_their_copies_are_sent
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copy_in_a_letter_keeps_the_headers_that_name_its_schemas() {
+    let (_node, operator) = queue().await;
+    operator.run(CREATE_DLQ);
+    operator.configure("errors.deadletterqueue.copy.record.enable=true");
+    let headers = "--header __key_schema_id=k --header __value_schema_id=v --header trace=1";
+    operator.run(&format!("echo job | vltava produce jobs --key a {headers} && {WORK} --count 1 --ack reject"));
+    operator.wait_for_records("dlq.jobs", 1).await;
+
+    operator.run("vltava topics delete-records jobs:0=1 && vltava groups redrive workers --execute --use-copies");
+    assert_eq!(operator.run("vltava consume jobs --format '%h'"), "__key_schema_id=k,__value_schema_id=v");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redrive_compresses_keeps_its_progress_and_passes_one_record() {
     let (_node, operator) = queue().await;
     operator.run(CREATE_DLQ);

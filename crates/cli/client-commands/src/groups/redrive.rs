@@ -32,7 +32,7 @@ pub(crate) struct Redrive {
     /// Send at most this many records.
     #[arg(short = 'n', long, value_name = "RECORDS")]
     count: Option<u64>,
-    /// If the original record is gone, send the dead letter's copy of its key and value, without headers.
+    /// If the original record is gone, send the dead letter's copy of its key and value, without the application's headers.
     #[arg(long)]
     use_copies: bool,
     /// Skip dead letters whose record cannot be restored, instead of stopping there.

@@ -43,9 +43,24 @@ pub(super) enum DeadLetterError {
     Batch(#[from] BatchError),
     #[error("the write failed with {0}")]
     Produce(ErrorCode),
+    #[error(
+        "the write failed with {0}; the topic validates schemas, so first look for the condition \
+         schema-lookups-failing, which means that its registry is the cause and not its ISR"
+    )]
+    ProduceOrLookup(ErrorCode),
 }
 
 impl DeadLetterError {
+    /// Explains a failed write. `validation_key` is the key that turns on the topic's schema validation, if it has one.
+    pub(super) fn of_write(code: ErrorCode, validation_key: Option<&'static str>) -> Self {
+        match (code, validation_key) {
+            (ErrorCode::InvalidRecord, Some(key)) => Self::Validation(key),
+            // A leader also responds with this code while it cannot look up a schema id.
+            (ErrorCode::NotEnoughReplicas, Some(_)) => Self::ProduceOrLookup(code),
+            _ => Self::Produce(code),
+        }
+    }
+
     /// Whether only an operator can end it.
     pub(super) fn is_lasting(&self) -> bool {
         match self {
@@ -59,7 +74,7 @@ impl DeadLetterError {
             | Self::Validation(_) => true,
             Self::Produce(code) => *code == ErrorCode::TopicAuthorizationFailed,
             Self::Create(code) => !code.is_retriable(),
-            Self::Read(..) | Self::Downloading | Self::Epochs(_) | Self::Batch(_) => false,
+            Self::Read(..) | Self::Downloading | Self::Epochs(_) | Self::Batch(_) | Self::ProduceOrLookup(_) => false,
         }
     }
 
@@ -76,7 +91,21 @@ impl DeadLetterError {
             Self::TooLarge(_) => rejected(&format!("max.message.bytes={ENOUGH_BYTES}")),
             Self::Validation(key) => rejected(&format!("{key}=false")),
             Self::Read(..) | Self::Downloading => DEAD_LETTER_COPY_FAILING.because(self),
-            Self::Create(_) | Self::Epochs(_) | Self::Batch(_) | Self::Produce(_) => DEAD_LETTERS_FAILING.because(self),
+            Self::Create(_) | Self::Epochs(_) | Self::Batch(_) | Self::Produce(_) | Self::ProduceOrLookup(_) => {
+                DEAD_LETTERS_FAILING.because(self)
+            }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_topic_that_validates_schemas_points_to_the_registry() {
+        let cause = |key| DeadLetterError::of_write(ErrorCode::NotEnoughReplicas, key).to_string();
+        assert!(cause(Some("confluent.value.schema.validation")).contains("schema-lookups-failing"));
+        assert!(!cause(None).contains("schema-lookups-failing"));
     }
 }

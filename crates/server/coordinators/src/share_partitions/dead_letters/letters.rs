@@ -1,6 +1,6 @@
 //! Encodes a batch of dead letters, in a form that their topic accepts.
 
-use batch::{BatchBuilder, Codec, Compression, Record};
+use batch::{BatchBuilder, Codec, Compression, Record, RecordPart};
 use bytes::Bytes;
 use shares::partition::DeadLetter;
 use types::{ErrorCode, NO_TIMESTAMP};
@@ -76,6 +76,12 @@ fn header<'r>(record: &'r Record, name: &str) -> Option<&'r str> {
     str::from_utf8(found.value.as_deref()?).ok()
 }
 
+/// The header that names the schema of a key or a value. A copy cannot be decoded without it.
+fn schema_header(record: &Record, part: RecordPart) -> Option<(&[u8], Option<&[u8]>)> {
+    let found = record.headers.iter().rfind(|header| header.key[..] == *part.header())?;
+    Some((&found.key[..], found.value.as_deref()))
+}
+
 /// The dead letter topics that a record of `topic` has been in, if it is a dead letter.
 fn path_of(record: &Record, topic: &str) -> Option<String> {
     header(record, GROUP_HEADER)?;
@@ -128,6 +134,7 @@ impl LedPartition {
             ];
             headers.extend(path.as_deref().map(|path| (PATH_HEADER, path)));
             let (mut key, mut value) = (None, None);
+            let mut schema_headers = Vec::new();
             match original.as_ref().filter(|_| form.copies) {
                 None => {}
                 Some(Original::Deleted) => headers.push(("vltava.dlq.missing", "true")),
@@ -136,6 +143,13 @@ impl LedPartition {
                 Some(Original::Found(record)) => {
                     key = record.key.as_deref();
                     value = record.value.as_deref();
+                    // In a compacted topic, the letter has a key of its own, which has no schema.
+                    if key.is_some() && !target.is_compacted {
+                        schema_headers.extend(schema_header(record, RecordPart::Key));
+                    }
+                    if value.is_some() {
+                        schema_headers.extend(schema_header(record, RecordPart::Value));
+                    }
                 }
             }
             let unique_key;
@@ -149,6 +163,7 @@ impl LedPartition {
             }
             let headers = headers.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
             let headers = headers.chain(copied_key.map(|key| (KEY_HEADER.as_bytes(), Some(key))));
+            let headers = headers.chain(schema_headers);
             let size = builder.size() + builder.size_of_record(timestamp, key, value, headers.clone());
             if size > target.max_bytes.min(MAX_BATCH_BYTES) && !builder.is_empty() {
                 break;

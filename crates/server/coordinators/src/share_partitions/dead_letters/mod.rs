@@ -135,10 +135,7 @@ impl LedPartition {
                 Ok(_) => return Ok(letters),
                 Err(code) if form.simplify(code, &letters) => {}
                 Err(ErrorCode::MessageTooLarge) => return Err(DeadLetterError::TooLarge(target.max_bytes)),
-                Err(code) => {
-                    let validation_key = target.validation_key.filter(|_| code == ErrorCode::InvalidRecord);
-                    return Err(validation_key.map_or(DeadLetterError::Produce(code), DeadLetterError::Validation));
-                }
+                Err(code) => return Err(DeadLetterError::of_write(code, target.validation_key)),
             }
         }
     }
