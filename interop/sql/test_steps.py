@@ -12,7 +12,7 @@ import pytest
 from confluent_kafka.admin import AdminClient, ConfigResource
 
 from connect.servers import Worker
-from harness.environment import IS_LONG
+from harness.environment import IS_LONG, VLTAVA
 from harness.topics import client_settings, command, create_topic
 from harness.waiting import wait_for
 from sql.support import SEED, START_MS, Record, running, to_json
@@ -296,3 +296,28 @@ def test_the_steps_of_an_outage_wait_for_the_backlog_of_producers(folder):
             finally:
                 query.kill()
     assert [found[start_ms] for start_ms in starts] == [1] * len(starts)
+
+
+def test_a_topic_with_schema_validation_needs_a_converter_with_schemas(sql, worker, folder):
+    sql.fill("unchecked", [Record(None, '{"n": 7}', now_ms())])
+    command(sql.node, "topics", "create", "checked", "--config=confluent.value.schema.validation=true")
+    text = "SELECT n FROM unchecked"
+    flags = ["--every", "200ms", "--skip-errors", "--into", "checked", "--connect-url", worker.url]
+    assert "confluent.value.schema.validation=true" in sql.error(text, *flags)
+    assert "checked" not in worker.call("GET", "/connectors")
+
+    schema = folder / "row.avsc"
+    schema.write_text(json.dumps({"type": "record", "name": "Row", "fields": [{"name": "n", "type": "long"}]}))
+    subprocess.run([VLTAVA, "schemas", "register", "checked-value", schema, "--registry", sql.registry], check=True)
+    worker.create("checked", {
+        "connector.class": "sql-query", "query": text, "topic": "checked", "every.ms": 200, "from": "earliest",
+        "typed.json": "true", "key.converter": "org.apache.kafka.connect.storage.StringConverter",
+        "value.converter": "io.confluent.connect.avro.AvroConverter",
+        "value.converter.schema.registry.url": sql.registry, "value.converter.auto.register.schemas": "false",
+        "value.converter.use.latest.version": "true", "value.converter.latest.compatibility.strict": "false"})
+    wait_for("the row", lambda: sql.rows("SELECT count(*) FROM checked") == [(1,)])
+    assert sql.rows("SELECT n FROM checked") == [(7,)]
+
+    # The connector keeps its converter, so its query can be replaced.
+    assert sql.run(text, *flags, "--replace").returncode == 0
+    worker.call("DELETE", "/connectors/checked")

@@ -3,10 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use config::SchemaOptions;
 use types::ErrorCode;
-use vltava_client::{Admin, Execution, NewTopic};
+use vltava_client::{Admin, ConfigResource, Execution, NewTopic};
 
 use crate::{Error, Event, Options, Schedule, Task};
+
+const PLAIN_KEYS: &str = "org.apache.kafka.connect.storage.StringConverter";
+const PLAIN_VALUES: &str = "org.apache.kafka.connect.json.JsonConverter";
 
 /// The keys of a connector that writes a query's rows to `topic` as plain JSON.
 pub fn config(text: &str, schedule: &Schedule, options: &Options, topic: &str) -> BTreeMap<String, String> {
@@ -17,8 +21,8 @@ pub fn config(text: &str, schedule: &Schedule, options: &Options, topic: &str) -
         ("window.ms", schedule.window_ms.to_string()),
         ("topic", topic.to_owned()),
         ("typed.json", "true".to_owned()),
-        ("key.converter", "org.apache.kafka.connect.storage.StringConverter".to_owned()),
-        ("value.converter", "org.apache.kafka.connect.json.JsonConverter".to_owned()),
+        ("key.converter", PLAIN_KEYS.to_owned()),
+        ("value.converter", PLAIN_VALUES.to_owned()),
         ("value.converter.schemas.enable", "false".to_owned()),
         ("invalid.values", "fail".to_owned()),
     ];
@@ -98,6 +102,40 @@ impl Check {
         }
         Ok(())
     }
+}
+
+/// Fails if the topic's schema validation would reject every row of a connector with this `config`. With
+/// `errors.tolerance=all`, such a connector would drop them all. Returns a warning if only rows with a key would fail.
+///
+/// A topic whose configuration cannot be read passes, because it may not exist yet, or the caller may not describe it.
+pub async fn check_validation(
+    admin: &Admin,
+    topic: &str,
+    config: &BTreeMap<String, String>,
+) -> Result<Option<String>, Error> {
+    let described = admin.describe_configs([ConfigResource::topic(topic)], Default::default()).await;
+    let entries: Vec<_> = described.into_values().filter_map(Result::ok).flatten().collect();
+    let is_on = |switch: &str| {
+        let value = entries.iter().find(|entry| entry.name == switch).and_then(|entry| entry.value.as_deref());
+        value.is_some_and(|value| SchemaOptions::is_turned_on_by(switch, value))
+    };
+    let uses = |key: &str, converter: &str| config.get(key).is_some_and(|value| value == converter);
+    let [key_switch, value_switch] = SchemaOptions::SWITCHES;
+
+    if is_on(value_switch) && uses("value.converter", PLAIN_VALUES) {
+        return Err(Error::invalid(format!(
+            "the topic {topic} has {value_switch}=true, and would reject the rows, which are JSON without a schema id; \
+             choose another topic, or create the connector sql-query with `vltava connect create` and a \
+             value.converter for Avro or JSON Schema"
+        )));
+    }
+    if is_on(key_switch) && uses("key.converter", PLAIN_KEYS) {
+        return Ok(Some(format!(
+            "the topic {topic} has {key_switch}=true, and will reject each row with a _key, which is text without a \
+             schema id; for such rows, give the connector a key.converter with schemas"
+        )));
+    }
+    Ok(None)
 }
 
 /// Whether the topic is known not to exist.

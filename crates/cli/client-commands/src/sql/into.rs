@@ -117,6 +117,10 @@ impl Sql {
         }
 
         let admin = self.connect.admin()?;
+        let validation = connector::check_validation(&admin, topic, &config).await;
+        if let Some(warning) = validation.map_err(|error| Failure::new(error.message))? {
+            terminal::warn(&warning);
+        }
         let backfill = Backfill::of(&admin, &check, schedule, runtime::Clock::system().now_ms()).await;
         self.set_registry(settings, &mut config);
         worker.put_config(name, &config).await.map_err(explain_denial)?;

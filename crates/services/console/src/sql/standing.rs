@@ -113,10 +113,15 @@ async fn create(context: &Context, worker: &Connect, request: &Request) -> Resul
     let admin = context.admin();
     let backfill = Backfill::of(&admin, &check, &request.schedule, context.now_ms()).await;
 
-    let body = json!({ "name": request.name, "config": config_of(context, request) });
+    let config = config_of(context, request);
+    let validation = connector::check_validation(&admin, &request.topic, &config).await;
+    let key_warning = validation.map_err(|error| Error::invalid(format!("{}.", capitalized(&error.message))))?;
+
+    let body = json!({ "name": request.name, "config": config });
     worker.call(Method::POST, &["connectors"], "", Some(&body)).await.map_err(explain_denial)?;
 
     let mut warnings = check.warnings;
+    warnings.extend(key_warning);
     warnings.extend(connector::create_topic(&admin, &request.topic).await);
     if let Some(backfill) = backfill {
         warnings.extend(backfill.keep_rows(&admin).await);
