@@ -16,8 +16,8 @@ use crate::machine;
 use crate::report::markdown::number;
 use crate::scratch::Scratch;
 
-/// As in the broker's `runtime/scheduler/runtimes.rs`.
-const WORKERS_PER_RUNTIME: usize = 4;
+/// The default of `vltava.runtime.min.workers`.
+const WORKERS_PER_RUNTIME: usize = 16;
 const CORES: [usize; 2] = [16, 64];
 /// The size of a request for the limits in bytes: the Java producer's default `batch.size`.
 const REQUEST_BYTES: f64 = 16_384.0;
@@ -111,9 +111,10 @@ fn print_limits(parts: &[Part]) {
             println!("| {} | {cores} | {runtimes} | {requests} | {bytes} |", part.name);
         };
 
-        print("16 or 64", 1);
         if part.is_per_runtime {
             CORES.iter().for_each(|cores| print(&cores.to_string(), cores / WORKERS_PER_RUNTIME));
+        } else {
+            print("16 or 64", 1);
         }
     }
 

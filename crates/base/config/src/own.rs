@@ -18,6 +18,9 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.idle.poll.us" Int = Is("0"), Between(0, 10000), Medium, ReadOnly, Yes;
         "While requests arrive less than this many microseconds apart, one thread busy-polls for the next one. This \
          lowers latency and costs one CPU core. 0 disables busy polling. Linux only."
+    "vltava.runtime.min.workers" Int = Is("16"), AtLeast(4), Low, ReadOnly, Yes;
+        "A node divides its worker threads into groups of at least this size, each with its own connections and \
+         timers. Smaller groups raise the highest request rate of a large node, but each request costs more CPU time."
     "vltava.fetch.pause.max.ms" Int = Is("8"), Between(0, 100), Medium, ReadOnly, Yes;
         "The longest pause between two small responses to a consumer that fetches at least 100 partitions without a \
          fetch session. The pause saves CPU time on the broker and the client. 0 disables it."

@@ -124,6 +124,7 @@ async fn nodes_with_several_runtimes_spread_connections_replicate_and_stop_clean
     let set = [
         ("min.insync.replicas", "2"),
         ("num.replica.fetchers", "4"),
+        ("vltava.runtime.min.workers", "4"),
         // The probes of failure detection have a runtime of their own, and would count as fetchers below.
         ("vltava.failure.detection.timeout.ms", "0"),
         ("vltava.fitness.timeout.ms", "600000"),

@@ -39,14 +39,19 @@ pub fn wake_worker(runtime: &Handle) {
 /// On Linux, one thread busy-polls while events arrive less than `poll` apart. Zero disables busy polling. No other
 /// thread may open or close files during this call.
 pub fn serving_threads(name: &str, max_workers: usize, poll: Duration) -> io::Result<Runtime> {
-    build_single(Builder::new_multi_thread(), name, max_workers, poll)
+    build_single(builder_for(max_workers), name, poll)
 }
 
-fn build_single(mut builder: Builder, name: &str, max_workers: usize, poll: Duration) -> io::Result<Runtime> {
-    builder.enable_all().thread_name(name);
+fn builder_for(max_workers: usize) -> Builder {
+    let mut builder = Builder::new_multi_thread();
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
         builder.worker_threads(default_workers(max_workers));
     }
+    builder
+}
+
+fn build_single(mut builder: Builder, name: &str, poll: Duration) -> io::Result<Runtime> {
+    builder.enable_all().thread_name(name);
     match poll {
         #[cfg(target_os = "linux")]
         poll if !poll.is_zero() => polling::build(builder, poll),

@@ -5,6 +5,9 @@
 //! connections over them. The node starts on the first runtime, and all other tasks stay on the runtime that spawns
 //! them.
 //!
+//! The split has a price. A Produce request involves several connections on its leader, and each runtime that has one
+//! of them must wake a thread. So a runtime is as large as its limits allow.
+//!
 //! The functions of this module also work on a runtime that was built elsewhere, and treat it as the node's only
 //! runtime.
 
@@ -17,11 +20,12 @@ use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::watchdog::{Watchdog, Writes};
-use super::{build_single, default_workers};
+use super::{build_single, builder_for, default_workers};
 use crate::host::raise_open_file_limit;
 
-/// Workers steal tasks only within their runtime, so a busy or blocked worker needs other workers in the same runtime.
-const MIN_WORKERS: usize = 4;
+/// From this many workers on, writes never occupy all workers of a node's only runtime. On a smaller node, all workers
+/// often write at once, and a handoff for the last would cost too much.
+const MIN_WORKERS_TO_SPARE_ONE: usize = 8;
 /// A runtime holds four file descriptors. Together, the runtimes take at most 1/64 of the open file limit.
 const OPEN_FILES_PER_RUNTIME: u64 = 256;
 /// tokio's default limit on blocking threads. The first runtime runs the background work and keeps the full limit. Each
@@ -52,27 +56,30 @@ pub struct Runtimes {
 }
 
 impl Runtimes {
-    /// Starts the workers that [`super::serving_threads`] would start, with one runtime for every four of them.
+    /// Starts the workers that [`super::serving_threads`] would start, with one runtime for every `per_runtime` of them.
     ///
     /// With busy polling there is only one runtime, because each runtime would need its own core to poll.
-    pub fn start(name: &str, max_workers: usize, poll: Duration) -> io::Result<Runtimes> {
+    pub fn start(name: &str, max_workers: usize, per_runtime: usize, poll: Duration) -> io::Result<Runtimes> {
         let workers = match std::env::var_os("TOKIO_WORKER_THREADS") {
             // With one runtime, tokio reads the variable too, and reports an invalid value.
             Some(value) => value.to_str().and_then(|text| text.parse().ok()).unwrap_or(1),
             None => default_workers(max_workers),
         };
-        let count = runtime_count(workers, raise_open_file_limit());
+        let count = runtime_count(workers, per_runtime, raise_open_file_limit());
         let is_polling = cfg!(target_os = "linux") && !poll.is_zero();
 
         if count == 1 || is_polling {
-            let mut builder = Builder::new_multi_thread();
-            // On a small node, all workers often write at once, and a handoff for the last would cost too much.
-            let writes = Writes::of(&mut builder, usize::MAX);
-            let first = build_single(builder, name, max_workers, poll)?;
-            let _watchdog = Watchdog::start(vec![(first.handle().clone(), writes)])?;
-            return Ok(Runtimes { first, others: Vec::new(), _handles: None, _watchdog });
+            return Runtimes::start_single(builder_for(max_workers), name, workers, poll);
         }
         Runtimes::start_multiple(name, workers, count)
+    }
+
+    /// Starts the runtime of a builder that has this many workers.
+    fn start_single(mut builder: Builder, name: &str, workers: usize, poll: Duration) -> io::Result<Runtimes> {
+        let writes = Writes::of(&mut builder, max_writers(workers));
+        let first = build_single(builder, name, poll)?;
+        let _watchdog = Watchdog::start(vec![(first.handle().clone(), writes)])?;
+        Ok(Runtimes { first, others: Vec::new(), _handles: None, _watchdog })
     }
 
     /// Starts `count` runtimes with `workers` threads in total, whatever the machine has.
@@ -147,9 +154,14 @@ fn current_node() -> Option<Arc<Handles>> {
     nodes.iter().filter_map(Weak::upgrade).find(|node| node.all.iter().any(|runtime| runtime.id() == current))
 }
 
-fn runtime_count(workers: usize, open_file_limit: u64) -> usize {
+/// The most workers of a node's only runtime that write at once.
+fn max_writers(workers: usize) -> usize {
+    if workers >= MIN_WORKERS_TO_SPARE_ONE { workers - 1 } else { usize::MAX }
+}
+
+fn runtime_count(workers: usize, per_runtime: usize, open_file_limit: u64) -> usize {
     let max_by_file_limit = usize::try_from(open_file_limit / OPEN_FILES_PER_RUNTIME).unwrap_or(usize::MAX);
-    (workers / MIN_WORKERS).min(max_by_file_limit).max(1)
+    (workers / per_runtime.max(1)).min(max_by_file_limit).max(1)
 }
 
 /// Fibonacci hashing, which also spreads every second or third connection evenly. Round robin would not: if each client
@@ -169,9 +181,11 @@ mod tests {
 
     #[test]
     fn runtime_count_depends_on_workers_and_the_open_file_limit() {
-        let counts = [0, 1, 2, 7, 8, 11, 16, 64].map(|workers| runtime_count(workers, u64::MAX));
+        let counts = [0, 1, 2, 16, 31, 32, 64].map(|workers| runtime_count(workers, 16, u64::MAX));
+        assert_eq!(counts, [1, 1, 1, 1, 1, 2, 4]);
+        let counts = [0, 1, 2, 7, 8, 11, 16, 64].map(|workers| runtime_count(workers, 4, u64::MAX));
         assert_eq!(counts, [1, 1, 1, 1, 2, 2, 4, 16]);
-        assert_eq!([0, 256, 1024, 4096].map(|limit| runtime_count(64, limit)), [1, 1, 4, 16]);
+        assert_eq!([0, 256, 1024, 4096].map(|limit| runtime_count(64, 4, limit)), [1, 1, 4, 16]);
     }
 
     #[test]
@@ -250,6 +264,16 @@ mod tests {
         for runtime in runtimes.block_on(async { all_runtimes() }) {
             runs_a_timer_during_blocked_writes(&runtime, 1);
             runs_a_timer_during_blocked_writes(&runtime, 12);
+        }
+    }
+
+    #[test]
+    fn blocked_writes_do_not_stop_the_only_runtime_of_a_large_node() {
+        for workers in [8, 16] {
+            let mut builder = Builder::new_multi_thread();
+            builder.worker_threads(workers);
+            let runtimes = Runtimes::start_single(builder, "test", workers, Duration::ZERO).unwrap();
+            runs_a_timer_during_blocked_writes(runtimes.first.handle(), 3 * workers);
         }
     }
 

@@ -204,7 +204,8 @@ impl Serve {
         let filter = self.log.as_deref().or(self.local.temporary.then_some("warn"));
         let loggers = Loggers::start(log_filter::choose(filter, self.has_file()))?;
         let poll = Duration::from_micros(settings.get_long("vltava.idle.poll.us").unsigned_abs());
-        let runtimes = runtime::Runtimes::start("vltava", settings.most_threads(), poll)?;
+        let per_runtime = settings.get_long("vltava.runtime.min.workers").unsigned_abs() as usize;
+        let runtimes = runtime::Runtimes::start("vltava", settings.most_threads(), per_runtime, poll)?;
         let result = runtimes.block_on(async {
             let options = ServerOptions { loggers, ..options };
             // Listen before the node reports that it is up, because a caller may send a signal right after that.
