@@ -39,6 +39,7 @@ struct Shared {
     clock: Clock,
     random: Random,
     healed: Notify,
+    added_latency: Mutex<Duration>,
     state: Mutex<State>,
 }
 
@@ -99,7 +100,7 @@ impl Network {
     /// A network whose latencies follow from the seed.
     pub fn new(seed: u64, executor: Executor, clock: Clock) -> Network {
         let (random, healed, state) = (Random::seeded(seed ^ 0x4e7), Notify::new(), Mutex::default());
-        Network(Arc::new(Shared { executor, clock, random, healed, state }))
+        Network(Arc::new(Shared { executor, clock, random, healed, added_latency: Mutex::default(), state }))
     }
 
     /// A port that no earlier call has returned.
@@ -125,7 +126,12 @@ impl Network {
     /// The time that one frame takes.
     pub fn latency(&self) -> Duration {
         let most = if self.0.random.next_u64().is_multiple_of(100) { 30_000 } else { 500 };
-        Duration::from_micros(self.0.random.next_u64() % most)
+        Duration::from_micros(self.0.random.next_u64() % most) + *self.0.added_latency.lock()
+    }
+
+    /// Makes every later frame take this much longer than on a local network.
+    pub fn add_latency(&self, latency: Duration) {
+        *self.0.added_latency.lock() = latency;
     }
 
     /// Binds a port. Connections to it wait until a listener serves it.

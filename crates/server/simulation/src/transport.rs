@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -53,7 +53,7 @@ impl Dialer {
         let response = end.inbound.recv().await.ok_or(PeerError::Closed)?;
         let (_, api_versions) =
             frame::decode_response(response, Api::ApiVersions, API_VERSIONS).expect("a valid message");
-        Ok(Dialed { link: Box::new(end), api_versions, lifetime: None })
+        Ok(Dialed { link: Box::new(NodeLink { end, arrived: None }), api_versions, lifetime: None })
     }
 }
 
@@ -72,13 +72,29 @@ impl Transport for Dialer {
     }
 }
 
-impl Link for End {
+/// A node's end of a connection that it has opened.
+struct NodeLink {
+    end: End,
+    /// The frame whose length has been reported.
+    arrived: Option<Bytes>,
+}
+
+impl Link for NodeLink {
     fn send(&mut self, frame: Bytes) -> BoxFuture<'_, Result<(), PeerError>> {
-        self.outbound.send(frame);
+        self.end.outbound.send(frame);
         Box::pin(std::future::ready(Ok(())))
     }
 
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, PeerError>> {
-        self.inbound.poll_recv(context).map(|frame| frame.ok_or(PeerError::Closed))
+        match self.arrived.take() {
+            Some(frame) => Poll::Ready(Ok(frame)),
+            None => self.end.inbound.poll_recv(context).map(|frame| frame.ok_or(PeerError::Closed)),
+        }
+    }
+
+    /// It waits for the frame as a socket does, because a fetcher takes that time for the round trip.
+    fn poll_frame_length(&mut self, context: &mut Context<'_>) -> Poll<Result<usize, PeerError>> {
+        let frame = ready!(self.poll_receive(context))?;
+        Poll::Ready(Ok(self.arrived.insert(frame).len()))
     }
 }

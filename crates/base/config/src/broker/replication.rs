@@ -27,8 +27,8 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "replica.socket.timeout.ms" Int = Is("30000"), Any, High, ReadOnly, Yes;
         "How long a follower waits for a response, in milliseconds."
     "num.replica.fetchers" Int = Is("1"), AtLeast(1), High, ClusterWide, Yes;
-        "The number of fetcher connections to each leader. If not set, one for every two worker threads, up to 8 and \
-         within the memory budget."
+        "The number of fetcher connections to each leader. If not set, a follower uses one, and more while the load \
+         or a long round trip needs them: one for every two worker threads, up to 8 and within the memory budget."
     "num.replica.alter.log.dirs.threads" Int = Null, Any, High, ReadOnly, Yes;
         "The number of partitions moved between log directories concurrently. If not set, the number of log \
          directories is used."

@@ -1,19 +1,24 @@
 //! Replica fetchers: `num.replica.fetchers` tasks for each broker that leads a partition that this broker follows.
 //! Diskless partitions have one more, so that a download never delays other topics.
+//!
+//! If the key is not set, the number follows the load (`scaling.rs`). Each partition has a *home* among the leader's
+//! fetchers, but the first fetcher copies all partitions while that is enough.
 
 mod download;
 mod fetcher;
 mod log_starts;
 mod memory;
 mod messages;
+mod pool;
+mod scaling;
 mod window;
 
 pub use download::Downloads;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use conditions::Conditions;
@@ -32,6 +37,7 @@ use crate::peers::{LostBrokers, Peers};
 use crate::quotas::Throttles;
 use fetcher::Fetcher;
 use memory::FetchMemory;
+use pool::Pool;
 
 /// The most fetchers for one leader if `num.replica.fetchers` is not set.
 const MAX_DEFAULT_FETCHERS: usize = 8;
@@ -138,12 +144,23 @@ struct Mailbox {
     max_lag: AtomicI64,
     /// Partitions that back off after an error.
     failed: AtomicUsize,
+    is_connected: AtomicBool,
+    /// Another fetcher will hand over partitions when this one is connected.
+    is_awaited: AtomicBool,
+    /// The fetcher has had a partition.
+    is_used: AtomicBool,
 }
 
 impl Mailbox {
     fn post(&self, key: Key, change: Option<Followed>) {
+        self.is_used.store(true, Ordering::Relaxed);
         self.changes.lock().insert(key, change);
         self.changed.notify_one();
+    }
+
+    /// The fetcher for the partitions whose home this is, given the result of [`Table::only_fetcher`].
+    fn or_merged(self: &Arc<Self>, only_fetcher: Option<&Arc<Mailbox>>) -> Arc<Mailbox> {
+        only_fetcher.filter(|_| !self.is_diskless).unwrap_or(self).clone()
     }
 
     /// Takes a partition away. The fetcher does not write to it after this returns, even with a response in flight.
@@ -165,9 +182,7 @@ impl Mailbox {
 pub struct Fetchers {
     parts: Arc<FetcherParts>,
     tasks: TaskGroup,
-    /// The number of worker threads.
-    workers: usize,
-    table: Mutex<Table>,
+    table: Arc<Mutex<Table>>,
 }
 
 #[derive(Debug, Default)]
@@ -177,18 +192,29 @@ struct Table {
     assigned: BTreeMap<Key, Assigned>,
     /// The number of assignments so far, by leader.
     assignments: BTreeMap<NodeId, u64>,
-    /// `num.replica.fetchers`.
+    /// By leader.
+    pools: BTreeMap<NodeId, Arc<Pool>>,
+    /// The number of worker threads.
+    workers: usize,
+    /// `num.replica.fetchers`, or the most fetchers if it is not set.
     fetchers_per_leader: u64,
+    /// The number of fetchers follows the load.
+    is_adaptive: bool,
+    /// The number of times that a fetcher has handed over a partition.
+    handovers: u64,
 }
 
 #[derive(Debug)]
 struct Assigned {
     leader: NodeId,
     followed: Followed,
+    /// The partition's fetcher while the leader's partitions are spread.
+    home: Arc<Mailbox>,
+    /// The fetcher that has the partition now.
     mailbox: Arc<Mailbox>,
 }
 
-/// The number of fetchers for each leader, and the byte limit of their responses. The default fetchers divide
+/// The most fetchers for each leader, and the byte limit of their responses. The default fetchers divide
 /// `replica.fetch.response.max.bytes` among them, so together they take the memory of one.
 fn fetchers_per_leader(settings: &Settings, workers: usize) -> (u64, i32) {
     let max_bytes = settings.get_int(config::key!("replica.fetch.response.max.bytes"));
@@ -202,7 +228,28 @@ fn fetchers_per_leader(settings: &Settings, workers: usize) -> (u64, i32) {
     (count as u64, max_bytes / count)
 }
 
+/// Whether the number of fetchers follows the load, up to `count`.
+fn is_adaptive(settings: &Settings, count: u64) -> bool {
+    count > 1 && settings.explicit(config::key!("num.replica.fetchers")).is_none()
+}
+
 impl Table {
+    /// The leader's first fetcher, if the partitions are merged on it.
+    fn only_fetcher(&self, leader: NodeId) -> Option<Arc<Mailbox>> {
+        let is_merged = self.pools.get(&leader).is_some_and(|pool| pool.is_merged());
+        self.fetchers.get(&(leader, 0)).filter(|_| is_merged).cloned()
+    }
+
+    fn pool(&mut self, leader: NodeId) -> Arc<Pool> {
+        let is_adaptive = self.is_adaptive;
+        let pool = self.pools.entry(leader).or_insert_with(|| {
+            let pool = Pool::default();
+            pool.reset(is_adaptive);
+            Arc::new(pool)
+        });
+        pool.clone()
+    }
+
     /// The fetcher of this leader that has the partition, or has not applied its removal and may still write to it.
     fn current_fetcher(&self, key: &Key, leader: NodeId) -> Option<Arc<Mailbox>> {
         let assigned =
@@ -218,8 +265,15 @@ impl Fetchers {
         let workers = runtime::worker_count();
         let (count, max_bytes) = fetchers_per_leader(settings, workers);
         parts.options.max_bytes.store(max_bytes, Ordering::Relaxed);
-        let table = Table { fetchers_per_leader: count, ..Table::default() };
-        Fetchers { parts: Arc::new(parts), tasks, workers, table: Mutex::new(table) }
+        let is_adaptive = is_adaptive(settings, count);
+        let table = Table { workers, fetchers_per_leader: count, is_adaptive, ..Table::default() };
+        Fetchers { parts: Arc::new(parts), tasks, table: Arc::new(Mutex::new(table)) }
+    }
+
+    /// Behaves as on a node with this many workers. A simulated node has only one thread.
+    pub fn assume_workers(&self, workers: usize, settings: &Settings) {
+        self.table.lock().workers = workers;
+        self.reconfigure(settings);
     }
 
     /// Fetches a partition from this leader from now on.
@@ -230,9 +284,19 @@ impl Fetchers {
             return;
         }
         let current = table.current_fetcher(&key, leader).filter(|_| !Diskless::of(partition).is_on());
-        let mailbox = current.unwrap_or_else(|| self.next_fetcher(&mut table, leader, partition));
+        let home = match (&current, table.assigned.get(&key)) {
+            (Some(current), Some(assigned)) if Arc::ptr_eq(current, &assigned.mailbox) => assigned.home.clone(),
+            (Some(current), _) if table.only_fetcher(leader).is_none() => current.clone(),
+            _ => self.next_fetcher(&mut table, leader, partition),
+        };
+        let target = home.or_merged(table.only_fetcher(leader).as_ref());
+        let mailbox = current.unwrap_or_else(|| target.clone());
+        if !Arc::ptr_eq(&mailbox, &target) {
+            table.pool(leader).request_handovers();
+        }
+
         let followed = (partition.clone(), epoch);
-        let assigned = Assigned { leader, followed: followed.clone(), mailbox: mailbox.clone() };
+        let assigned = Assigned { leader, followed: followed.clone(), home, mailbox: mailbox.clone() };
         if let Some(previous) = table.assigned.insert(key, assigned) {
             previous.mailbox.post(key, None);
         }
@@ -242,13 +306,16 @@ impl Fetchers {
     /// The leader's next fetcher in round-robin order, started if necessary. The partition number would not spread
     /// the load, because a broker leads every n-th partition of a topic.
     fn next_fetcher(&self, table: &mut Table, leader: NodeId, partition: &Partition) -> Arc<Mailbox> {
-        let assignments = table.assignments.entry(leader).or_default();
         let is_diskless = Diskless::of(partition).is_on();
+        // The fetcher for diskless partitions takes no part in the changes of the others.
+        let pool = if is_diskless { Arc::default() } else { table.pool(leader) };
+        let assignments = table.assignments.entry(leader).or_default();
         let index = if is_diskless { DISKLESS_FETCHER } else { *assignments % table.fetchers_per_leader };
         *assignments += u64::from(!is_diskless);
         let mailbox = table.fetchers.entry((leader, index)).or_insert_with(|| {
             let mailbox = Arc::new(Mailbox { is_diskless, ..Mailbox::default() });
-            self.tasks.spawn_spread(Fetcher::new(self.parts.clone(), leader, mailbox.clone()).run());
+            let fetcher = Fetcher::new(self.parts.clone(), leader, mailbox.clone(), self.table.clone(), pool);
+            self.tasks.spawn_spread(fetcher.run());
             mailbox
         });
         mailbox.clone()
@@ -256,12 +323,18 @@ impl Fetchers {
 
     /// Spreads the partitions over the number of fetchers in these settings.
     pub fn reconfigure(&self, settings: &Settings) {
-        let (mut table, (count, max_bytes)) = (self.table.lock(), fetchers_per_leader(settings, self.workers));
+        let mut table = self.table.lock();
+        let (count, max_bytes) = fetchers_per_leader(settings, table.workers);
+        let is_adaptive = is_adaptive(settings, count);
         self.parts.options.max_bytes.store(max_bytes, Ordering::Relaxed);
-        if std::mem::replace(&mut table.fetchers_per_leader, count) == count {
+        if (table.fetchers_per_leader, table.is_adaptive) == (count, is_adaptive) {
             return;
         }
-        tracing::info!(fetchers_per_leader = count, "changed the number of replica fetchers");
+
+        tracing::info!(fetchers_per_leader = count, is_adaptive, "changed the number of replica fetchers");
+        table.fetchers_per_leader = count;
+        table.is_adaptive = is_adaptive;
+        table.pools.values().for_each(|pool| pool.reset(is_adaptive));
         let mut all = std::mem::take(&mut table.assigned);
         for (&key, assigned) in &mut all {
             self.reassign(&mut table, key, assigned);
@@ -281,7 +354,8 @@ impl Fetchers {
     }
 
     fn reassign(&self, table: &mut Table, key: Key, assigned: &mut Assigned) {
-        let mailbox = self.next_fetcher(table, assigned.leader, &assigned.followed.0);
+        assigned.home = self.next_fetcher(table, assigned.leader, &assigned.followed.0);
+        let mailbox = assigned.home.or_merged(table.only_fetcher(assigned.leader).as_ref());
         if !Arc::ptr_eq(&mailbox, &assigned.mailbox) {
             // The leader epoch stays, so it does not keep the previous fetcher from writing.
             assigned.mailbox.take_away(key);
@@ -298,9 +372,21 @@ impl Fetchers {
         }
     }
 
-    /// The number of fetchers that have been started.
+    /// The number of fetchers that have had a partition.
     pub fn count(&self) -> usize {
-        self.table.lock().fetchers.len()
+        self.table.lock().fetchers.values().filter(|it| it.is_used.load(Ordering::Relaxed)).count()
+    }
+
+    /// The number of fetchers that have a partition of this leader now.
+    pub fn in_use(&self, leader: NodeId) -> usize {
+        let table = self.table.lock();
+        let of_leader = table.assigned.values().filter(|it| it.leader == leader);
+        of_leader.map(|it| Arc::as_ptr(&it.mailbox)).collect::<BTreeSet<_>>().len()
+    }
+
+    /// The number of times that a fetcher has handed over a partition to another one.
+    pub fn handovers(&self) -> u64 {
+        self.table.lock().handovers
     }
 
     /// The largest lag behind a leader's high watermark, in records.
@@ -333,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn default_fetchers_follow_the_workers_and_take_the_memory_of_one() {
+    fn most_default_fetchers_follow_the_workers_and_take_the_memory_of_one() {
         for (workers, count) in [(1, 1), (2, 1), (4, 2), (16, 8), (64, 8)] {
             assert_eq!(
                 fetchers_per_leader(&Settings::zero_configuration(), workers),

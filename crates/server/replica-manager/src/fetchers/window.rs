@@ -20,12 +20,17 @@ pub(super) struct FetchWindow {
     /// The shortest time from a request to the first byte of its response.
     round_trip: Option<Duration>,
     last_response: Option<Instant>,
+    last_response_bytes: usize,
     bytes: usize,
 }
 
 impl FetchWindow {
     pub(super) fn bytes(&self) -> i32 {
         i32::try_from(self.bytes).unwrap_or(i32::MAX)
+    }
+
+    pub(super) fn last_response_bytes(&self) -> usize {
+        self.last_response_bytes
     }
 
     /// The leader may have delayed the response, so only the minimum counts.
@@ -35,6 +40,7 @@ impl FetchWindow {
 
     /// The records of a response have been appended. The rate includes all waits, so a throttle keeps the window small.
     pub(super) fn note_response(&mut self, bytes: usize, now: Instant) {
+        self.last_response_bytes = bytes;
         let previous = self.last_response.replace(now);
         let Some((previous, round_trip)) = previous.zip(self.round_trip) else { return };
         self.bytes = bytes_within(ROUND_TRIPS * round_trip, bytes, now.saturating_duration_since(previous));

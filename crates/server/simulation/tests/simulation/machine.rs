@@ -40,6 +40,7 @@ pub(super) struct Machine {
     network: Network,
     bucket: bucket_client::Simulated,
     settings: Settings,
+    workers: usize,
     seed: u64,
     run: Option<Run>,
 }
@@ -72,7 +73,8 @@ impl Machine {
         let simulated = SimulatedDisk::new(seed);
         shape.format_of(id).run(&simulated.disk(), &settings, &clock).expect("an empty disk can be formatted");
         let owner = id as Owner * OWNERS_PER_NODE;
-        Machine { id, clock, simulated, owner, executor, network, bucket, settings, seed, run: None }
+        let workers = shape.workers;
+        Machine { id, clock, simulated, owner, executor, network, bucket, settings, workers, seed, run: None }
     }
 
     /// Replaces the disk of a machine on which nothing runs with an empty, formatted one.
@@ -127,6 +129,9 @@ impl Machine {
         let transport = Arc::new(NodeTransport(Dialer { network: self.network.links.clone(), node: self.id }));
         let store = settings.has_store().then(|| self.bucket.store_for(self.id));
         let assembled = assemble(options, settings, listener_security, memory, transport, store)?;
+        if let Some(broker) = &assembled.node.broker {
+            broker.fetchers.assume_workers(self.workers, &self.settings);
+        }
         let run = Run { node: assembled.node.clone(), control: Arc::default() };
         let ports = Ports::bind(&self.network, self.id, self.owner, &run.node).expecting_valid_requests();
         let control = run.control.clone();

@@ -88,6 +88,10 @@ const SOMETIMES_IN_A_CLUSTER: &[&str] = &[
     "a new leader delivered a record again",
 ];
 
+/// The same for a cluster of large nodes.
+const SOMETIMES_ON_LARGE_NODES: &[&str] =
+    &["a process ended whose fetchers had handed over partitions", "a follower truncated its log"];
+
 fn script_of(shape: &Shape) -> Vec<Step> {
     match shape.is_cluster() {
         true => TimingFaults::new(shape.seed).add_to(cluster_script(shape.seed, LENGTH)),
@@ -148,6 +152,12 @@ fn cluster_keeps_its_invariants_under_faults() {
 }
 
 #[test]
+fn cluster_keeps_its_invariants_while_the_number_of_fetchers_changes() {
+    let least = if types::test_size::is_short() { 1 } else { 4 };
+    run_all((100..132).map(Shape::large_nodes), least, SOMETIMES_ON_LARGE_NODES);
+}
+
+#[test]
 fn pipelined_batches_stay_in_order_without_faults() {
     for shape in [Shape::single(0), Shape::cluster(0)] {
         let steps = script(0, LENGTH / 2).into_iter().filter(|step| !step.deed.is_fault());
@@ -204,4 +214,10 @@ fn clients_see_what_they_were_promised_for_a_long_time() {
 #[ignore = "takes minutes"]
 fn cluster_keeps_its_invariants_for_a_long_time() {
     run_for_minutes(Shape::cluster, SOMETIMES_IN_A_CLUSTER);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn large_nodes_keep_their_invariants_for_a_long_time() {
+    run_for_minutes(Shape::large_nodes, SOMETIMES_ON_LARGE_NODES);
 }

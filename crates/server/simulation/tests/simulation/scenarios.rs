@@ -7,6 +7,7 @@ mod checkpoints;
 mod detection;
 mod fetch_pause;
 mod fetch_state;
+mod fetchers;
 mod fitness;
 mod journal;
 mod log_start;

@@ -66,6 +66,8 @@ pub(super) struct Shape {
     pub(super) release_version: Option<&'static str>,
     /// How many of a thousand client frames lose their connection.
     pub(super) breaks: u64,
+    /// The worker threads that the brokers assume, which limit the number of their fetchers.
+    pub(super) workers: usize,
     /// Further settings of all nodes, and of the brokers.
     pub(super) settings: Vec<(&'static str, &'static str)>,
     pub(super) broker_settings: Vec<(&'static str, &'static str)>,
@@ -84,6 +86,7 @@ impl Shape {
             has_auto_join: false,
             release_version: None,
             breaks: [0, 10, 40][(Random::seeded(seed ^ 0x3031d).next_u64() % 3) as usize],
+            workers: 1,
             settings: Vec::new(),
             broker_settings: Vec::new(),
         }
@@ -104,6 +107,11 @@ impl Shape {
             ..Shape::single(seed)
         };
         Shape { has_auto_join: shape.has_dynamic_quorum && below(2) == 0, ..shape }
+    }
+
+    /// A cluster of large nodes, whose number of fetchers changes with the load.
+    pub(super) fn large_nodes(seed: u64) -> Shape {
+        Shape { workers: 8, ..Shape::cluster(seed) }
     }
 
     pub(super) fn is_cluster(&self) -> bool {

@@ -219,6 +219,10 @@ impl World {
     /// Ends the process of a node. Returns false if it has none.
     pub(super) fn end_process(&mut self, id: NodeId) -> bool {
         let was_running = self.machine(id).node().is_some();
+        let broker = self.machine(id).node().and_then(|node| node.broker.as_ref());
+        if broker.is_some_and(|broker| broker.fetchers.handovers() > 0) {
+            self.history.lock().sometimes("a process ended whose fetchers had handed over partitions");
+        }
         self.invariants.forget(id);
         self.machines[id as usize - 1].kill();
         was_running

@@ -161,6 +161,7 @@ fn a_blocked_follower_write_does_not_delay_the_partitions_of_other_fetchers() {
     let set = [
         ("process.roles", "broker"),
         ("node.id", "7"),
+        ("num.replica.fetchers", "4"),
         ("listeners", "PLAINTEXT://127.0.0.1:0"),
         ("controller.quorum.voters", voters.as_str()),
     ];

@@ -90,6 +90,7 @@ impl Fetcher {
         let alarm = &self.alarm;
         let silence = planned.max_wait + self.max_silence;
         let sent_at = tasks::now();
+        self.sent_at = Some(sent_at);
         connection.send(version, &request).await?;
         tokio::select! {
             biased;
@@ -114,7 +115,7 @@ impl Fetcher {
     }
 
     /// Returns false if new partitions arrived first.
-    async fn connect(&mut self) -> Result<bool, PeerError> {
+    pub(super) async fn connect(&mut self) -> Result<bool, PeerError> {
         let parts = &self.parts;
         let address = Address::of_broker(&parts.cluster.image(), self.leader, &parts.options.listener)?;
         let connection = tokio::select! {
@@ -138,14 +139,15 @@ impl Fetcher {
             messages::fetch_request(&planned.content, &parts.options, broker_epoch, planned.max_wait, window, version);
 
         request.max_bytes = request.max_bytes.min(self.receiver.max_bytes());
-        request.min_bytes = request.min_bytes.min(request.max_bytes);
+        let may_park = !self.is_probe && !self.is_after_handover;
+        request.min_bytes = if may_park { request.min_bytes.min(request.max_bytes) } else { 0 };
         self.offer_download(&mut request);
         request
     }
 }
 
 /// Returns when a partition has been added, or has a new epoch.
-async fn has_new_partitions(mailbox: &Mailbox) {
+pub(super) async fn has_new_partitions(mailbox: &Mailbox) {
     while !mailbox.changes.lock().values().any(Option::is_some) {
         mailbox.changed.notified().await;
     }

@@ -7,24 +7,30 @@ mod append;
 mod backoff;
 mod exchange;
 mod fsync;
+mod handover;
 mod plan;
 mod referrals;
 mod throttle;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use conditions::{Raiser, Retry};
 use foldhash::HashMap;
+use parking_lot::Mutex;
 use replication::FetchSession;
+use tokio::time::Instant;
 use types::{Backoff, NodeId};
 
 use self::plan::{Plan, PlannedFetch};
 use super::download::DownloadState;
 use super::memory::FetchReceiver;
+use super::pool::Pool;
+use super::scaling::Round;
 use super::window::FetchWindow;
-use super::{FetcherParts, Followed, Key, Mailbox};
+use super::{FetcherParts, Followed, Key, Mailbox, Table};
 use crate::peers::{Connection, PeerError};
 
 /// The backoff doubles from here. The first connection failure in a row is retried at once.
@@ -54,15 +60,36 @@ pub(super) struct Fetcher {
     retry: Retry,
     /// The condition of each partition that keeps failing.
     stuck: HashMap<Key, Raiser>,
+    table: Arc<Mutex<Table>>,
+    pool: Arc<Pool>,
+    /// The version of the pool at which this fetcher last looked for partitions to hand over.
+    pool_version: u64,
+    /// Around a handover, a fetcher without partitions keeps its connection until then.
+    linger_until: Duration,
+    /// A new session counts for the leader's lease only from its second fetch on, so the first must not be parked.
+    is_after_handover: bool,
+    has_warned_of_handover: bool,
+    /// The next fetch measures the round trip time, so the leader must not park it.
+    is_probe: bool,
+    /// When the last fetch was sent.
+    sent_at: Option<Instant>,
 }
 
 impl Fetcher {
     pub(super) async fn run(mut self) {
         self.parts.detector.introduced().await;
         loop {
+            self.hand_over();
             self.apply_changes();
+            self.announce_connection();
+
             let planned = match self.plan_fetch() {
                 Plan::Fetch(planned) => planned,
+                Plan::Wait(_) if self.must_connect_for_handover() => {
+                    // Boxed, because connecting is rare and its future is large.
+                    Box::pin(self.connect_for_handover()).await;
+                    continue;
+                }
                 Plan::Wait(next_retry) => {
                     self.wait_for_partitions(next_retry).await;
                     continue;
@@ -72,6 +99,8 @@ impl Fetcher {
             let result = self.fetch(planned).await;
             if result.is_err() {
                 self.connection = None;
+                self.announce_connection();
+                self.is_probe = false;
                 // The next connection may take another route.
                 self.window = FetchWindow::default();
             }
@@ -86,6 +115,7 @@ impl Fetcher {
 
     /// A step that returns `None` has outdated the fetch, and the loop plans another one.
     async fn fetch(&mut self, planned: PlannedFetch) -> Result<(), PeerError> {
+        let began = self.pool.is_adaptive().then(tasks::now);
         let Some(flushed) = self.fsync_if_required(planned).await else { return Ok(()) };
 
         // The request's fetch offsets acknowledge what the previous response brought.
@@ -94,10 +124,34 @@ impl Fetcher {
 
         let appended = self.append_partitions(downloaded).await?;
         self.finish_response(appended);
+
+        self.is_after_handover = false;
+        let round = began.and_then(|began| self.finished_round(began));
+        self.is_probe = round.is_some_and(|it| self.pool.note_round(self.leader, &it, self.parts.clock.monotonic()));
         Ok(())
     }
 
-    pub(super) fn new(parts: Arc<FetcherParts>, leader: NodeId, mailbox: Arc<Mailbox>) -> Fetcher {
+    /// The measurements of the fetch that has just ended.
+    fn finished_round(&self, began: Instant) -> Option<Round> {
+        let wait = self.receiver.first_byte_at?.saturating_duration_since(self.sent_at?);
+        let bytes = self.window.last_response_bytes();
+        Some(Round {
+            wait,
+            work: tasks::now().saturating_duration_since(began).saturating_sub(wait),
+            bytes,
+            // Without records, the replica is throttled or stuck, and more fetchers would not help.
+            is_behind: bytes > 0 && self.mailbox.max_lag.load(Ordering::Relaxed) > 0,
+            is_probe: self.is_probe,
+        })
+    }
+
+    pub(super) fn new(
+        parts: Arc<FetcherParts>,
+        leader: NodeId,
+        mailbox: Arc<Mailbox>,
+        table: Arc<Mutex<Table>>,
+        pool: Arc<Pool>,
+    ) -> Fetcher {
         Fetcher {
             max_silence: parts.options.max_silence,
             own_parts: Arc::new(parts.clone()),
@@ -116,6 +170,14 @@ impl Fetcher {
             window: FetchWindow::default(),
             connection: None,
             alarm: Arc::default(),
+            table,
+            pool,
+            pool_version: 0,
+            linger_until: Duration::ZERO,
+            is_after_handover: false,
+            has_warned_of_handover: false,
+            is_probe: false,
+            sent_at: None,
         }
     }
 }

@@ -29,6 +29,8 @@ impl Fetcher {
         for (key, change) in changes {
             // A partition starts without its backoff under a new epoch.
             self.remove(&key);
+            // The leader may not know a new epoch yet. It would fail a probe instead of waiting for its metadata.
+            self.is_probe = false;
             if let Some((partition, epoch)) = change {
                 self.session.set(key, partition.position(epoch));
                 self.partitions.insert(key, (partition, epoch));
@@ -69,15 +71,17 @@ impl Fetcher {
     }
 
     pub(super) async fn wait_for_partitions(&mut self, next_retry: Option<Duration>) {
+        let linger = self.linger_until.checked_sub(self.parts.clock.monotonic()).filter(|left| !left.is_zero());
         if self.throttled.is_empty() {
             self.mailbox.max_lag.store(0, Ordering::Relaxed);
-            if next_retry.is_none_or(|wait| wait > MAX_CONNECTED_BACKOFF) {
+            if linger.is_none() && next_retry.is_none_or(|wait| wait > MAX_CONNECTED_BACKOFF) {
                 self.connection = None;
+                self.announce_connection();
             }
         }
         self.receiver.free_buffer(self.connection.as_mut());
 
-        match next_retry {
+        match next_retry.or(linger) {
             Some(wait) => drop(tasks::timeout(wait, self.mailbox.changed.notified()).await),
             None => self.mailbox.changed.notified().await,
         }
