@@ -34,6 +34,8 @@ pub enum Setup {
     FrequentRetention,
     /// Vltava fsyncs on every replica before it acknowledges.
     Synced,
+    /// Vltava has the threads and the defaults of a machine with 16 cores. Kafka's do not depend on the cores.
+    SixteenWorkers,
 }
 
 impl Setup {
@@ -52,7 +54,7 @@ impl Setup {
             ),
             Setup::FrequentRetention => "log.retention.check.interval.ms=1000\n".to_owned(),
             Setup::Synced => "vltava.durability=synced\n".to_owned(),
-            Setup::Plain | Setup::RoundTrip | Setup::SlowDisk => String::new(),
+            Setup::Plain | Setup::RoundTrip | Setup::SlowDisk | Setup::SixteenWorkers => String::new(),
         }
     }
 }
@@ -83,6 +85,10 @@ impl Cluster {
         certificate: &Certificate,
         more: &dyn Fn(i32) -> String,
     ) -> Result<Cluster, Failure> {
+        let program = &match program {
+            Program::Vltava(vltava) if setup == Setup::SixteenWorkers => Program::Vltava(vltava.with_workers(16)),
+            program => program.clone(),
+        };
         let disk = (setup == Setup::SlowDisk).then(|| SlowDisk::mount(scratch.directory(), "slow")).transpose()?;
         let name = if disk.is_some() { "slow/node" } else { "node" };
         let places = NODE_IDS.iter().map(|_| scratch.place(name)).collect::<Result<Vec<_>, _>>()?;

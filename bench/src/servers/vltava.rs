@@ -51,6 +51,8 @@ impl BinaryOptions {
 pub struct Vltava {
     binary: PathBuf,
     profile: Option<PathBuf>,
+    /// The number of worker threads, if it is not that of the cores.
+    workers: Option<usize>,
 }
 
 impl Vltava {
@@ -58,7 +60,7 @@ impl Vltava {
     fn find(binary: &Path) -> Result<Vltava, Failure> {
         let what = format!("no Vltava at {} (without --vltava, bench builds one)", binary.display());
         let binary = fs::canonicalize(binary).within(what)?;
-        Ok(Vltava { binary, profile: None })
+        Ok(Vltava { binary, profile: None, workers: None })
     }
 
     /// Builds the `dist` profile of this workspace into its `target` directory.
@@ -75,7 +77,12 @@ impl Vltava {
 
     /// The same binary under Callgrind, which writes its dumps beside `profile`.
     pub fn under_callgrind(&self, profile: &Path) -> Vltava {
-        Vltava { binary: self.binary.clone(), profile: Some(profile.to_owned()) }
+        Vltava { profile: Some(profile.to_owned()), ..self.clone() }
+    }
+
+    /// The same binary with the threads and the defaults of a machine with this many cores.
+    pub fn with_workers(&self, workers: usize) -> Vltava {
+        Vltava { workers: Some(workers), ..self.clone() }
     }
 
     /// The version text of the binary.
@@ -111,6 +118,7 @@ impl Vltava {
             command.args(["--tool=callgrind", "--instr-atstart=no", "--fair-sched=yes"]);
             command.arg(format!("--callgrind-out-file={}", profile.display())).arg(&self.binary);
         }
+        command.envs(self.workers.map(|workers| ("TOKIO_WORKER_THREADS", workers.to_string())));
         command.arg("serve").arg(properties);
         command
     }

@@ -66,19 +66,35 @@ pub const ROWS: &[&[Row]] = &[
         SUSTAINED,
         Application { scenario: Scenario::Sustained, ..keyed(1_000, 1_000) }
     ),
-    variants!(
-        "cluster-producers-50",
-        "50 producers, 6 partitions, 250 records a second in all",
-        COST,
-        Application { producers: 50, ..keyed(6, 250) }
-    ),
+    variants!("cluster-producers-50", "50 producers, 6 partitions, 250 records a second in all", COST, PRODUCERS_50),
     &[
         row(
             "cluster-keyed-300-java",
             "Java: 300 partitions, linger.ms=20, 5,000 records a second, so that a request has about 30 partitions",
             COST,
-            Application { client: Client::Java, batching: ("none", 20), ..keyed(300, 5_000) },
+            KEYED_300_JAVA,
             Setup::Plain,
+        ),
+        row(
+            "cluster-lz4-16-workers",
+            "The load of cluster-lz4, with 16 worker threads in Vltava",
+            COST,
+            LZ4,
+            Setup::SixteenWorkers,
+        ),
+        row(
+            "cluster-producers-50-16-workers",
+            "The load of cluster-producers-50, with 16 worker threads in Vltava",
+            COST,
+            PRODUCERS_50,
+            Setup::SixteenWorkers,
+        ),
+        row(
+            "cluster-keyed-300-java-16-workers",
+            "The load of cluster-keyed-300-java, with 16 worker threads in Vltava",
+            COST,
+            KEYED_300_JAVA,
+            Setup::SixteenWorkers,
         ),
         row(
             "cluster-retention",
@@ -116,6 +132,8 @@ pub const ROWS: &[&[Row]] = &[
 ];
 
 const LZ4: Application = Application { batching: ("lz4", 50), ..keyed(6, 15_000) };
+const PRODUCERS_50: Application = Application { producers: 50, ..keyed(6, 250) };
+const KEYED_300_JAVA: Application = Application { client: Client::Java, batching: ("none", 20), ..keyed(300, 5_000) };
 const BESIDE_BACKLOG: Application = Application { scenario: Scenario::ColdBacklog, ..keyed(6, 500) };
 
 const END_TO_END: Figure = lower("end-to-end p99", "ms", Nothing, |leg| leg.latency.p99_us / 1e3);
