@@ -52,9 +52,10 @@ impl DecisionContext<'_> {
 
         let limit = self.soft.options.max_member_bytes;
         // Clients stop at the first code and retry at the second.
-        let (limit, code) = match is_join {
-            true => (for_newcomers(limit), ErrorCode::GroupMaxSizeReached),
-            false => (limit, ErrorCode::CoordinatorLoadInProgress),
+        let (limit, code) = if is_join {
+            (for_newcomers(limit), ErrorCode::GroupMaxSizeReached)
+        } else {
+            (limit, ErrorCode::CoordinatorLoadInProgress)
         };
         if growth > 0 && self.soft.usage.member_bytes().saturating_add(growth) > limit {
             self.soft.rejections.note(&limits::MEMBER_MEMORY);

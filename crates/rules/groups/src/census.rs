@@ -62,9 +62,9 @@ impl Census {
 
 impl AddAssign for Census {
     fn add_assign(&mut self, others: Census) {
-        self.classic.iter_mut().zip(others.classic).for_each(|(count, more)| *count += more);
-        self.consumer.iter_mut().zip(others.consumer).for_each(|(count, more)| *count += more);
-        self.streams.iter_mut().zip(others.streams).for_each(|(count, more)| *count += more);
+        add_counts(&mut self.classic, &others.classic);
+        add_counts(&mut self.consumer, &others.consumer);
+        add_counts(&mut self.streams, &others.streams);
         self.streams_members += others.streams_members;
         self.classic_members += others.classic_members;
         self.consumer_members += others.consumer_members;
@@ -72,6 +72,13 @@ impl AddAssign for Census {
         self.empty_share += others.empty_share;
         self.share_members += others.share_members;
         self.offsets += others.offsets;
+    }
+}
+
+/// Adds the counts state by state.
+fn add_counts(counts: &mut [usize], others: &[usize]) {
+    for (count, other) in counts.iter_mut().zip(others) {
+        *count += other;
     }
 }
 

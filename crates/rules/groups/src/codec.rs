@@ -42,14 +42,17 @@ impl GroupRecord {
                 let key = internal_records::GroupMetadataKey { group: key.group.detached() };
                 Ok(GroupRecord::GroupMetadata { key, value: value.map(detached_group) })
             }
-            kind => Ok(match ConsumerRecord::from_parts(kind.clone(), value.clone())? {
-                Some(record) => GroupRecord::Consumer(record),
-                None => match ShareRecord::from_parts(kind.clone(), value.clone())? {
-                    Some(record) => GroupRecord::Share(record),
-                    None => StreamsRecord::from_parts(kind, value.clone())?
-                        .map_or(GroupRecord::Unknown { key, value }, GroupRecord::Streams),
-                },
-            }),
+            parsed_key => {
+                if let Some(record) = ConsumerRecord::from_parts(parsed_key.clone(), value.clone())? {
+                    Ok(GroupRecord::Consumer(record))
+                } else if let Some(record) = ShareRecord::from_parts(parsed_key.clone(), value.clone())? {
+                    Ok(GroupRecord::Share(record))
+                } else if let Some(record) = StreamsRecord::from_parts(parsed_key, value.clone())? {
+                    Ok(GroupRecord::Streams(record))
+                } else {
+                    Ok(GroupRecord::Unknown { key, value })
+                }
+            }
         }
     }
 
@@ -95,15 +98,14 @@ fn from_legacy(value: LegacyOffsetCommitValue) -> OffsetCommitValue {
 }
 
 fn detached_group(mut value: GroupMetadataValue) -> GroupMetadataValue {
-    let detached = |text: &mut Str| *text = text.detached();
-    detached(&mut value.protocol_type);
-    value.protocol.iter_mut().for_each(detached);
-    value.leader.iter_mut().for_each(detached);
+    value.protocol_type = value.protocol_type.detached();
+    value.protocol = value.protocol.as_ref().map(Str::detached);
+    value.leader = value.leader.as_ref().map(Str::detached);
     for member in &mut value.members {
-        detached(&mut member.member_id);
-        member.group_instance_id.iter_mut().for_each(detached);
-        detached(&mut member.client_id);
-        detached(&mut member.client_host);
+        member.member_id = member.member_id.detached();
+        member.group_instance_id = member.group_instance_id.as_ref().map(Str::detached);
+        member.client_id = member.client_id.detached();
+        member.client_host = member.client_host.detached();
         member.subscription = Bytes::copy_from_slice(&member.subscription);
         member.assignment = Bytes::copy_from_slice(&member.assignment);
     }

@@ -32,8 +32,9 @@ pub struct GroupCoordinator {
     pub(crate) shares: BTreeMap<Str, ShareGroup>,
     pub(crate) offsets: Offsets,
     pub(crate) pending: PendingOffsets,
-    /// The approximate memory of the groups' names, and that of the consumer and streams groups.
+    /// The approximate memory of the groups' names.
     name_bytes: usize,
+    /// The approximate memory of the consumer, streams and share groups.
     consumer_bytes: usize,
     /// The number of records applied so far. It shows which of two offsets came later in the log.
     applied: u64,
@@ -50,9 +51,15 @@ impl GroupCoordinator {
                 context.open_group(id).resume();
             }
         }
-        self.consumers.iter().for_each(|(id, group)| context.resume_consumers(id, group));
-        self.streams.iter().for_each(|(id, group)| context.resume_streams(id, group));
-        self.shares.iter().for_each(|(id, group)| context.resume_share(id, group));
+        for (id, group) in &self.consumers {
+            context.resume_consumers(id, group);
+        }
+        for (id, group) in &self.streams {
+            context.resume_streams(id, group);
+        }
+        for (id, group) in &self.shares {
+            context.resume_share(id, group);
+        }
         soft
     }
 
@@ -100,7 +107,8 @@ impl GroupCoordinator {
 
     /// All committed offsets, as the records that set them.
     pub fn offset_records(&self) -> Vec<GroupRecord> {
-        self.offsets.iter().map(|(group, topic, number, it)| GroupRecord::offset(group, topic, number, it)).collect()
+        let offsets = self.offsets.iter();
+        offsets.map(|(group, topic, partition, offset)| GroupRecord::offset(group, topic, partition, offset)).collect()
     }
 }
 
@@ -153,11 +161,10 @@ impl Ledger for GroupCoordinator {
 
     fn apply(&mut self, record: &GroupRecord) {
         self.applied += 1;
-        let groups = self.group_count();
+        let groups_before = self.group_count();
         match record {
             GroupRecord::GroupMetadata { key, value: Some(value) } => {
-                let replaced = self.consumers.remove(key.group.as_str());
-                self.consumer_bytes -= replaced.map_or(0, |group| group.bytes());
+                self.remove_consumer(&key.group);
                 self.remove_streams(&key.group);
                 self.remove_share(&key.group);
                 self.groups.insert(key.group.clone(), StoredGroup::from_value(value));
@@ -169,7 +176,7 @@ impl Ledger for GroupCoordinator {
             GroupRecord::Streams(record) => self.apply_streams(record),
             GroupRecord::Share(record) => self.apply_share(record),
             GroupRecord::OffsetCommit { key, value: Some(value) } => {
-                self.hold_group(&key.group);
+                self.ensure_group(&key.group);
                 let offset = OffsetAndMetadata::from_value(value, self.applied);
                 self.offsets.insert(&key.group, &key.topic, key.partition, offset);
             }
@@ -178,7 +185,7 @@ impl Ledger for GroupCoordinator {
                 self.pending.forget(&key.group, &key.topic, key.partition);
             }
             GroupRecord::TransactionalOffsetCommit { producer, key, value } => {
-                self.hold_group(&key.group);
+                self.ensure_group(&key.group);
                 let offset = OffsetAndMetadata::from_value(value, self.applied);
                 self.pending.insert(producer.id, &key.group, &key.topic, key.partition, offset);
             }
@@ -190,7 +197,7 @@ impl Ledger for GroupCoordinator {
             }
             GroupRecord::Unknown { .. } => {}
         }
-        self.count_name(record, groups);
+        self.count_name(record, groups_before);
     }
 
     fn deadline(&self, soft: &Soft) -> Option<Duration> {
@@ -203,10 +210,12 @@ impl Ledger for GroupCoordinator {
         // A timer that is rescheduled for this same moment waits for the next call, so that this call terminates.
         for _ in 0..context.soft.timers.count_due(now.monotonic) {
             let Some(timer) = context.soft.timers.pop_due(now.monotonic) else { break };
-            let (written, is_cleanup) = (context.out.records.len(), matches!(timer, Timer::Cleanup));
+            let first_new_record = context.out.records.len();
+            let is_cleanup = matches!(timer, Timer::Cleanup);
             context.fire(timer);
-            let written = &context.out.records[written..];
+            let written = &context.out.records[first_new_record..];
             context.soft.tally.note(written, is_cleanup);
+
             // A change of a topic that all groups read makes all of them write. The remaining ones follow in the next
             // call.
             if !written.iter().all(|record| budget.admits(record)) {
@@ -233,7 +242,7 @@ impl GroupCoordinator {
     }
 
     /// Creates the group of an offset if it does not exist, as for a consumer that only commits offsets.
-    fn hold_group(&mut self, group_id: &Str) {
+    fn ensure_group(&mut self, group_id: &Str) {
         if !(self.groups.contains_key(group_id)
             || self.consumers.contains_key(group_id)
             || self.streams.contains_key(group_id)
@@ -247,13 +256,12 @@ impl GroupCoordinator {
     fn apply_consumer(&mut self, record: &ConsumerRecord) {
         let group_id = record.group.as_str();
         if matches!(record.entry, ConsumerEntry::Group(None)) {
-            let Some(removed) = self.consumers.remove(group_id) else { return };
-            self.consumer_bytes -= removed.bytes();
-            if self.has_offsets(group_id) {
+            if self.remove_consumer(group_id) && self.has_offsets(group_id) {
                 self.groups.insert(record.group.clone(), StoredGroup::default());
             }
             return;
         }
+
         if !self.consumers.contains_key(group_id) {
             if record.entry.removes() {
                 return;
@@ -263,6 +271,7 @@ impl GroupCoordinator {
             self.remove_streams(group_id);
             self.remove_share(group_id);
         }
+
         let group = self.consumers.entry(record.group.clone()).or_default();
         self.consumer_bytes -= group.bytes();
         group.apply(&record.entry);
@@ -278,14 +287,16 @@ impl GroupCoordinator {
             }
             return;
         }
+
         if !self.streams.contains_key(group_id) {
             if record.is_tombstone() {
                 return;
             }
             self.groups.remove(group_id);
             self.remove_share(group_id);
-            self.consumer_bytes -= self.consumers.remove(group_id).map_or(0, |group| group.bytes());
+            self.remove_consumer(group_id);
         }
+
         let group = self.streams.entry(record.group.clone()).or_default();
         self.consumer_bytes -= group.bytes();
         group.apply(record);
@@ -301,18 +312,27 @@ impl GroupCoordinator {
             }
             return;
         }
+
         if !self.shares.contains_key(group_id) {
             if record.is_tombstone() {
                 return;
             }
             self.groups.remove(group_id);
             self.remove_streams(group_id);
-            self.consumer_bytes -= self.consumers.remove(group_id).map_or(0, |group| group.bytes());
+            self.remove_consumer(group_id);
         }
+
         let group = self.shares.entry(record.group.clone()).or_default();
         self.consumer_bytes -= group.bytes();
         record.apply_to(group);
         self.consumer_bytes += group.bytes();
+    }
+
+    /// Removes a group of the consumer protocol. Returns whether it existed.
+    fn remove_consumer(&mut self, group_id: &str) -> bool {
+        let removed = self.consumers.remove(group_id);
+        self.consumer_bytes -= removed.as_ref().map_or(0, ConsumerGroup::bytes);
+        removed.is_some()
     }
 
     /// Removes a share group. Returns whether it existed.
@@ -357,6 +377,7 @@ impl<'a> DecisionContext<'a> {
                 soft.groups.remove(id.as_str());
             }
         }
+
         // The removals of the last decision are in the log.
         soft.cleared_topics.clear();
         durable.share_usage(soft);

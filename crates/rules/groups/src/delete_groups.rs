@@ -99,6 +99,7 @@ impl DecisionContext<'_> {
         if self.share_group(group_id).is_some() {
             return self.delete_share_group(group_id, budget);
         }
+
         let live = self.soft.groups.get(group_id.as_str());
         if live.is_some_and(|group| group.state() != GroupState::Empty) {
             return Some(ErrorCode::NonEmptyGroup);
@@ -108,13 +109,15 @@ impl DecisionContext<'_> {
         if self.has_consumers(group_id) || self.has_streams_members(group_id) {
             return Some(ErrorCode::NonEmptyGroup);
         }
-        let durable = self.durable;
-        let last = match is_consumer {
-            true => self.consumer_tombstones(group_id),
-            false if is_streams => self.streams_tombstones(group_id),
-            false => vec![GroupRecord::group_tombstone(group_id)],
+
+        let group_tombstones = if is_consumer {
+            self.consumer_tombstones(group_id)
+        } else if is_streams {
+            self.streams_tombstones(group_id)
+        } else {
+            vec![GroupRecord::group_tombstone(group_id)]
         };
-        let records = durable.offset_tombstones(group_id).chain(last);
+        let records = self.durable.offset_tombstones(group_id).chain(group_tombstones);
         for record in records {
             if !budget.admits(&record) {
                 self.soft.deleting = Some(group_id.clone());
@@ -122,6 +125,7 @@ impl DecisionContext<'_> {
             }
             self.out.records.push(record);
         }
+
         self.drop_soft_state(group_id);
         if is_consumer {
             self.forget_consumer_group(group_id);

@@ -72,8 +72,9 @@ impl DecisionContext<'_> {
             groups.extend(self.list_streams());
         }
         if is_wanted(GroupType::Share) {
-            groups.extend(self.durable.shares.keys().filter_map(|id| Some(self.durable.overview(self.soft, id)?.0)));
+            groups.extend(self.list_shares());
         }
+
         let states: BTreeSet<String> = command.states.iter().map(|state| state.trim().to_ascii_lowercase()).collect();
         groups.retain(|group: &ListedGroup| states.is_empty() || states.contains(&group.state.to_ascii_lowercase()));
         self.answer(ticket, Answer::List(Ok(groups)));
@@ -93,6 +94,11 @@ impl DecisionContext<'_> {
                 state: state.name(),
             }
         })
+    }
+
+    fn list_shares(&self) -> impl Iterator<Item = ListedGroup> {
+        let overviews = self.durable.shares.keys().filter_map(|group_id| self.durable.overview(self.soft, group_id));
+        overviews.map(|(listed, _member_count)| listed)
     }
 
     fn list_streams(&self) -> impl Iterator<Item = ListedGroup> {

@@ -6,6 +6,7 @@ use types::{Str, Uuid};
 
 use crate::classic::{CONSUMER, GroupState};
 use crate::consumer::assignment;
+use crate::offsets::is_same_topic;
 use crate::{GroupCoordinator, GroupType, ListedGroup, OffsetAndMetadata, Soft};
 
 impl GroupCoordinator {
@@ -25,7 +26,7 @@ impl GroupCoordinator {
         let with_offsets = self.offsets.group(group_id).into_iter().flatten();
         for (topic, offsets) in with_offsets.filter(|(topic, _)| is_wanted(topic)) {
             let present = soft.topics.topic(topic).map_or(Uuid::ZERO, |topic| topic.id);
-            if offsets.values().any(|it| crate::offsets::is_same_topic(it.topic_id, present)) {
+            if offsets.values().any(|offset| is_same_topic(offset.topic_id, present)) {
                 topics.insert(topic.clone());
             }
         }
@@ -43,17 +44,26 @@ impl GroupCoordinator {
 
         let mut topic_ids = BTreeSet::new();
         if let Some(group) = self.consumers.get(group_id) {
-            group.subscribed_topics().iter().for_each(|topic| add(topic));
+            for topic in group.subscribed_topics().iter() {
+                add(topic);
+            }
             topic_ids.extend(group.members().flat_map(|(_, member)| &member.assigned).map(|(id, _)| *id));
         } else if let Some(group) = self.streams.get(group_id) {
-            group.subscribed_topics().for_each(|topic| add(topic));
+            for topic in group.subscribed_topics() {
+                add(topic);
+            }
         } else if let Some(group) = self.shares.get(group_id) {
-            group.members.values().flat_map(|member| member.topics.iter()).for_each(|topic| add(topic));
+            for topic in group.members.values().flat_map(|member| member.topics.iter()) {
+                add(topic);
+            }
             topic_ids.extend(group.initialized().keys().copied());
         } else if let Some(group) = soft.groups.get(group_id.as_str()) {
             group.each_named_topic(&mut add);
         }
-        topic_ids.into_iter().filter_map(|id| soft.topics.name(id)).for_each(|topic| add(&topic));
+
+        for topic in topic_ids.into_iter().filter_map(|id| soft.topics.name(id)) {
+            add(&topic);
+        }
         topics
     }
 
@@ -79,20 +89,25 @@ impl GroupCoordinator {
     /// The partitions that the members of a group own now. Those of a share group have no owner.
     pub fn assigned_partitions(&self, soft: &Soft, group_id: &Str) -> Vec<(Uuid, i32)> {
         let mut assigned = Vec::new();
-        let id_of = |topic: &Str| soft.topics.topic(topic).map(|it| it.id);
+        let id_of = |name: &Str| soft.topics.topic(name).map(|topic| topic.id);
         if let Some(group) = self.consumers.get(group_id) {
-            for (topic, numbers) in group.members().flat_map(|(_, member)| &member.assigned) {
-                assigned.extend(numbers.keys().map(|number| (*topic, *number)));
+            for (topic_id, partitions) in group.members().flat_map(|(_, member)| &member.assigned) {
+                assigned.extend(partitions.keys().map(|partition| (*topic_id, *partition)));
             }
         } else if let Some(group) = self.streams.get(group_id) {
-            assigned
-                .extend(group.active_inputs().into_iter().filter_map(|(topic, number)| Some((id_of(topic)?, number))));
+            for (topic, partition) in group.active_inputs() {
+                if let Some(topic_id) = id_of(topic) {
+                    assigned.push((topic_id, partition));
+                }
+            }
         } else if let Some(group) = soft.groups.get(group_id.as_str())
             && group.protocol_type.as_deref() == Some(CONSUMER)
         {
             let assignments = group.members.iter().filter_map(|member| assignment(&member.assignment).ok());
-            for (topic, numbers) in assignments.flat_map(|it| it.topics) {
-                assigned.extend(id_of(&topic).into_iter().flat_map(|id| numbers.iter().map(move |it| (id, *it))));
+            for (topic, partitions) in assignments.flat_map(|assignment| assignment.topics) {
+                if let Some(topic_id) = id_of(&topic) {
+                    assigned.extend(partitions.iter().map(|partition| (topic_id, *partition)));
+                }
             }
         }
         assigned
@@ -117,7 +132,7 @@ impl GroupCoordinator {
     ) -> impl Iterator<Item = (&'a Str, i32, &'a OffsetAndMetadata)> + use<'a> {
         self.offsets.group(group_id).into_iter().flatten().flat_map(|(topic, offsets)| {
             let present = soft.topics.topic(topic).map_or(Uuid::ZERO, |topic| topic.id);
-            let current = offsets.iter().filter(move |(_, it)| crate::offsets::is_same_topic(it.topic_id, present));
+            let current = offsets.iter().filter(move |(_, offset)| is_same_topic(offset.topic_id, present));
             current.map(move |(&partition, offset)| (topic, partition, offset))
         })
     }

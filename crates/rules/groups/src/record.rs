@@ -127,23 +127,21 @@ impl GroupRecord {
 
     /// An upper estimate of its size in the log.
     pub(crate) fn estimated_bytes(&self) -> usize {
-        FRAME_BYTES
-            + match self {
-                GroupRecord::OffsetCommit { key, value } => {
-                    offset_key_bytes(key) + value.as_ref().map_or(0, offset_value_bytes)
-                }
-                GroupRecord::TransactionalOffsetCommit { key, value, .. } => {
-                    offset_key_bytes(key) + offset_value_bytes(value)
-                }
-                GroupRecord::GroupMetadata { key, value } => {
-                    key.group.len() + value.as_ref().map_or(0, group_value_bytes)
-                }
-                GroupRecord::Consumer(record) => record.group.len() + record.entry.estimated_bytes(),
-                GroupRecord::Streams(record) => record.estimated_bytes(),
-                GroupRecord::Share(record) => record.estimated_bytes(),
-                GroupRecord::EndTransaction { .. } => 0,
-                GroupRecord::Unknown { key, value } => key.len() + value.as_ref().map_or(0, Bytes::len),
+        let content_bytes = match self {
+            GroupRecord::OffsetCommit { key, value } => {
+                offset_key_bytes(key) + value.as_ref().map_or(0, offset_value_bytes)
             }
+            GroupRecord::TransactionalOffsetCommit { key, value, .. } => {
+                offset_key_bytes(key) + offset_value_bytes(value)
+            }
+            GroupRecord::GroupMetadata { key, value } => key.group.len() + value.as_ref().map_or(0, group_value_bytes),
+            GroupRecord::Consumer(record) => record.group.len() + record.entry.estimated_bytes(),
+            GroupRecord::Streams(record) => record.estimated_bytes(),
+            GroupRecord::Share(record) => record.estimated_bytes(),
+            GroupRecord::EndTransaction { .. } => 0,
+            GroupRecord::Unknown { key, value } => key.len() + value.as_ref().map_or(0, Bytes::len),
+        };
+        FRAME_BYTES + content_bytes
     }
 }
 

@@ -28,7 +28,7 @@ pub struct Soft {
     pub(crate) usage: Usage,
     /// This coordinator's part of the group count.
     pub(crate) own_groups: Share,
-    /// The memory of this coordinator's consumer and streams groups. Classic groups charge theirs separately.
+    /// The memory of this coordinator's consumer, streams and share groups. Classic groups charge theirs separately.
     pub(crate) consumer_bytes: Share,
     /// The memory of this coordinator's offsets and group names.
     pub(crate) offset_bytes: Share,
@@ -83,8 +83,8 @@ impl Soft {
     /// The groups with members whose last assignment did not fit into memory.
     pub fn unassigned_groups(&self, ledger: &crate::GroupCoordinator) -> Vec<Str> {
         let waits = |id: &&Str| {
-            ledger.consumer_group(id).is_some_and(|it| it.epoch > it.target_epoch && !it.is_empty())
-                || ledger.share_group(id).is_some_and(|it| !it.members.is_empty())
+            ledger.consumer_group(id).is_some_and(|group| group.epoch > group.target_epoch && !group.is_empty())
+                || ledger.share_group(id).is_some_and(|group| !group.members.is_empty())
         };
         self.unassigned.iter().filter(waits).cloned().collect()
     }
@@ -132,7 +132,9 @@ impl Soft {
         self.own_groups.move_to(&usage.groups);
         self.consumer_bytes.move_to(&usage.member_bytes);
         self.offset_bytes.move_to(&usage.offset_bytes);
-        self.groups.values_mut().for_each(|group| group.count_in(&usage));
+        for group in self.groups.values_mut() {
+            group.count_in(&usage);
+        }
         self.usage = usage;
         self
     }
@@ -176,17 +178,21 @@ impl Soft {
     /// Fails all waiting requests with this code, because the partition moves away or its log failed. The soft state is
     /// unusable afterwards: create a new one with `GroupCoordinator::resume`.
     pub fn abandon(&mut self, code: ErrorCode) -> Vec<(Ticket, Answer)> {
+        // Each request first gets a response of its type. The last step turns them all into errors.
         let mut answers = Vec::new();
         for group in self.groups.values_mut() {
             group.abandon(&mut answers);
         }
         for member in self.consumers.values_mut().flat_map(BTreeMap::values_mut) {
-            let response = ConsumerHeartbeatAnswer::refused(ErrorCode::None.into());
-            answers.extend(member.held.take().map(|ticket| (ticket, Answer::ConsumerHeartbeat(response))));
+            if let Some(ticket) = member.held.take() {
+                let response = ConsumerHeartbeatAnswer::refused(ErrorCode::None.into());
+                answers.push((ticket, Answer::ConsumerHeartbeat(response)));
+            }
         }
         answers.extend(self.deletions.drain(..).map(Deletion::abandon));
         let waiting = std::mem::take(&mut self.shares).into_values().filter_map(|group| group.waiting());
         answers.extend(waiting.map(|ticket| (ticket, Answer::Done(code))));
+
         self.deleting = None;
         self.deleted_topics.clear();
         self.groups.clear();
@@ -194,6 +200,7 @@ impl Soft {
         self.stale_groups.clear();
         self.streams.clear();
         self.timers = Timers::default();
+
         answers.into_iter().map(|(ticket, answer)| (ticket, answer.refused(code))).collect()
     }
 

@@ -46,10 +46,10 @@ impl StoredGroup {
     pub(crate) fn from_value(value: &GroupMetadataValue) -> StoredGroup {
         StoredGroup {
             generation: value.generation,
-            protocol_type: Some(value.protocol_type.clone()).filter(|name| !name.is_empty()),
+            protocol_type: (!value.protocol_type.is_empty()).then(|| value.protocol_type.clone()),
             protocol_name: value.protocol.clone(),
             leader: value.leader.clone(),
-            state_timestamp: Some(value.current_state_timestamp).filter(|&at| at >= 0),
+            state_timestamp: (value.current_state_timestamp >= 0).then_some(value.current_state_timestamp),
             members: value.members.iter().map(StoredMember::from_value).collect(),
         }
     }

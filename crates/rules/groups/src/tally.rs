@@ -25,14 +25,14 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Counts these records. `of_age` means that their tombstones are for expired offsets.
-    pub(crate) fn note(&mut self, records: &[GroupRecord], of_age: bool) {
+    /// Counts these records. `is_expiry` means that their tombstones are for expired offsets.
+    pub(crate) fn note(&mut self, records: &[GroupRecord], is_expiry: bool) {
         for record in records {
             let count = match record {
                 GroupRecord::OffsetCommit { value: Some(_), .. } | GroupRecord::TransactionalOffsetCommit { .. } => {
                     &mut self.offsets_committed
                 }
-                GroupRecord::OffsetCommit { value: None, .. } if of_age => &mut self.offsets_expired,
+                GroupRecord::OffsetCommit { value: None, .. } if is_expiry => &mut self.offsets_expired,
                 GroupRecord::OffsetCommit { value: None, .. } => &mut self.offsets_deleted,
                 GroupRecord::Consumer(ConsumerRecord { entry: ConsumerEntry::Group(Some(_)), .. }) => {
                     &mut self.consumer_rebalances

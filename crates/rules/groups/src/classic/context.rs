@@ -57,10 +57,8 @@ impl GroupContext<'_> {
 
     /// Restarts the member's session timeout.
     pub(crate) fn restart_session(&mut self, member_id: &str) {
-        let session =
-            self.group.members.get(member_id).map(|member| (member.member_id.clone(), member.session_timeout_ms));
-        if let Some((member_id, session_timeout_ms)) = session {
-            self.expect_member(member_id, session_timeout_ms);
+        if let Some(member) = self.group.members.get(member_id) {
+            self.expect_member(member.member_id.clone(), member.session_timeout_ms);
         }
     }
 

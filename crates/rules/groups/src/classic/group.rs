@@ -155,23 +155,38 @@ impl ClassicGroup {
         if !self.uses_consumer_protocol() {
             return BTreeSet::new();
         }
+
         let topics: BTreeSet<&[u8]> = topics.map(|topic| topic.as_bytes()).collect();
-        let protocol_name = self.protocol_name.as_deref();
         let mut read = BTreeSet::new();
-        let are_subscriptions_known = self.members.iter().all(|member| {
+        let mut note_read = |name: &[u8]| {
+            if let Some(&topic) = topics.get(name) {
+                read.insert(topic);
+            }
+        };
+        for member in self.members.iter() {
             // A static member that returns with another subscription keeps its assignment.
-            each_assigned_topic(&member.assignment, |name| read.extend(topics.get(name)));
-            protocol_name.is_some_and(|protocol_name| {
-                each_topic(&member.metadata(protocol_name), |name| read.extend(topics.get(name))).is_ok()
-            })
-        });
-        if are_subscriptions_known { read } else { topics }
+            each_assigned_topic(&member.assignment, &mut note_read);
+
+            let Some(protocol_name) = &self.protocol_name else { return topics };
+            if each_topic(&member.metadata(protocol_name), &mut note_read).is_err() {
+                return topics;
+            }
+        }
+        read
     }
 
     /// Visits the topics in the members' assignments and subscriptions, also before a protocol has been selected.
     pub(crate) fn each_named_topic(&self, visit: &mut dyn FnMut(&str)) {
-        let mut visit = |name: &[u8]| str::from_utf8(name).into_iter().for_each(&mut *visit);
-        for member in self.members.iter().filter(|_| self.uses_consumer_protocol()) {
+        if !self.uses_consumer_protocol() {
+            return;
+        }
+
+        let mut visit = |name: &[u8]| {
+            if let Ok(name) = str::from_utf8(name) {
+                visit(name);
+            }
+        };
+        for member in self.members.iter() {
             each_assigned_topic(&member.assignment, &mut visit);
             for (_, metadata) in member.protocols().iter() {
                 // No assignor can use a malformed subscription either.

@@ -42,7 +42,8 @@ impl DecisionContext<'_> {
             self.heartbeat_consumers(ticket, &command);
             return;
         }
-        let refusal = if command.group_id.is_empty() {
+
+        let result = if command.group_id.is_empty() {
             Err(ErrorCode::InvalidGroupId)
         } else {
             match self.live_group(&command.group_id) {
@@ -50,7 +51,7 @@ impl DecisionContext<'_> {
                 None => Err(ErrorCode::UnknownMemberId),
             }
         };
-        if let Err(code) = refusal {
+        if let Err(code) = result {
             self.answer(ticket, Answer::Heartbeat(code));
         }
     }
@@ -72,10 +73,10 @@ impl GroupContext<'_> {
         if command.generation != self.group.generation {
             return Err(ErrorCode::IllegalGeneration);
         }
-        match self.group.state() {
-            GroupState::Empty | GroupState::Dead => return Err(ErrorCode::UnknownMemberId),
-            GroupState::PreparingRebalance | GroupState::CompletingRebalance | GroupState::Stable => {}
+        if matches!(self.group.state(), GroupState::Empty | GroupState::Dead) {
+            return Err(ErrorCode::UnknownMemberId);
         }
+
         self.restart_session(&command.member_id);
         self.complete_held_heartbeat(&command.member_id, ErrorCode::None);
         match self.group.state() {
@@ -93,9 +94,11 @@ impl GroupContext<'_> {
         let Some(holding) = self.options.holding(&command.group_id, command.is_own_client) else { return false };
         let Some(member) = self.group.members.get_mut(command.member_id.as_str()) else { return false };
         let hold_ms = holding.max_ms().min(member.session_timeout_ms / 3 - HOLD_MARGIN_MS);
-        if std::mem::take(&mut member.is_unheard) || hold_ms <= 0 {
+        let is_first_since_load = std::mem::take(&mut member.is_unheard);
+        if is_first_since_load || hold_ms <= 0 {
             return false;
         }
+
         member.held_heartbeat = Some(ticket);
         let timer = Timer::HeldHeartbeat { group: self.group.id.clone(), member: member.member_id.clone() };
         self.timers.schedule(timer, self.now.after_ms(hold_ms.into()));

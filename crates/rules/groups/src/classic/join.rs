@@ -99,12 +99,14 @@ impl JoinAnswer {
 /// A member id: the instance id of a static member or else the client id, and a random UUID in hexadecimal as Java
 /// writes it.
 pub fn new_member_id(client_id: &str, instance_id: Option<&str>, random: [u8; 16]) -> Str {
-    let mut random = random;
-    random[6] = (random[6] & 0x0f) | 0x40;
-    random[8] = (random[8] & 0x3f) | 0x80;
+    // The bits that mark a UUID as version 4, variant 1.
+    let mut uuid = random;
+    uuid[6] = (uuid[6] & 0x0f) | 0x40;
+    uuid[8] = (uuid[8] & 0x3f) | 0x80;
+
     let mut text = String::from(instance_id.unwrap_or(client_id));
-    for (place, byte) in random.iter().enumerate() {
-        if matches!(place, 0 | 4 | 6 | 8 | 10) {
+    for (index, byte) in uuid.iter().enumerate() {
+        if matches!(index, 0 | 4 | 6 | 8 | 10) {
             text.push('-');
         }
         // Writing to a String cannot fail.
@@ -115,6 +117,7 @@ pub fn new_member_id(client_id: &str, instance_id: Option<&str>, random: [u8; 16
 
 impl DecisionContext<'_> {
     pub(crate) fn join(&mut self, ticket: Ticket, command: JoinGroup) {
+        // A classic member joins a consumer group that has members. An empty group of another protocol is replaced.
         let joins_consumers = self.has_consumers(&command.group_id);
         let replaces_consumers = !joins_consumers && self.consumer_group(&command.group_id).is_some();
         let replaces_streams = self.streams_group(&command.group_id).is_some();
@@ -127,6 +130,7 @@ impl DecisionContext<'_> {
             self.join_consumers(ticket, command);
             return;
         }
+
         let group_id = command.group_id.clone();
         let joined = self.open_group(&group_id).join(ticket, command);
         if let Err(refusal) = joined {
@@ -204,6 +208,7 @@ impl GroupContext<'_> {
         if !self.group.supports_protocols(&command.protocol_type, command.protocols.iter().map(|(name, _)| name)) {
             return refused(ErrorCode::InconsistentGroupProtocol, command.member_id);
         }
+
         command.protocols = detached_protocols(command.protocols);
         if command.rebalance_timeout_ms == -1 {
             command.rebalance_timeout_ms = command.session_timeout_ms;
@@ -235,19 +240,22 @@ impl GroupContext<'_> {
             Some(instance_id) => members.of_instance(instance_id).and_then(|id| members.get(id)),
             None => members.get(&command.member_id),
         };
-        let said = bytes_of(&command.protocols);
+        let protocol_bytes = bytes_of(&command.protocols);
         let growth = match known {
-            Some(member) => said.saturating_sub(bytes_of(member.protocols())),
+            Some(member) => protocol_bytes.saturating_sub(bytes_of(member.protocols())),
             None => {
-                let (id, instance_id) = (&command.new_member_id, command.instance_id.as_deref());
-                said + bytes_with(id, instance_id, &command.client_id, &command.client_host)
+                let instance_id = command.instance_id.as_deref();
+                protocol_bytes
+                    + bytes_with(&command.new_member_id, instance_id, &command.client_id, &command.client_host)
             }
         };
+
         let limit = self.options.max_member_bytes;
         let limit = if known.is_some() { limit } else { for_newcomers(limit) };
         growth == 0 || members.bytes_of_all().saturating_add(growth) <= limit
     }
 
+    /// Handles a join without a member id.
     fn join_unknown(&mut self, ticket: Ticket, command: JoinGroup) -> Result<(), Refused> {
         let member_id = command.new_member_id.detached();
         if member_id.is_empty()
@@ -256,6 +264,7 @@ impl GroupContext<'_> {
         {
             return refused(ErrorCode::UnknownServerError, Str::EMPTY);
         }
+
         if let Some(instance_id) = &command.instance_id {
             match self.group.members.of_instance(instance_id).cloned() {
                 Some(old_id) => self.replace_static_member(ticket, command, old_id, member_id),
@@ -267,6 +276,8 @@ impl GroupContext<'_> {
             self.add_member(ticket, command, member_id);
             return Ok(());
         }
+
+        // The member is pending until it joins again with its new id.
         if self.group.pending_joins.len() >= self.options.max_pending_members {
             self.rejections.note_for(&limits::PENDING_MEMBERS, &self.group.id, 0);
             return refused(ErrorCode::GroupMaxSizeReached, Str::EMPTY);
@@ -277,6 +288,7 @@ impl GroupContext<'_> {
         Ok(())
     }
 
+    /// Handles the join of a member or a pending member.
     fn join_known(&mut self, ticket: Ticket, command: JoinGroup) -> Result<(), Refused> {
         let member_id = command.member_id.clone();
         if let Some(pending) = self.group.pending_joins.get(member_id.as_str()).cloned() {
@@ -287,10 +299,12 @@ impl GroupContext<'_> {
             self.add_member(ticket, command, pending);
             return Ok(());
         }
+
         if let Err(code) = self.group.validate_member(&member_id, command.instance_id.as_deref()) {
             return refused(code, member_id);
         }
         self.complete_held_heartbeat(&member_id, ErrorCode::None);
+
         let member = self.group.members.get(&member_id);
         let is_changed = member.is_some_and(|member| !member.has_protocols(&command.protocols));
         let reason = if is_changed { RebalanceReason::SubscriptionChanged } else { RebalanceReason::LeaderRejoined };
@@ -312,9 +326,12 @@ impl GroupContext<'_> {
     }
 
     fn add_member(&mut self, ticket: Ticket, command: JoinGroup, member_id: Str) {
-        if self.group.state() == GroupState::PreparingRebalance && self.group.previous_state() == GroupState::Empty {
+        let is_initial_rebalance =
+            self.group.state() == GroupState::PreparingRebalance && self.group.previous_state() == GroupState::Empty;
+        if is_initial_rebalance {
             self.group.new_member_added = true;
         }
+
         self.group.pending_joins.remove(member_id.as_str());
         if self.group.members.is_empty() {
             self.group.protocol_type = Some(command.protocol_type.detached());
@@ -337,6 +354,7 @@ impl GroupContext<'_> {
             is_unheard: false,
             is_new: true,
         });
+
         // The member cannot send heartbeats yet. Its join must complete, or be sent again, within this time.
         self.expect_member(member_id.clone(), self.options.new_member_join_timeout_ms);
         self.rebalance_or_complete_join(RebalanceReason::Joined, &member_id);

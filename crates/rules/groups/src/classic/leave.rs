@@ -58,6 +58,7 @@ impl DecisionContext<'_> {
             self.leave_consumers(ticket, command);
             return;
         }
+
         let codes = self.with_live_group(&command.group_id, |mut group| group.leave(&command.members));
         // If the group has no members, every member id is unknown.
         let codes = codes.into_iter().chain(std::iter::repeat(ErrorCode::UnknownMemberId));
@@ -87,7 +88,10 @@ impl GroupContext<'_> {
             };
             codes.push(code);
         }
-        if let Some((member_id, client)) = first_to_leave.filter(|_| self.group.state() != GroupState::Empty) {
+
+        if let Some((member_id, client)) = first_to_leave
+            && self.group.state() != GroupState::Empty
+        {
             self.rebalance_or_complete_join(RebalanceReason::Left, &member_id);
             self.events.identify(&member_id, client);
         }

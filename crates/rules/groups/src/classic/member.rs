@@ -52,6 +52,10 @@ pub(crate) struct Member {
 impl Member {
     /// Restores a member from its record, which has only the selected protocol.
     pub(crate) fn from_stored(stored: &StoredMember, protocol_name: Option<&Str>) -> Member {
+        let protocols = match protocol_name {
+            Some(name) => vec![(name.clone(), stored.subscription.clone())],
+            None => Vec::new(),
+        };
         Member {
             member_id: stored.member_id.clone(),
             instance_id: stored.instance_id.clone(),
@@ -59,7 +63,7 @@ impl Member {
             client_host: stored.client_host.clone(),
             rebalance_timeout_ms: stored.rebalance_timeout_ms,
             session_timeout_ms: stored.session_timeout_ms,
-            protocols: protocol_name.map(|name| (name.clone(), stored.subscription.clone())).into_iter().collect(),
+            protocols,
             assignment: stored.assignment.clone(),
             awaiting_join: None,
             awaiting_sync: None,

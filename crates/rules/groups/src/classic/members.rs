@@ -22,8 +22,8 @@ pub(crate) struct Members {
     bytes: usize,
     /// Their peak memory since the group was last stored. The group's record and its protocol name keep replaced
     /// metadata alive.
-    outlived: usize,
-    /// The larger of the two.
+    peak_bytes: usize,
+    /// The larger of `bytes` and `peak_bytes`.
     charged: Share,
 }
 
@@ -73,7 +73,7 @@ impl Members {
 
     /// Notes that the group's record now has the members' current metadata.
     pub(crate) fn note_stored(&mut self) {
-        self.outlived = self.bytes;
+        self.peak_bytes = self.bytes;
         self.resize(0, 0);
     }
 
@@ -92,7 +92,7 @@ impl Members {
         if let Some(instance_id) = &member.instance_id {
             self.by_instance.insert(instance_id.clone(), member.member_id.clone());
         }
-        self.count(&member.protocols, true);
+        self.add_support(&member.protocols);
         self.resize(member.bytes(), 0);
         self.awaiting_join += usize::from(member.is_awaiting_join());
         self.by_id.insert(member.member_id.clone(), member);
@@ -105,8 +105,8 @@ impl Members {
         {
             self.by_instance.remove(instance_id.as_str());
         }
-        self.count(&member.protocols, false);
-        self.outlived = self.bytes();
+        self.remove_support(&member.protocols);
+        self.peak_bytes = self.bytes();
         self.resize(0, member.bytes());
         self.awaiting_join -= usize::from(member.is_awaiting_join());
         Some(member)
@@ -116,22 +116,23 @@ impl Members {
     pub(crate) fn set_protocols(&mut self, member_id: &str, protocols: Protocols) {
         let Some(member) = self.by_id.get_mut(member_id) else { return };
         let before = std::mem::replace(&mut member.protocols, protocols.clone());
-        self.count(&before, false);
-        self.count(&protocols, true);
-        self.outlived = self.bytes();
+        self.remove_support(&before);
+        self.add_support(&protocols);
+        self.peak_bytes = self.bytes();
         self.resize(bytes_of(&protocols), bytes_of(&before));
     }
 
     /// Gives each member its entry of `assignments`, or an empty assignment.
     pub(crate) fn assign(&mut self, mut assignments: BTreeMap<Str, Bytes>) {
-        let (mut more, mut less) = (0, 0);
+        let mut added_bytes = 0;
+        let mut removed_bytes = 0;
         for member in self.by_id.values_mut() {
-            let given = assignments.remove(member.member_id.as_str()).unwrap_or_default();
-            more += given.len();
-            less += member.assignment.len();
-            member.assignment = Bytes::copy_from_slice(&given);
+            let assignment = assignments.remove(member.member_id.as_str()).unwrap_or_default();
+            added_bytes += assignment.len();
+            removed_bytes += member.assignment.len();
+            member.assignment = Bytes::copy_from_slice(&assignment);
         }
-        self.resize(more, less);
+        self.resize(added_bytes, removed_bytes);
     }
 
     /// Sets or clears the member's waiting join, and returns the previous one.
@@ -156,6 +157,7 @@ impl Members {
                 *votes.entry(name).or_default() += 1;
             }
         }
+
         let mut elected: Option<(&Str, usize)> = None;
         for (name, count) in votes {
             if elected.is_none_or(|(_, most)| count > most) {
@@ -170,15 +172,23 @@ impl Members {
         self.by_id.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0).max(0)
     }
 
-    fn resize(&mut self, more: usize, less: usize) {
-        self.bytes = self.bytes + more - less;
-        self.charged.set(self.bytes.max(self.outlived));
+    fn resize(&mut self, added_bytes: usize, removed_bytes: usize) {
+        self.bytes = self.bytes + added_bytes - removed_bytes;
+        self.charged.set(self.bytes.max(self.peak_bytes));
     }
 
-    fn count(&mut self, protocols: &Protocols, more: bool) {
+    /// Counts one more member for each of these protocols.
+    fn add_support(&mut self, protocols: &Protocols) {
         for (name, _) in protocols {
-            let supporters = self.protocol_counts.entry(name.clone()).or_default();
-            *supporters = if more { *supporters + 1 } else { supporters.saturating_sub(1) };
+            *self.protocol_counts.entry(name.clone()).or_default() += 1;
+        }
+    }
+
+    /// Counts one member less for each of these protocols, and forgets those that have none left.
+    fn remove_support(&mut self, protocols: &Protocols) {
+        for (name, _) in protocols {
+            let Some(supporters) = self.protocol_counts.get_mut(name.as_str()) else { continue };
+            *supporters = supporters.saturating_sub(1);
             if *supporters == 0 {
                 self.protocol_counts.remove(name.as_str());
             }

@@ -20,12 +20,14 @@ impl GroupContext<'_> {
         if let Some(member_id) = member_id {
             self.events.identify(member_id, self.client_of(member_id));
         }
+
         if self.group.state() == GroupState::CompletingRebalance {
             self.fail_syncs(ErrorCode::RebalanceInProgress);
         }
         self.group.pending_syncs.clear();
         self.timers.cancel(Timer::Sync(self.group.id.clone()));
         self.complete_held_heartbeats(ErrorCode::RebalanceInProgress);
+
         let is_initial = self.group.state() == GroupState::Empty;
         self.transition_to(GroupState::PreparingRebalance);
         if is_initial {
@@ -77,11 +79,13 @@ impl GroupContext<'_> {
         self.timers.cancel(Timer::Join(self.group.id.clone()));
         self.group.initial_delay = None;
         self.group.new_member_added = false;
+
         let missing = self.group.members.iter().filter(|member| !member.is_awaiting_join() && !member.is_static());
         let missing: Vec<Str> = missing.map(|member| member.member_id.clone()).collect();
         for member_id in &missing {
             self.time_out_member(member_id, Timeout::Join);
         }
+
         if self.group.members.is_empty() {
             self.next_generation(GroupState::Empty);
             self.store(self.group.record());
@@ -110,8 +114,8 @@ impl GroupContext<'_> {
         self.group.generation = self.group.generation.checked_add(1).unwrap_or(1);
         self.group.protocol_name = self.group.members.elected_protocol();
         self.transition_to(state);
-        let (generation, members) = (self.group.generation, self.group.members.len());
-        self.events.push(&self.group.id, None, EventKind::NewGeneration { generation, members });
+        let started = EventKind::NewGeneration { generation: self.group.generation, members: self.group.members.len() };
+        self.events.push(&self.group.id, None, started);
         self.group.pending_syncs.clear();
     }
 
@@ -125,6 +129,7 @@ impl GroupContext<'_> {
             }
             self.group.pending_syncs.insert(member_id);
         }
+
         let within_ms = self.group.members.rebalance_timeout_ms();
         self.timers.schedule(Timer::Sync(self.group.id.clone()), self.now.after_ms(within_ms.into()));
     }

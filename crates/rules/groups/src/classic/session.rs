@@ -10,8 +10,9 @@ impl GroupContext<'_> {
         if is_excused {
             return;
         }
-        if self.group.pending_joins.contains(member_id) || self.group.members.contains(member_id) {
-            let was_member = self.group.members.contains(member_id);
+
+        let was_member = self.group.members.contains(member_id);
+        if was_member || self.group.pending_joins.contains(member_id) {
             let client = self.client_of(member_id);
             self.time_out_member(member_id, Timeout::Session);
             self.continue_without_member(member_id, was_member);

@@ -15,6 +15,7 @@ impl GroupContext<'_> {
         self.fence(&old_id, &new_id);
         self.restart_session(&new_id);
         self.renew_member(ticket, &new_id, command);
+
         match self.group.state() {
             GroupState::Stable if self.group.members.elected_protocol() == self.group.protocol_name => {
                 self.keep_generation(&new_id, old_leader, can_skip);
@@ -31,6 +32,7 @@ impl GroupContext<'_> {
     fn fence(&mut self, old_id: &Str, new_id: &Str) {
         self.complete_waiting_join(old_id, JoinAnswer::refused(ErrorCode::FencedInstanceId, old_id.clone()));
         self.cancel_member_timers(old_id);
+
         let Some(mut member) = self.group.members.remove(old_id) else { return };
         let syncing = member.awaiting_sync.take();
         let heartbeat = member.held_heartbeat.take();
@@ -43,6 +45,7 @@ impl GroupContext<'_> {
             self.group.pending_syncs.insert(new_id.clone());
         }
         self.group.members.insert(member);
+
         if let Some(ticket) = syncing {
             self.answer(ticket, Answer::Sync(super::SyncAnswer::refused(ErrorCode::FencedInstanceId)));
         }
@@ -59,6 +62,7 @@ impl GroupContext<'_> {
             return;
         }
         self.store(record);
+
         let mut answer = self.group.join_response(new_id);
         if can_skip {
             answer.skip_assignment = self.group.is_leader(new_id);

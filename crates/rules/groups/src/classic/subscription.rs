@@ -11,17 +11,20 @@ pub(crate) struct MalformedSubscription;
 
 /// Visits the name of each subscribed topic. The names are not collected, because as strings they would take many times
 /// their encoded size.
-pub(crate) fn each_topic(mut rest: &[u8], mut show: impl FnMut(&[u8])) -> Result<(), MalformedSubscription> {
-    rest.try_get_i16().map_err(|_| MalformedSubscription)?;
+pub(crate) fn each_topic(mut rest: &[u8], mut visit: impl FnMut(&[u8])) -> Result<(), MalformedSubscription> {
+    let _version = rest.try_get_i16().map_err(|_| MalformedSubscription)?;
     let count = rest.try_get_i32().map_err(|_| MalformedSubscription)?;
     if count < 0 {
         return Err(MalformedSubscription);
     }
+
     // Each iteration consumes at least two bytes or fails, so a wrong count ends the loop soon.
     for _ in 0..count {
         let length = rest.try_get_i16().map_err(|_| MalformedSubscription)?;
-        show(take(&mut rest, usize::try_from(length).map_err(|_| MalformedSubscription)?)?);
+        let length = usize::try_from(length).map_err(|_| MalformedSubscription)?;
+        visit(take(&mut rest, length)?);
     }
+
     // The user data that follows is unused, but must be complete; -1 means none.
     let length = rest.try_get_i32().map_err(|_| MalformedSubscription)?;
     take(&mut rest, usize::try_from(length).unwrap_or(0)).map(drop)
@@ -29,11 +32,12 @@ pub(crate) fn each_topic(mut rest: &[u8], mut show: impl FnMut(&[u8])) -> Result
 
 /// The same for the topics of which it was assigned partitions (ConsumerProtocolAssignment), as far as that can be
 /// read.
-pub(crate) fn each_assigned_topic(mut rest: &[u8], mut show: impl FnMut(&[u8])) -> Option<()> {
-    rest.try_get_i16().ok()?;
-    for _ in 0..rest.try_get_i32().ok()? {
+pub(crate) fn each_assigned_topic(mut rest: &[u8], mut visit: impl FnMut(&[u8])) -> Option<()> {
+    let _version = rest.try_get_i16().ok()?;
+    let count = rest.try_get_i32().ok()?;
+    for _ in 0..count {
         let length = usize::try_from(rest.try_get_i16().ok()?).ok()?;
-        show(take(&mut rest, length).ok()?);
+        visit(take(&mut rest, length).ok()?);
         let partitions = usize::try_from(rest.try_get_i32().ok()?).ok()?;
         take(&mut rest, partitions.checked_mul(size_of::<i32>())?).ok()?;
     }

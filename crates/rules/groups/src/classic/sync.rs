@@ -55,7 +55,8 @@ impl DecisionContext<'_> {
             self.sync_consumers(ticket, &command);
             return;
         }
-        let refusal = if command.group_id.is_empty() {
+
+        let result = if command.group_id.is_empty() {
             Err(ErrorCode::InvalidGroupId)
         } else {
             match self.live_group(&command.group_id) {
@@ -63,7 +64,7 @@ impl DecisionContext<'_> {
                 None => Err(ErrorCode::UnknownMemberId),
             }
         };
-        if let Err(code) = refusal {
+        if let Err(code) = result {
             self.answer(ticket, Answer::Sync(SyncAnswer::refused(code)));
         }
     }
@@ -125,14 +126,15 @@ impl GroupContext<'_> {
     /// Writes the leader's assignment, responds to the waiting syncs, and makes the group stable. Members that the
     /// leader omitted get an empty assignment, and entries for unknown members are dropped.
     fn assign(&mut self, assignments: Vec<(Str, Bytes)>) {
-        let before = self.group.members.bytes();
+        let bytes_before = self.group.members.bytes();
         self.group.members.assign(assignments.into_iter().collect());
         let record = self.group.record();
-        if let Err(code) = self.check_assigned(&record, before) {
+        if let Err(code) = self.check_assigned(&record, bytes_before) {
             self.fail_syncs(code);
             self.prepare_rebalance(crate::RebalanceReason::AssignmentTooLarge, None);
             return;
         }
+
         self.store(record);
         for member_id in self.group.members.ids() {
             let assignment = self.group.members.get(&member_id).map(|member| member.assignment.clone());

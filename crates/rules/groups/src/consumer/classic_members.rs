@@ -58,37 +58,41 @@ impl DecisionContext<'_> {
         if is_unknown && command.instance_id.is_none() && command.requires_known_member_id {
             return Ok(JoinAnswer::refused(ErrorCode::MemberIdRequired, given.detached()));
         }
-        let said = command.protocols.first().map(|(_, metadata)| consumer_protocol::subscription(metadata));
-        let said = said.and_then(Result::ok).ok_or(ErrorCode::InconsistentGroupProtocol)?;
+
+        let (_, metadata) = command.protocols.first().ok_or(ErrorCode::InconsistentGroupProtocol)?;
+        let subscription =
+            consumer_protocol::subscription(metadata).map_err(|_| ErrorCode::InconsistentGroupProtocol)?;
         let mut change = find_classic_member(&mut draft, command, given, is_unknown)?;
-        apply_join(&mut change.after, command, &said);
+        apply_join(&mut change.after, command, &subscription);
         // The replaced static member may have been the last one that used the consumer protocol.
         let may_downgrade = change.replaced.is_some() && self.may_downgrade_with(draft.group(), &change.id);
-        let (names_changed, regex_changed) =
-            self.note_subscription(&mut draft, &change, &Viewer::of_everything(), &options)?;
-        let has_changed = names_changed || regex_changed;
+        let has_changed = self.note_subscription(&mut draft, &change, &Viewer::of_everything(), &options)?;
         let topics = self.soft.topics.clone();
         if has_changed {
             draft.bump_epoch(&topics, change.rebalance_reason(is_member), Some(&change.id));
         }
-        let owned = owned_partitions(&said, &topics);
+
+        let owned = owned_partitions(&subscription, &topics);
         if may_downgrade {
             return self.downgrade_with(draft, &change, has_changed, &owned, command);
         }
         let target = self.retarget(&mut draft)?;
         let after = self.reconcile(&mut draft, &change, has_changed, Some(&owned))?;
+
         let group_id = draft.id.clone();
         let is_quiet = !draft.has_changed();
         self.commit_draft(draft)?;
         if let Some(replaced) = &change.replaced {
             self.forget_consumer(&group_id, replaced, ErrorCode::FencedInstanceId);
         }
+
         self.soft.timers.cancel(Timer::ClassicJoin { group: group_id.clone(), member: change.id.clone() });
         self.time_revocation(&group_id, &change.id, &change.before, &after);
-        self.restart_classic_session(&group_id, &change.id, command.session_timeout_ms);
+        self.restart_consumer_session(&group_id, &change.id, command.session_timeout_ms);
         let sync = Timer::ClassicSync { group: group_id.clone(), member: change.id.clone() };
         self.soft.timers.schedule(sync, self.now.after_ms(after.rebalance_timeout_ms.into()));
         self.expect_target(&group_id, target, !is_quiet);
+
         Ok(JoinAnswer {
             error: ErrorCode::None,
             generation: after.epoch,
@@ -120,12 +124,14 @@ impl DecisionContext<'_> {
             self.expect_classic_join(&command.group_id, &id, &member);
             return Err(ErrorCode::RebalanceInProgress.into());
         }
+
         let group = self.durable.consumers.get_key_value(command.group_id.as_str());
         let group_id = group.map_or_else(|| command.group_id.detached(), |(id, _)| id.clone());
         self.soft.timers.cancel(Timer::ClassicSync { group: group_id.clone(), member: id.clone() });
         let session_ms = member.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
-        self.restart_classic_session(&group_id, &id, session_ms);
-        let version = consumer_protocol::subscription(&metadata).map_or(0, |said| said.version);
+        self.restart_consumer_session(&group_id, &id, session_ms);
+
+        let version = consumer_protocol::subscription(&metadata).map_or(0, |subscription| subscription.version);
         Ok(SyncAnswer {
             error: ErrorCode::None,
             protocol_type: command.protocol_type.clone(),
@@ -135,7 +141,10 @@ impl DecisionContext<'_> {
     }
 
     pub(crate) fn heartbeat_consumers(&mut self, ticket: Ticket, command: &Heartbeat) {
-        let code = self.classic_heartbeat(command).err().map_or(ErrorCode::None, |refusal| refusal.code);
+        let code = match self.classic_heartbeat(command) {
+            Ok(()) => ErrorCode::None,
+            Err(refusal) => refusal.code,
+        };
         self.answer(ticket, Answer::Heartbeat(code));
     }
 
@@ -144,9 +153,11 @@ impl DecisionContext<'_> {
         if member.epoch != command.generation {
             return Err(ErrorCode::IllegalGeneration.into());
         }
+
         let group_id = command.group_id.detached();
         let session_ms = member.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
-        self.restart_classic_session(&group_id, &id, session_ms);
+        self.restart_consumer_session(&group_id, &id, session_ms);
+
         let Some(group) = self.consumer_group(&group_id) else { return Ok(()) };
         let must_rejoin = member.epoch < group.target_epoch
             || member.state == MemberState::UnrevokedPartitions
@@ -165,10 +176,9 @@ impl DecisionContext<'_> {
         let mut leaving: Vec<Str> = found.iter().filter_map(|found| found.as_ref().ok().cloned()).collect();
         leaving.sort();
         leaving.dedup();
-        let removed = match leaving.is_empty() {
-            true => Ok(()),
-            false => self.remove_consumers(draft, &leaving, RebalanceReason::Left),
-        };
+
+        let removed =
+            if leaving.is_empty() { Ok(()) } else { self.remove_consumers(draft, &leaving, RebalanceReason::Left) };
         let answer = match removed {
             Ok(()) => {
                 let members = command.members.into_iter().zip(found).map(|(leaving, found)| LeftMember {
@@ -203,7 +213,7 @@ impl DecisionContext<'_> {
         Ok((id.clone(), member.clone()))
     }
 
-    pub(super) fn restart_classic_session(&mut self, group_id: &Str, member_id: &Str, session_ms: i32) {
+    pub(super) fn restart_consumer_session(&mut self, group_id: &Str, member_id: &Str, session_ms: i32) {
         let timer = Timer::Session { group: group_id.clone(), member: member_id.clone() };
         self.soft.timers.schedule(timer, self.now.after_ms(session_ms.into()));
     }
@@ -215,12 +225,12 @@ impl DecisionContext<'_> {
     }
 
     pub(super) fn cancel_classic_timers(&mut self, group_id: &Str, member_id: &Str) {
-        let (group, member) = (group_id.clone(), member_id.clone());
-        self.soft.timers.cancel(Timer::ClassicJoin { group: group.clone(), member: member.clone() });
-        self.soft.timers.cancel(Timer::ClassicSync { group, member });
+        self.soft.timers.cancel(Timer::ClassicJoin { group: group_id.clone(), member: member_id.clone() });
+        self.soft.timers.cancel(Timer::ClassicSync { group: group_id.clone(), member: member_id.clone() });
     }
 }
 
+/// The member that joins, or a new one. A static member that joins without a member id replaces its predecessor.
 fn find_classic_member(
     draft: &mut Draft<'_>,
     command: &JoinGroup,
@@ -230,33 +240,32 @@ fn find_classic_member(
     let group = draft.group();
     let id = group.member_id(given).cloned().unwrap_or_else(|| given.detached());
     let known = group.member(&id).cloned().unwrap_or_else(ConsumerMember::new);
-    let same = |id: Str, member: ConsumerMember| Change { id, after: member.clone(), before: member, replaced: None };
-    let Some(instance_id) = &command.instance_id else { return Ok(same(id, known)) };
-    let current_id = group.of_instance(instance_id).cloned();
-    match current_id {
-        None if is_unknown => Ok(same(id, known)),
+    let Some(instance_id) = &command.instance_id else { return Ok(Change::begin(id, known)) };
+
+    match group.of_instance(instance_id).cloned() {
+        None if is_unknown => Ok(Change::begin(id, known)),
         None => Err(ErrorCode::UnknownMemberId.into()),
         Some(current_id) if !is_unknown => {
             check_instance(&current_id, instance_id, &id)?;
             let current = group.member(&current_id).cloned().unwrap_or_else(ConsumerMember::new);
-            Ok(same(current_id, current))
+            Ok(Change::begin(current_id, current))
         }
         Some(current_id) => {
             let current = group.member(&current_id).cloned().unwrap_or_else(ConsumerMember::new);
             let member = draft.replace_static(&current_id, &id, current);
-            Ok(Change { id, after: member.clone(), before: member, replaced: Some(current_id) })
+            Ok(Change { replaced: Some(current_id), ..Change::begin(id, member) })
         }
     }
 }
 
-fn apply_join(member: &mut ConsumerMember, command: &JoinGroup, said: &Subscription) {
+fn apply_join(member: &mut ConsumerMember, command: &JoinGroup, subscription: &Subscription) {
     member.instance_id = command.instance_id.as_ref().map(Str::detached).or_else(|| member.instance_id.clone());
-    member.rack_id = said.rack_id.clone().or_else(|| member.rack_id.clone());
+    member.rack_id = subscription.rack_id.clone().or_else(|| member.rack_id.clone());
     member.rebalance_timeout_ms = match command.rebalance_timeout_ms {
         -1 => command.session_timeout_ms,
         given => given,
     };
-    member.topics = said.topics.clone();
+    member.topics = subscription.topics.clone();
     // Classic members subscribe to names only.
     member.regex = Some(Str::EMPTY);
     member.client_id = command.client_id.detached();
@@ -268,17 +277,23 @@ fn apply_join(member: &mut ConsumerMember, command: &JoinGroup, said: &Subscript
     });
 }
 
-pub(super) fn owned_partitions(said: &Subscription, topics: &Topics) -> Partitions {
-    collect(said.owned.iter().filter_map(|(name, numbers)| Some((topics.topic(name)?.id, numbers.clone()))))
+/// The partitions that the member reports as its own, without those of deleted topics.
+pub(super) fn owned_partitions(subscription: &Subscription, topics: &Topics) -> Partitions {
+    collect(subscription.owned.iter().filter_map(|(name, numbers)| Some((topics.topic(name)?.id, numbers.clone()))))
 }
 
 /// Whether another member still owns a partition of this member's target.
 fn waits_for_others(group: &ConsumerGroup, id: &Str, member: &ConsumerMember) -> bool {
-    let target = group.target(id);
-    let wanted = target.into_iter().flatten().flat_map(|(topic, numbers)| numbers.iter().map(|it| (*topic, *it)));
-    wanted
-        .filter(|&(topic, partition)| !holds(&member.assigned, topic, partition))
-        .any(|(topic, partition)| group.is_held(topic, partition) && !holds(&member.revoking, topic, partition))
+    let Some(target) = group.target(id) else { return false };
+    for (&topic, partitions) in target {
+        for &partition in partitions {
+            let is_own = holds(&member.assigned, topic, partition) || holds(&member.revoking, topic, partition);
+            if !is_own && group.is_held(topic, partition) {
+                return true;
+            }
+        }
+    }
+    false
 }
 
 fn leaving_member(group: &ConsumerGroup, leaving: &LeavingMember) -> Result<Str, ErrorCode> {

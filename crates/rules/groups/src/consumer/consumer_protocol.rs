@@ -28,21 +28,23 @@ pub(crate) struct Subscription {
 pub(crate) fn subscription(metadata: &Bytes) -> Result<Subscription, MalformedProtocol> {
     let mut rest = metadata.clone();
     let version = rest.try_get_i16().map_err(|_| MalformedProtocol)?;
-    let mut said = Subscription { version, ..Subscription::default() };
+    let mut subscription = Subscription { version, ..Subscription::default() };
     for _ in 0..count(&mut rest)? {
-        said.topics.insert(text(&mut rest)?.ok_or(MalformedProtocol)?);
+        subscription.topics.insert(text(&mut rest)?.ok_or(MalformedProtocol)?);
     }
+    // The user data.
     skip_bytes(&mut rest)?;
+
     if version >= 1 {
-        said.owned = topic_partitions(&mut rest)?;
+        subscription.owned = topic_partitions(&mut rest)?;
     }
     if version >= 2 {
-        rest.try_get_i32().map_err(|_| MalformedProtocol)?;
+        let _generation = rest.try_get_i32().map_err(|_| MalformedProtocol)?;
     }
     if version >= 3 {
-        said.rack_id = text(&mut rest)?;
+        subscription.rack_id = text(&mut rest)?;
     }
-    Ok(said)
+    Ok(subscription)
 }
 
 /// The assignment that a classic leader gave to a member.
@@ -58,8 +60,9 @@ pub(crate) fn assignment(bytes: &Bytes) -> Result<Assignment, MalformedProtocol>
     if bytes.is_empty() {
         return Ok(Assignment::default());
     }
+
     let mut rest = bytes.clone();
-    rest.try_get_i16().map_err(|_| MalformedProtocol)?;
+    let _version = rest.try_get_i16().map_err(|_| MalformedProtocol)?;
     let topics = topic_partitions(&mut rest)?;
     let user_data_length = rest.try_get_i32().map_err(|_| MalformedProtocol)?;
     Ok(Assignment { topics, has_user_data: user_data_length > 0 })
@@ -74,7 +77,9 @@ pub(crate) fn assignment_bytes(version: i16, topics: &BTreeMap<Str, Vec<i32>>) -
         bytes.put_i16(topic.len() as i16);
         bytes.put_slice(topic.as_bytes());
         bytes.put_i32(numbers.len() as i32);
-        numbers.iter().for_each(|number| bytes.put_i32(*number));
+        for number in numbers {
+            bytes.put_i32(*number);
+        }
     }
     // No user data.
     bytes.put_i32(-1);

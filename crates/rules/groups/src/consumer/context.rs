@@ -16,7 +16,7 @@ use super::record::ConsumerEntry;
 use super::target::Target;
 use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
-use crate::{Answer, EventKind};
+use crate::{Answer, EventKind, MemberClient};
 
 impl<'a> DecisionContext<'a> {
     /// A group of the consumer protocol, with the changes of this decision.
@@ -51,6 +51,7 @@ impl<'a> DecisionContext<'a> {
         if !joins {
             return Err(Refusal::new(ErrorCode::GroupIdNotFound, format!("Consumer group {group_id} not found.")));
         }
+
         let mut draft = Draft::of(group_id.detached(), None);
         let is_classic = self.has_group(group_id);
         if is_classic {
@@ -67,16 +68,20 @@ impl<'a> DecisionContext<'a> {
         let growth = self.check_memory(&draft)?;
         // One decision may let many groups grow.
         self.soft.consumer_bytes.set(self.soft.consumer_bytes.amount() + growth);
+
         if let Some((reason, member_id)) = &draft.rebalance {
             let raised = EventKind::ConsumerRebalance { epoch: draft.group().epoch, reason: *reason };
             self.soft.events.push(&draft.id, member_id.as_deref(), raised);
             if let Some(id) = member_id {
+                // A member that was removed is only in the group before the draft.
                 let member = draft.group().member(id).or_else(|| self.consumer_group(&draft.id)?.member(id));
-                let client = member
-                    .map(|it| crate::MemberClient::new(&it.client_id, &it.client_host, Some(it.rebalance_timeout_ms)));
+                let client = member.map(|member| {
+                    MemberClient::new(&member.client_id, &member.client_host, Some(member.rebalance_timeout_ms))
+                });
                 self.soft.events.identify(id, client);
             }
         }
+
         let id = draft.id.clone();
         let (mut records, changed) = draft.finish();
         if let Some(changed) = changed {
@@ -97,6 +102,7 @@ impl<'a> DecisionContext<'a> {
         if growth == 0 || self.soft.usage.member_bytes().saturating_add(growth) <= limit {
             return Ok(growth);
         }
+
         self.soft.rejections.note(&state_machine::limits::MEMBER_MEMORY);
         let message = "The memory limit for group members is reached (vltava.group.memory.bytes).";
         // Clients stop at the first code and retry at the second.
@@ -117,6 +123,7 @@ impl<'a> DecisionContext<'a> {
             return Ok(Target::Current);
         }
         self.check_memory(draft)?;
+
         let mut tried = draft.clone();
         let target = tried.update_target(&self.soft.topics, self.soft.options.of_group(&draft.id), self.now.wall_ms);
         match self.check_memory(&tried) {
@@ -145,6 +152,7 @@ impl<'a> DecisionContext<'a> {
         if member.is_reconciled_to(target_epoch) && !has_subscription_changed {
             return Ok(member.clone());
         }
+
         let nothing = Partitions::new();
         let target = group.target(&change.id).unwrap_or(&nothing);
         let subscribed: BTreeSet<Uuid> = self.soft.topics.ids(&group.topics_of(member));
@@ -179,10 +187,10 @@ impl<'a> DecisionContext<'a> {
     /// not due yet.
     pub(super) fn expect_target(&mut self, group_id: &Str, target: Target, has_changed: bool) {
         let timer = Timer::Consumers(group_id.clone());
-        match target {
-            _ if has_changed && self.has_held(group_id) => self.soft.timers.schedule(timer, self.now.monotonic),
-            Target::DueInMs(ms) => self.soft.timers.schedule(timer, self.now.after_ms(ms)),
-            Target::Current => {}
+        if has_changed && self.has_held(group_id) {
+            self.soft.timers.schedule(timer, self.now.monotonic);
+        } else if let Target::DueInMs(ms) = target {
+            self.soft.timers.schedule(timer, self.now.after_ms(ms));
         }
     }
 
@@ -192,11 +200,11 @@ impl<'a> DecisionContext<'a> {
 
     /// Removes a member's soft state, and responds to its held heartbeat with this code.
     pub(super) fn forget_consumer(&mut self, group_id: &Str, member_id: &Str, code: ErrorCode) {
-        let (group, member) = (group_id.clone(), member_id.clone());
-        self.soft.timers.cancel(Timer::Session { group: group.clone(), member: member.clone() });
-        self.soft.timers.cancel(Timer::Revocation { group: group.clone(), member: member.clone() });
-        self.soft.timers.cancel(Timer::HeldHeartbeat { group, member });
+        self.soft.timers.cancel(Timer::Session { group: group_id.clone(), member: member_id.clone() });
+        self.soft.timers.cancel(Timer::Revocation { group: group_id.clone(), member: member_id.clone() });
+        self.soft.timers.cancel(Timer::HeldHeartbeat { group: group_id.clone(), member: member_id.clone() });
         self.cancel_classic_timers(group_id, member_id);
+
         let Some(members) = self.soft.consumers.get_mut(group_id.as_str()) else { return };
         let removed = members.remove(member_id.as_str());
         if members.is_empty() {
@@ -234,8 +242,11 @@ impl<'a> DecisionContext<'a> {
         let Some(ticket) = member.held.take() else { return };
         let timer = Timer::HeldHeartbeat { group: Str::from(group_id), member: Str::from(member_id) };
         self.soft.timers.cancel(timer);
+
         let member = self.consumer_group(group_id).and_then(|group| {
-            group.member_id(member_id).zip(group.member(member_id)).map(|(id, member)| (id.clone(), member.epoch))
+            let id = group.member_id(member_id)?;
+            let epoch = group.member(member_id)?.epoch;
+            Some((id.clone(), epoch))
         });
         let interval_ms = self.next_interval_ms(group_id, member_id);
         let answer = match member {

@@ -64,12 +64,14 @@ impl DecisionContext<'_> {
         if !has_changed {
             self.reconcile(&mut draft, change, false, Some(owned))?;
         }
+
         // Targets become assignments, although members may not have reached them yet.
         let is_settled = draft.group().state() == super::state::ConsumerGroupState::Stable;
         self.become_classic(draft, None)?;
         if let Some(replaced) = &change.replaced {
             self.forget_consumer(&group_id, replaced, ErrorCode::FencedInstanceId);
         }
+
         let mut group = self.open_group(&group_id);
         if has_changed || !is_settled {
             group.prepare_rebalance(RebalanceReason::StaticMemberReplaced, Some(&change.id));
@@ -84,7 +86,7 @@ impl DecisionContext<'_> {
         let group_id = draft.id.clone();
         let group = draft.group().clone();
         let (stored, protocols) = self.classic_form(&group, without)?;
-        draft.group().tombstones().into_iter().for_each(|entry| draft.write(entry));
+        draft.write_all(draft.group().tombstones());
         let mut classic = ClassicGroup::from_stored(group_id.clone(), &stored);
         for (id, protocols) in protocols {
             classic.members.set_protocols(&id, protocols);
@@ -93,6 +95,7 @@ impl DecisionContext<'_> {
         // The classic group reports its own rebalance.
         draft.rebalance = None;
         self.commit_draft(draft)?;
+
         self.drafts.insert(group_id.clone(), None);
         for id in group.member_ids() {
             let code = if Some(&id) == without { ErrorCode::UnknownMemberId } else { ErrorCode::RebalanceInProgress };
@@ -104,24 +107,26 @@ impl DecisionContext<'_> {
         Ok(())
     }
 
+    /// The group as a classic one, and all protocols of its members, of which a `StoredGroup` has only the elected one.
     fn classic_form(
         &self,
         group: &ConsumerGroup,
         without: Option<&Str>,
     ) -> Result<(StoredGroup, MemberProtocols), Refusal> {
         let members: Vec<(&Str, &ConsumerMember)> = group.members().filter(|(id, _)| Some(*id) != without).collect();
-        let mut spoken = MemberProtocols::new();
+        let mut supported = MemberProtocols::new();
         for (id, member) in &members {
             let Some(classic) = &member.classic else { return Err(ErrorCode::UnknownServerError.into()) };
-            spoken.insert((*id).clone(), classic.protocols.clone());
+            supported.insert((*id).clone(), classic.protocols.clone());
         }
-        let protocol_name = elected(&spoken).ok_or(ErrorCode::InconsistentGroupProtocol)?;
+        let protocol_name = elected(&supported).ok_or(ErrorCode::InconsistentGroupProtocol)?;
+
         let nothing = Partitions::new();
         let stored = members.iter().map(|(id, member)| {
-            let protocols = &spoken[*id];
+            let protocols = &supported[*id];
             let metadata = protocols.iter().find(|(name, _)| *name == protocol_name);
             let metadata = metadata.map(|(_, metadata)| metadata.clone()).unwrap_or_default();
-            let version = consumer_protocol::subscription(&metadata).map_or(0, |said| said.version);
+            let version = consumer_protocol::subscription(&metadata).map_or(0, |subscription| subscription.version);
             let target = group.target(id).unwrap_or(&nothing);
             StoredMember {
                 member_id: (*id).clone(),
@@ -142,7 +147,7 @@ impl DecisionContext<'_> {
             state_timestamp: Some(self.now.wall_ms),
             members: stored.collect(),
         };
-        Ok((stored, spoken))
+        Ok((stored, supported))
     }
 }
 
@@ -150,12 +155,11 @@ impl DecisionContext<'_> {
 type MemberProtocols = BTreeMap<Str, Vec<(Str, bytes::Bytes)>>;
 
 /// The protocol that all members support and most prefer.
-fn elected(spoken: &MemberProtocols) -> Option<Str> {
-    let is_spoken_by_all =
-        |name: &Str| spoken.values().all(|protocols| protocols.iter().any(|(spoken, _)| spoken == name));
+fn elected(supported: &MemberProtocols) -> Option<Str> {
+    let all_support = |name: &Str| supported.values().all(|protocols| protocols.iter().any(|(other, _)| other == name));
     let mut votes: BTreeMap<&Str, usize> = BTreeMap::new();
-    for protocols in spoken.values() {
-        if let Some((name, _)) = protocols.iter().find(|(name, _)| is_spoken_by_all(name)) {
+    for protocols in supported.values() {
+        if let Some((name, _)) = protocols.iter().find(|(name, _)| all_support(name)) {
             *votes.entry(name).or_default() += 1;
         }
     }
@@ -179,7 +183,7 @@ impl DecisionContext<'_> {
     /// The records that remove a group of the consumer protocol.
     pub(crate) fn consumer_tombstones(&self, group_id: &Str) -> Vec<GroupRecord> {
         let mut draft = self.draft(group_id);
-        draft.group().tombstones().into_iter().for_each(|entry| draft.write(entry));
+        draft.write_all(draft.group().tombstones());
         draft.records
     }
 }

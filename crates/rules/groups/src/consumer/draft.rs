@@ -54,6 +54,13 @@ impl<'a> Draft<'a> {
         self.write_beside(GroupRecord::Consumer(ConsumerRecord { group: self.id.clone(), entry }));
     }
 
+    /// Writes these entries in order.
+    pub(crate) fn write_all(&mut self, entries: impl IntoIterator<Item = ConsumerEntry>) {
+        for entry in entries {
+            self.write(entry);
+        }
+    }
+
     /// Writes a record about the classic group of the same id, which does not change the draft.
     pub(crate) fn write_beside(&mut self, record: GroupRecord) {
         self.bytes += record.estimated_bytes();

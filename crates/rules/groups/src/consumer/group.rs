@@ -211,10 +211,8 @@ impl ConsumerGroup {
             }
             ConsumerEntry::Regex(regex, Some(value)) => {
                 let topics = value.topics.iter().cloned().collect();
-                self.set_regex(
-                    regex,
-                    Some(ResolvedRegex { topics, version: value.version, timestamp: value.timestamp }),
-                );
+                let resolved = ResolvedRegex { topics, version: value.version, timestamp: value.timestamp };
+                self.set_regex(regex, Some(resolved));
             }
             ConsumerEntry::Regex(regex, None) => self.set_regex(regex, None),
         }
@@ -264,17 +262,32 @@ impl ConsumerGroup {
         self.held_bytes -= before.map_or(0, size::of_held);
         self.pattern_readers += usize::from(after.and_then(ConsumerMember::pattern).is_some());
         self.pattern_readers -= usize::from(before.and_then(ConsumerMember::pattern).is_some());
+
         let nobody = ConsumerMember::default();
-        let (before, after) = (before.unwrap_or(&nobody), after.unwrap_or(&nobody));
+        let before = before.unwrap_or(&nobody);
+        let after = after.unwrap_or(&nobody);
         if before.assigned != after.assigned || before.revoking != after.revoking {
-            let holds = |member: &ConsumerMember, (topic, partition)| member.held_since(topic, partition).is_some();
-            before.held().filter(|it| !holds(after, *it)).for_each(|it| count(&mut self.owners, &it, false));
-            after.held().filter(|it| !holds(before, *it)).for_each(|it| count(&mut self.owners, &it, true));
+            for (topic, partition) in before.held() {
+                if after.held_since(topic, partition).is_none() {
+                    decrement(&mut self.owners, &(topic, partition));
+                }
+            }
+            for (topic, partition) in after.held() {
+                if before.held_since(topic, partition).is_none() {
+                    increment(&mut self.owners, &(topic, partition));
+                }
+            }
         }
+
         if before.topics != after.topics {
-            before.topics.difference(&after.topics).for_each(|it| count(&mut self.readers, it, false));
-            after.topics.difference(&before.topics).for_each(|it| count(&mut self.readers, it, true));
+            for topic in before.topics.difference(&after.topics) {
+                decrement(&mut self.readers, topic);
+            }
+            for topic in after.topics.difference(&before.topics) {
+                increment(&mut self.readers, topic);
+            }
         }
+
         // A static member that came back under another id may have taken the instance over.
         if let Some(instance_id) = &before.instance_id
             && self.instances.get(instance_id.as_str()) == Some(id)
@@ -300,10 +313,15 @@ impl ConsumerGroup {
     }
 }
 
-/// Increments or decrements a count. A count of zero has no entry.
-fn count<K: Ord + Clone>(counts: &mut SharedMap<K, u32>, key: &K, is_more: bool) {
+fn increment<K: Ord + Clone>(counts: &mut SharedMap<K, u32>, key: &K) {
     let before = counts.get(key).copied().unwrap_or(0);
-    let after = if is_more { before + 1 } else { before.saturating_sub(1) };
+    counts.insert(key.clone(), before + 1);
+}
+
+/// A count of zero has no entry.
+fn decrement<K: Ord + Clone>(counts: &mut SharedMap<K, u32>, key: &K) {
+    let before = counts.get(key).copied().unwrap_or(0);
+    let after = before.saturating_sub(1);
     if after == 0 {
         counts.remove(key);
     } else {

@@ -139,6 +139,11 @@ pub(super) struct Change {
 }
 
 impl Change {
+    /// A member to which the request has not been applied yet.
+    pub(super) fn begin(id: Str, member: ConsumerMember) -> Change {
+        Change { id, after: member.clone(), before: member, replaced: None }
+    }
+
     /// Why the member's topics are different now.
     pub(super) fn rebalance_reason(&self, is_known: bool) -> RebalanceReason {
         if !is_known && self.replaced.is_none() {
@@ -153,21 +158,24 @@ impl Change {
 
 impl DecisionContext<'_> {
     pub(crate) fn consumer_heartbeat(&mut self, ticket: Ticket, command: ConsumerHeartbeat) {
-        let done = check_request(&command, self.soft.options.of_group(&command.group_id));
-        let done = done.and_then(|()| match command.member_epoch {
+        let checked = check_request(&command, self.soft.options.of_group(&command.group_id));
+        let result = checked.and_then(|()| match command.member_epoch {
             LEAVES | AWAY => self.consumer_leave(ticket, &command),
             _ => self.consumer_beat(ticket, command),
         });
-        if let Err(refusal) = done {
+        if let Err(refusal) = result {
             self.answer(ticket, Answer::ConsumerHeartbeat(ConsumerHeartbeatAnswer::refused(refusal)));
         }
     }
 
+    /// Handles the heartbeat of a member that joins or stays.
     fn consumer_beat(&mut self, ticket: Ticket, command: ConsumerHeartbeat) -> Result<(), Refusal> {
         if self.soft.is_being_deleted(&command.group_id) {
             return Err(ErrorCode::CoordinatorLoadInProgress.into());
         }
-        let (mut draft, is_upgraded) = self.open_consumers(&command.group_id, command.member_epoch == JOINS)?;
+
+        let joins = command.member_epoch == JOINS;
+        let (mut draft, is_upgraded) = self.open_consumers(&command.group_id, joins)?;
         let options = self.soft.options.of_group(&draft.id).clone();
         let is_known = draft.group().member(&command.member_id).is_some();
         if !is_known && draft.group().len() >= options.max_group_size {
@@ -176,18 +184,22 @@ impl DecisionContext<'_> {
                 format!("The consumer group has reached its maximum capacity of {} members.", options.max_group_size);
             return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
         }
+
         let mut change = find_member(&mut draft, &command)?;
         apply_heartbeat(&mut change.after, &command);
-        let (names_changed, regex_changed) = self.note_subscription(&mut draft, &change, &command.viewer, &options)?;
+        let has_subscription_changed = self.note_subscription(&mut draft, &change, &command.viewer, &options)?;
         let topics = self.soft.topics.clone();
-        if names_changed || regex_changed {
+        if has_subscription_changed {
             draft.bump_epoch(&topics, change.rebalance_reason(is_known), Some(&change.id));
         } else if draft.group().epoch == 0 {
-            draft.write(ConsumerEntry::epoch(INITIAL_EPOCH, topics.hash_of(&draft.group().subscribed_topics())));
+            let hash = topics.hash_of(&draft.group().subscribed_topics());
+            draft.write(ConsumerEntry::epoch(INITIAL_EPOCH, hash));
         }
+
         let target = self.retarget(&mut draft)?;
         let owned = command.owned.clone().map(collect);
-        let after = self.reconcile(&mut draft, &change, names_changed || regex_changed, owned.as_ref())?;
+        let after = self.reconcile(&mut draft, &change, has_subscription_changed, owned.as_ref())?;
+
         let group_id = draft.id.clone();
         let is_quiet = !draft.has_changed();
         self.commit_draft(draft)?;
@@ -197,112 +209,131 @@ impl DecisionContext<'_> {
         if let Some(replaced) = &change.replaced {
             self.forget_consumer(&group_id, replaced, ErrorCode::FencedInstanceId);
         }
-        self.after_heartbeat(&group_id, &change, &after, &options);
+        self.update_member_timers(&group_id, &change, &after, &options);
         self.expect_target(&group_id, target, !is_quiet);
+        self.release_consumer(&group_id, &change.id);
+
         let is_full = command.rebalance_timeout_ms.is_some()
             && (command.topics.is_some() || command.regex.is_some())
             && command.owned.is_some();
-        let has_news = command.member_epoch == JOINS
-            || is_full
-            || partitions_of(&after.assigned) != partitions_of(&change.before.assigned);
-        self.release_consumer(&group_id, &change.id);
+        let assigned = partitions_of(&after.assigned);
+        // A full heartbeat alone is no change, because every member sends one to a new coordinator.
+        let is_new_assignment = joins || assigned != partitions_of(&change.before.assigned);
+
         let live = self.soft.consumers.entry(group_id.clone()).or_default().entry(change.id.clone()).or_default();
         live.viewer = after.pattern().is_some().then_some(command.viewer);
         live.is_own_client = command.is_own_client;
-        // A full heartbeat alone is no change, because every member sends one to a new coordinator.
-        let has_changed =
-            command.member_epoch == JOINS || partitions_of(&after.assigned) != partitions_of(&change.before.assigned);
-        if has_changed || !is_quiet {
+        if is_new_assignment || !is_quiet {
             live.recent_change.note(self.now);
         }
 
         let is_confirmed = match &owned {
-            Some(owned) => *owned == partitions_of(&after.assigned),
-            None => live.unconfirmed_since.is_none() && !has_changed,
+            Some(owned) => *owned == assigned,
+            None => live.unconfirmed_since.is_none() && !is_new_assignment,
         };
-        let since = live.unconfirmed_since.filter(|_| !has_changed).unwrap_or(self.now.monotonic);
-        live.unconfirmed_since = (!is_confirmed).then_some(since);
+        let since = match live.unconfirmed_since {
+            Some(since) if !is_new_assignment => since,
+            _ => self.now.monotonic,
+        };
+        live.unconfirmed_since = if is_confirmed { None } else { Some(since) };
         // A client may drop a response that takes longer than the interval, and then never requests the assignment
         // again.
         let unconfirmed_ms = self.now.monotonic.saturating_sub(since).as_millis();
         let is_overdue = !is_confirmed && unconfirmed_ms >= options.heartbeat_interval_ms as u128;
-        let has_news = has_news || is_overdue;
+        let sends_assignment = is_new_assignment || is_full || is_overdue;
 
         let may_hold = is_confirmed
             && is_quiet
-            && !has_news
+            && !sends_assignment
             && command.member_epoch == after.epoch
             && matches!(after.state, MemberState::Stable | MemberState::UnreleasedPartitions);
         if may_hold && self.hold_consumer(ticket, &group_id, &change.id, &options) {
             return Ok(());
         }
-        let assignment = has_news.then(|| partitions_of(&after.assigned));
+
+        let assignment = sends_assignment.then_some(assigned);
         let interval_ms = self.next_interval_ms(&group_id, &change.id);
         let answer = ConsumerHeartbeatAnswer::for_member(&change.id, after.epoch, interval_ms, assignment);
         self.answer(ticket, Answer::ConsumerHeartbeat(answer));
         Ok(())
     }
 
-    /// Writes the member's current metadata. Returns whether its topic names changed, and whether its pattern or the
-    /// pattern's matches changed.
+    /// Writes the member's current metadata. Returns whether its subscription changed: its topic names, its pattern or the
+    /// pattern's matches.
     pub(super) fn note_subscription(
         &mut self,
         draft: &mut Draft<'_>,
         change: &Change,
         viewer: &Viewer,
         options: &ConsumerOptions,
-    ) -> Result<(bool, bool), Refusal> {
+    ) -> Result<bool, Refusal> {
         let is_new = draft.group().member(&change.id).is_none();
         if is_new || change.after.metadata_value() != change.before.metadata_value() {
             draft.write(ConsumerEntry::member(&change.id, &change.after));
         }
-        let (old, new) = (change.before.pattern(), change.after.pattern());
-        if let Some(old) = old.filter(|old| Some(*old) != new && draft.group().subscribers_of(old) == 0) {
-            draft.write(ConsumerEntry::Regex(old.clone(), None));
+
+        let names_changed = change.before.topics != change.after.topics;
+        let old_pattern = change.before.pattern();
+        let new_pattern = change.after.pattern();
+        let pattern_changed = old_pattern != new_pattern;
+        if let Some(pattern) = old_pattern
+            && pattern_changed
+            && draft.group().subscribers_of(pattern) == 0
+        {
+            draft.write(ConsumerEntry::Regex(pattern.clone(), None));
         }
-        let mut matches_others = false;
-        if let Some(pattern) = new {
-            let resolved_ms = draft.group().regex(pattern).map(|resolved| resolved.timestamp);
-            if resolved_ms.is_none() {
-                compile(pattern).map_err(|reason| {
-                    let message =
-                        format!("SubscribedTopicRegex `{pattern}` is not a valid regular expression: {reason}.");
-                    Refusal::new(ErrorCode::InvalidRegularExpression, message)
-                })?;
-            }
-            let refresh_ms = i64::from(options.regex_refresh_interval_ms);
-            let is_old = resolved_ms.is_none_or(|at| !(0..refresh_ms).contains(&self.now.wall_ms.saturating_sub(at)));
-            // Since the coordinator started, it may have had no subscriber with whose permissions it could match new
-            // topics.
-            let live = self.soft.consumers.get(draft.id.as_str()).and_then(|all| all.get(change.id.as_str()));
-            if is_old || (!is_new && !change.after.is_classic() && live.is_none_or(|it| it.viewer.is_none())) {
-                let mut tried = draft.clone();
-                let are_others = self.resolve_pattern(&mut tried, pattern, viewer);
-                // If more topics do not fit into memory, the pattern keeps its previous ones.
-                if resolved_ms.is_none() || self.check_memory(&tried).is_ok() {
-                    (*draft, matches_others) = (tried, are_others);
-                }
-            }
-            // As in Kafka, a member's first pattern starts no rebalance if it is new to the group and matches no topic.
-            let matches_nothing = || draft.group().regex(pattern).is_some_and(|resolved| resolved.topics.is_empty());
-            if old.is_none() && resolved_ms.is_none() && matches_nothing() {
-                return Ok((change.before.topics != change.after.topics, false));
+        let Some(pattern) = new_pattern else { return Ok(names_changed || pattern_changed) };
+
+        let resolved_ms = draft.group().regex(pattern).map(|resolved| resolved.timestamp);
+        let is_new_to_group = resolved_ms.is_none();
+        if is_new_to_group && let Err(reason) = compile(pattern) {
+            let message = format!("SubscribedTopicRegex `{pattern}` is not a valid regular expression: {reason}.");
+            return Err(Refusal::new(ErrorCode::InvalidRegularExpression, message));
+        }
+
+        let refresh_ms = i64::from(options.regex_refresh_interval_ms);
+        let is_fresh = resolved_ms.is_some_and(|at| (0..refresh_ms).contains(&self.now.wall_ms.saturating_sub(at)));
+        // Since the coordinator started, it may have had no subscriber with whose permissions it could match new
+        // topics.
+        let live = self.soft.consumers.get(draft.id.as_str()).and_then(|members| members.get(change.id.as_str()));
+        let lacked_viewer = !is_new && !change.after.is_classic() && live.is_none_or(|live| live.viewer.is_none());
+        let mut matches_changed = false;
+        if !is_fresh || lacked_viewer {
+            let mut tried = draft.clone();
+            let has_other_matches = self.resolve_pattern(&mut tried, pattern, viewer);
+            // If more topics do not fit into memory, the pattern keeps its previous ones.
+            if is_new_to_group || self.check_memory(&tried).is_ok() {
+                *draft = tried;
+                matches_changed = has_other_matches;
             }
         }
-        Ok((change.before.topics != change.after.topics, old != new || matches_others))
+
+        // As in Kafka, a member's first pattern starts no rebalance if it is new to the group and matches no topic.
+        let matches_nothing = || draft.group().regex(pattern).is_some_and(|resolved| resolved.topics.is_empty());
+        if old_pattern.is_none() && is_new_to_group && matches_nothing() {
+            return Ok(names_changed);
+        }
+        Ok(names_changed || pattern_changed || matches_changed)
     }
 
     /// Resolves a pattern against the current topics and writes the result. Returns whether the matches changed.
     pub(super) fn resolve_pattern(&self, draft: &mut Draft<'_>, pattern: &Str, viewer: &Viewer) -> bool {
         let topics = resolve(pattern, &self.soft.topics, viewer);
-        let are_others = draft.group().regex(pattern).is_none_or(|resolved| resolved.topics != topics);
+        let matches_changed = draft.group().regex(pattern).is_none_or(|resolved| resolved.topics != topics);
         let version = draft.group().regexes().map(|(_, resolved)| resolved.version).max().unwrap_or(0) + 1;
         let resolved = ResolvedRegex { topics, version, timestamp: self.now.wall_ms };
         draft.write(ConsumerEntry::regex(pattern, &resolved));
-        are_others
+        matches_changed
     }
 
-    fn after_heartbeat(&mut self, group_id: &Str, change: &Change, after: &ConsumerMember, options: &ConsumerOptions) {
+    /// Restarts the member's session, and sets or cancels its other timers.
+    fn update_member_timers(
+        &mut self,
+        group_id: &Str,
+        change: &Change,
+        after: &ConsumerMember,
+        options: &ConsumerOptions,
+    ) {
         let session = Timer::Session { group: group_id.clone(), member: change.id.clone() };
         self.soft.timers.schedule(session, self.now.after_ms(options.session_timeout_ms.into()));
         if change.before.is_classic() {
@@ -313,14 +344,14 @@ impl DecisionContext<'_> {
 
     /// Holds a heartbeat. Returns false if holding is off, or the interval leaves no time for it.
     fn hold_consumer(&mut self, ticket: Ticket, group_id: &Str, member_id: &Str, options: &ConsumerOptions) -> bool {
-        let member =
-            self.soft.consumers.get_mut(group_id.as_str()).and_then(|members| members.get_mut(member_id.as_str()));
-        let Some(member) = member else { return false };
+        let Some(members) = self.soft.consumers.get_mut(group_id.as_str()) else { return false };
+        let Some(member) = members.get_mut(member_id.as_str()) else { return false };
         let Some(holding) = self.soft.options.holding(group_id, member.is_own_client) else { return false };
         let hold_ms = holding.ms_within(member.interval_ms).min(options.session_timeout_ms / 3);
         if hold_ms <= 0 {
             return false;
         }
+
         member.held = Some(ticket);
         let timer = Timer::HeldHeartbeat { group: group_id.clone(), member: member_id.clone() };
         self.soft.timers.schedule(timer, self.now.after_ms(hold_ms.into()));
@@ -345,6 +376,7 @@ fn check_request(command: &ConsumerHeartbeat, options: &ConsumerOptions) -> Resu
     if is_blank(&command.rack_id) {
         return invalid("RackId can't be empty.");
     }
+
     if epoch == JOINS {
         if command.rebalance_timeout_ms.is_none() {
             return invalid("RebalanceTimeoutMs must be provided in first request.");
@@ -362,6 +394,7 @@ fn check_request(command: &ConsumerHeartbeat, options: &ConsumerOptions) -> Resu
     } else if epoch < AWAY {
         return invalid("MemberEpoch is invalid.");
     }
+
     match &command.assignor {
         Some(name) if !Assignor::named(name).is_some_and(|assignor| options.assignors.contains(&assignor)) => {
             let known: Vec<&str> = options.assignors.iter().map(|assignor| assignor.name()).collect();
@@ -372,11 +405,13 @@ fn check_request(command: &ConsumerHeartbeat, options: &ConsumerOptions) -> Resu
     }
 }
 
+/// The member that sent the heartbeat, or a new one. A static member is found by its instance id.
 fn find_member(draft: &mut Draft<'_>, command: &ConsumerHeartbeat) -> Result<Change, Refusal> {
     let group = draft.group();
     let joins = command.member_epoch == JOINS;
     let given = if command.member_id.is_empty() { &command.new_member_id } else { &command.member_id };
     let id = group.member_id(given).cloned().unwrap_or_else(|| given.detached());
+
     let Some(instance_id) = &command.instance_id else {
         let member = match group.member(&id) {
             Some(member) => member.clone(),
@@ -384,25 +419,29 @@ fn find_member(draft: &mut Draft<'_>, command: &ConsumerHeartbeat) -> Result<Cha
             None => return Err(unknown_member(&draft.id, &id)),
         };
         check_epoch(&member, command)?;
-        return Ok(Change { id, after: member.clone(), before: member, replaced: None });
+        return Ok(Change::begin(id, member));
     };
+
     let Some(current_id) = group.of_instance(instance_id).cloned() else {
         if !joins {
             let message = format!("Instance id {instance_id} is unknown.");
             return Err(Refusal::new(ErrorCode::UnknownMemberId, message));
         }
         let member = group.member(&id).cloned().unwrap_or_else(ConsumerMember::new);
-        return Ok(Change { id, after: member.clone(), before: member, replaced: None });
+        return Ok(Change::begin(id, member));
     };
+
     let current = group.member(&current_id).cloned().unwrap_or_else(ConsumerMember::new);
     if !joins {
         check_instance(&current_id, instance_id, &id)?;
         check_epoch(&current, command)?;
-        return Ok(Change { id, after: current.clone(), before: current, replaced: None });
+        return Ok(Change::begin(id, current));
     }
     if current_id == id {
-        return Ok(Change { id, after: current.clone(), before: current, replaced: None });
+        return Ok(Change::begin(id, current));
     }
+
+    // The instance joins with a new member id.
     if current.epoch != AWAY && !current.is_classic() {
         let message = format!(
             "Static member {id} with instance id {instance_id} cannot join the group because the instance id is owned by \
@@ -411,7 +450,7 @@ fn find_member(draft: &mut Draft<'_>, command: &ConsumerHeartbeat) -> Result<Cha
         return Err(Refusal::new(ErrorCode::UnreleasedInstanceId, message));
     }
     let member = draft.replace_static(&current_id, &id, current);
-    Ok(Change { id, after: member.clone(), before: member, replaced: Some(current_id) })
+    Ok(Change { replaced: Some(current_id), ..Change::begin(id, member) })
 }
 
 impl Draft<'_> {
@@ -420,7 +459,7 @@ impl Draft<'_> {
         member.epoch = JOINS;
         member.previous_epoch = JOINS;
         let target = self.group().target(old_id).cloned().unwrap_or_default();
-        ConsumerEntry::member_tombstones(old_id).into_iter().for_each(|entry| self.write(entry));
+        self.write_all(ConsumerEntry::member_tombstones(old_id));
         self.write(ConsumerEntry::member(new_id, &member));
         self.write(ConsumerEntry::target(new_id, &target));
         self.write(ConsumerEntry::assignment(new_id, &member));
@@ -443,7 +482,8 @@ pub(super) fn check_instance(current_id: &Str, instance_id: &Str, member_id: &St
 }
 
 fn check_epoch(member: &ConsumerMember, command: &ConsumerHeartbeat) -> Result<(), Refusal> {
-    let (received, ours) = (command.member_epoch, member.epoch);
+    let received = command.member_epoch;
+    let ours = member.epoch;
     let fenced = |word: &str| {
         let message = format!(
             "The consumer group member has a {word} member epoch ({received}) than the one known by the group coordinator \
@@ -462,6 +502,7 @@ fn check_epoch(member: &ConsumerMember, command: &ConsumerHeartbeat) -> Result<(
     }
 }
 
+/// Whether the member reports its partitions, and all of them are assigned to it.
 fn owns_no_more(command: &ConsumerHeartbeat, member: &ConsumerMember) -> bool {
     let assigned = partitions_of(&member.assigned);
     command.owned.as_ref().is_some_and(|owned| {
@@ -473,16 +514,20 @@ fn owns_no_more(command: &ConsumerHeartbeat, member: &ConsumerMember) -> bool {
 
 /// Updates the member's metadata from the heartbeat. The member uses the consumer protocol from now on.
 fn apply_heartbeat(member: &mut ConsumerMember, command: &ConsumerHeartbeat) {
-    let text = |said: &Option<Str>, before: &Option<Str>| said.as_ref().map(Str::detached).or_else(|| before.clone());
-    member.instance_id = text(&command.instance_id, &member.instance_id);
-    member.rack_id = text(&command.rack_id, &member.rack_id);
-    member.assignor = text(&command.assignor, &member.assignor);
-    member.regex = text(&command.regex, &member.regex);
+    let update = |field: &mut Option<Str>, sent: &Option<Str>| {
+        if let Some(text) = sent {
+            *field = Some(text.detached());
+        }
+    };
+    update(&mut member.instance_id, &command.instance_id);
+    update(&mut member.rack_id, &command.rack_id);
+    update(&mut member.assignor, &command.assignor);
+    update(&mut member.regex, &command.regex);
     member.rebalance_timeout_ms = command.rebalance_timeout_ms.unwrap_or(member.rebalance_timeout_ms);
     if let Some(topics) = &command.topics {
-        let said: BTreeSet<&str> = topics.iter().map(Str::as_str).collect();
-        if !said.iter().copied().eq(member.topics.iter().map(Str::as_str)) {
-            member.topics = said.into_iter().map(Str::from).collect();
+        let names: BTreeSet<&str> = topics.iter().map(Str::as_str).collect();
+        if !names.iter().copied().eq(member.topics.iter().map(Str::as_str)) {
+            member.topics = names.into_iter().map(Str::from).collect();
         }
     }
     if member.client_id != command.client_id {

@@ -11,6 +11,7 @@ use super::heartbeat::{ConsumerHeartbeat, Refusal, check_instance, unknown_membe
 use super::member::{AWAY, ConsumerMember};
 use super::partitions::HeldPartitions;
 use super::record::ConsumerEntry;
+use super::target::Target;
 use crate::coordinator::DecisionContext;
 use crate::timers::Timer;
 use crate::{Answer, EventKind, RebalanceReason, Timeout};
@@ -30,6 +31,7 @@ impl DecisionContext<'_> {
             }
         };
         let member_id = member_id.ok_or_else(|| unknown_member(&draft.id, &command.member_id))?;
+
         let answer = ConsumerHeartbeatAnswer {
             member_id: Some(member_id.clone()),
             member_epoch: command.member_epoch,
@@ -51,11 +53,12 @@ impl DecisionContext<'_> {
         // Leaving completes its revocation, for which other members may be waiting.
         member.revoking = HeldPartitions::new();
         draft.write(ConsumerEntry::assignment(member_id, &member));
-        let (group_id, target) = (draft.id.clone(), super::target::Target::Current);
+
+        let group_id = draft.id.clone();
         self.commit_draft(draft)?;
         self.soft.timers.cancel(Timer::Revocation { group: group_id.clone(), member: member_id.clone() });
         self.release_consumer(&group_id, member_id);
-        self.expect_target(&group_id, target, true);
+        self.expect_target(&group_id, Target::Current, true);
         Ok(())
     }
 
@@ -72,16 +75,20 @@ impl DecisionContext<'_> {
         {
             return self.downgrade_without(draft, member_id, reason);
         }
+
         for member_id in member_ids {
             let pattern = draft.group().member(member_id).and_then(|member| member.pattern().cloned());
-            ConsumerEntry::member_tombstones(member_id).into_iter().for_each(|entry| draft.write(entry));
-            if let Some(pattern) = pattern.filter(|pattern| draft.group().subscribers_of(pattern) == 0) {
+            draft.write_all(ConsumerEntry::member_tombstones(member_id));
+            if let Some(pattern) = pattern
+                && draft.group().subscribers_of(&pattern) == 0
+            {
                 draft.write(ConsumerEntry::Regex(pattern, None));
             }
         }
         let topics = self.soft.topics.clone();
         draft.bump_epoch(&topics, reason, member_ids.first());
         let target = self.retarget(&mut draft)?;
+
         self.commit_draft(draft)?;
         for member_id in member_ids {
             self.forget_consumer(&group_id, member_id, ErrorCode::UnknownMemberId);
@@ -102,7 +109,7 @@ impl DecisionContext<'_> {
                 // The records do not fit into a batch now. Try again after another session timeout, when the group may
                 // be smaller.
                 let session_ms = self.soft.options.of_group(group_id).session_timeout_ms;
-                self.restart_classic_session(group_id, member_id, session_ms);
+                self.restart_consumer_session(group_id, member_id, session_ms);
             }
         }
     }

@@ -218,10 +218,14 @@ impl ConsumerMember {
         self.epoch = epoch;
         self.previous_epoch = value.previous_member_epoch;
         self.state = MemberState::from_number(value.state);
+
         let assigned = value.assigned_partitions.iter();
-        self.assigned = held_of(assigned.map(|it| (it.topic_id, &it.partitions, &it.assignment_epochs)), epoch);
+        let assigned = assigned.map(|topic| (topic.topic_id, &topic.partitions, &topic.assignment_epochs));
+        self.assigned = held_of(assigned, epoch);
+
         let revoking = value.partitions_pending_revocation.iter();
-        self.revoking = held_of(revoking.map(|it| (it.topic_id, &it.partitions, &it.assignment_epochs)), epoch);
+        let revoking = revoking.map(|topic| (topic.topic_id, &topic.partitions, &topic.assignment_epochs));
+        self.revoking = held_of(revoking, epoch);
     }
 
     /// Clears its assignment, for the tombstone of its assignment record.
@@ -234,16 +238,18 @@ impl ConsumerMember {
     }
 }
 
+/// Pairs each topic's partitions with its epochs. A partition without one gets `default_epoch`.
 fn held_of<'v>(
     topics: impl Iterator<Item = (Uuid, &'v Vec<i32>, &'v Option<Vec<i32>>)>,
-    otherwise: i32,
+    default_epoch: i32,
 ) -> HeldPartitions {
     let mut held = HeldPartitions::new();
     for (topic, numbers, epochs) in topics.filter(|(_, numbers, _)| !numbers.is_empty()) {
         let epochs = epochs.as_deref().unwrap_or_default();
-        let numbers = numbers.iter().enumerate();
-        let numbers = numbers.map(|(place, &number)| (number, epochs.get(place).copied().unwrap_or(otherwise)));
-        held.entry(topic).or_default().extend(numbers);
+        let of_topic = held.entry(topic).or_default();
+        for (index, &number) in numbers.iter().enumerate() {
+            of_topic.insert(number, epochs.get(index).copied().unwrap_or(default_epoch));
+        }
     }
     held
 }

@@ -35,6 +35,7 @@ impl ConsumerGroup {
         if is_transactional && epoch == -1 && command.member_id.is_empty() && command.instance_id.is_none() {
             return Ok(None);
         }
+
         let member = self.member(&command.member_id).ok_or(ErrorCode::UnknownMemberId)?;
         if !is_transactional && !member.is_classic() && !command.reports_missing_group {
             // The versions that report a missing group are also those that support STALE_MEMBER_EPOCH.
@@ -54,10 +55,12 @@ impl ConsumerGroup {
             return Ok(());
         }
         let member = member_id.and_then(|id| self.member(id)).ok_or(ErrorCode::UnknownMemberId)?;
-        match epoch == member.epoch {
-            true => Ok(()),
-            false if member.is_classic() => Err(ErrorCode::IllegalGeneration),
-            false => Err(ErrorCode::StaleMemberEpoch),
+        if epoch == member.epoch {
+            Ok(())
+        } else if member.is_classic() {
+            Err(ErrorCode::IllegalGeneration)
+        } else {
+            Err(ErrorCode::StaleMemberEpoch)
         }
     }
 }

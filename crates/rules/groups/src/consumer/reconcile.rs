@@ -80,6 +80,7 @@ impl Step<'_> {
         if next.assigned == member.assigned {
             return next;
         }
+
         if self.owns_any(&next.revoking) {
             next.state = MemberState::UnrevokedPartitions;
         } else {
@@ -91,11 +92,14 @@ impl Step<'_> {
     /// The next step towards the target, from this epoch.
     fn next(&self, member: &ConsumerMember, epoch: i32) -> ConsumerMember {
         let is_wanted = |topic, partition| self.subscribed.contains(&topic) && contains(self.target, topic, partition);
-        let (mut assigned, mut revoking) = (HeldPartitions::new(), HeldPartitions::new());
+        let mut assigned = HeldPartitions::new();
+        let mut revoking = HeldPartitions::new();
         for (topic, partition, since) in each(&member.assigned) {
             let part = if is_wanted(topic, partition) { &mut assigned } else { &mut revoking };
             part.entry(topic).or_default().insert(partition, since);
         }
+
+        // A member that may still own unwanted partitions must revoke them before it gets new ones.
         let mut next = member.clone();
         if !revoking.is_empty() && self.owns_any(&revoking) {
             if epoch != next.epoch {
@@ -106,6 +110,8 @@ impl Step<'_> {
             next.revoking = revoking;
             return next;
         }
+
+        // Otherwise it gets the partitions of its target that are free, and waits for the others.
         let mut is_waiting = false;
         for (&topic, numbers) in self.target.iter().filter(|(topic, _)| self.subscribed.contains(topic)) {
             for &partition in numbers {
@@ -121,6 +127,7 @@ impl Step<'_> {
                 }
             }
         }
+
         if next.epoch != self.target_epoch {
             next.advance_to(self.target_epoch);
         }

@@ -113,20 +113,24 @@ impl ConsumerEntry {
     pub(crate) fn estimated_bytes(&self) -> usize {
         match self {
             ConsumerEntry::Group(_) | ConsumerEntry::TargetEpoch(_) => 0,
-            ConsumerEntry::PartitionMetadata(value) => value.as_ref().map_or(0, |value| {
-                let topics = value.topics.iter();
-                topics.map(|it| TOPIC_BYTES + it.topic_name.len() + it.partition_metadata.len() * TOPIC_BYTES).sum()
-            }),
+            ConsumerEntry::PartitionMetadata(value) => {
+                let mut bytes = 0;
+                for topic in value.iter().flat_map(|value| &value.topics) {
+                    bytes += TOPIC_BYTES + topic.topic_name.len() + topic.partition_metadata.len() * TOPIC_BYTES;
+                }
+                bytes
+            }
             ConsumerEntry::Member(id, value) => id.len() + value.as_ref().map_or(0, metadata_bytes),
             ConsumerEntry::Target(id, value) => {
                 let topics = value.iter().flat_map(|value| &value.topic_partitions);
-                id.len() + topics.map(|it| TOPIC_BYTES + it.partitions.len() * PARTITION_BYTES).sum::<usize>()
+                id.len() + topics.map(|topic| partitions_bytes(&topic.partitions)).sum::<usize>()
             }
             ConsumerEntry::Assignment(id, value) => {
-                let assigned = value.iter().flat_map(|value| &value.assigned_partitions).map(|it| it.partitions.len());
+                let assigned = value.iter().flat_map(|value| &value.assigned_partitions);
                 let revoking = value.iter().flat_map(|value| &value.partitions_pending_revocation);
-                let counts = assigned.chain(revoking.map(|it| it.partitions.len()));
-                id.len() + counts.map(|count| TOPIC_BYTES + count * PARTITION_BYTES).sum::<usize>()
+                id.len()
+                    + assigned.map(|topic| partitions_bytes(&topic.partitions)).sum::<usize>()
+                    + revoking.map(|topic| partitions_bytes(&topic.partitions)).sum::<usize>()
             }
             ConsumerEntry::Regex(regex, value) => {
                 let topics = value.iter().flat_map(|value| &value.topics);
@@ -134,6 +138,11 @@ impl ConsumerEntry {
             }
         }
     }
+}
+
+/// The size of a topic with these partitions.
+fn partitions_bytes(partitions: &[i32]) -> usize {
+    TOPIC_BYTES + partitions.len() * PARTITION_BYTES
 }
 
 fn metadata_bytes(value: &ConsumerGroupMemberMetadataValue) -> usize {

@@ -45,6 +45,7 @@ impl DecisionContext<'_> {
         if self.consumer_group(group_id).is_none() {
             return;
         }
+
         let topics = self.soft.topics.clone();
         let mut draft = self.draft(group_id);
         if is_stale && !draft.group().is_empty() {
@@ -54,6 +55,7 @@ impl DecisionContext<'_> {
         let target = self.retarget(&mut draft).unwrap_or(Target::Current);
         let (updates, is_complete) = self.reconcile_held_members(&mut draft);
         let has_changed = draft.has_changed();
+
         if self.commit_draft(draft).is_err() {
             // Heartbeats retry the target by themselves, but the topic change is not reported again.
             if is_stale {
@@ -62,18 +64,17 @@ impl DecisionContext<'_> {
             }
             return;
         }
-        for it in &updates {
-            self.time_revocation(group_id, &it.member_id, &it.before, &it.after);
-            self.send_update(group_id, it);
+        for update in &updates {
+            self.time_revocation(group_id, &update.member_id, &update.before, &update.after);
+            self.send_update(group_id, update);
         }
+
         let timer = Timer::Consumers(group_id.clone());
-        match target {
-            // Other members may be waiting for the partitions that were just released.
-            _ if !is_complete || (has_changed && !updates.is_empty()) => {
-                self.soft.timers.schedule(timer, self.now.monotonic);
-            }
-            Target::DueInMs(ms) => self.soft.timers.schedule(timer, self.now.after_ms(ms)),
-            Target::Current => {}
+        // Other members may be waiting for the partitions that were just released.
+        if !is_complete || (has_changed && !updates.is_empty()) {
+            self.soft.timers.schedule(timer, self.now.monotonic);
+        } else if let Target::DueInMs(ms) = target {
+            self.soft.timers.schedule(timer, self.now.after_ms(ms));
         }
     }
 
@@ -107,7 +108,7 @@ impl DecisionContext<'_> {
             // When one of many members sends a change, nearly all others already have their target.
             let waiting = draft.group().member(member_id).filter(|member| !member.is_reconciled_to(target_epoch));
             let Some(before) = waiting.cloned() else { continue };
-            let change = Change { id: member_id.clone(), after: before.clone(), before, replaced: None };
+            let change = Change::begin(member_id.clone(), before);
             // A member in an unknown state cannot be held. It gets the error at its next heartbeat.
             let Ok(after) = self.reconcile(draft, &change, false, None) else { continue };
             if after != change.before {
@@ -118,19 +119,20 @@ impl DecisionContext<'_> {
     }
 
     fn send_update(&mut self, group_id: &Str, update: &MemberUpdate) {
-        let live = self.soft.consumers.get_mut(group_id.as_str());
-        let member = live.and_then(|members| members.get_mut(update.member_id.as_str()));
-        let Some((member, ticket)) = member.and_then(|member| member.held.take().map(|ticket| (member, ticket))) else {
-            return;
-        };
+        let Some(members) = self.soft.consumers.get_mut(group_id.as_str()) else { return };
+        let Some(member) = members.get_mut(update.member_id.as_str()) else { return };
+        let Some(ticket) = member.held.take() else { return };
         member.recent_change.note(self.now);
         let timer = Timer::HeldHeartbeat { group: group_id.clone(), member: update.member_id.clone() };
         self.soft.timers.cancel(timer);
-        let (before, after) = (partitions_of(&update.before.assigned), partitions_of(&update.after.assigned));
-        if before != after {
+
+        let assigned = partitions_of(&update.after.assigned);
+        let is_new_assignment = assigned != partitions_of(&update.before.assigned);
+        if is_new_assignment {
             member.unconfirmed_since = Some(self.now.monotonic);
         }
-        let assignment = (before != after).then_some(after);
+
+        let assignment = is_new_assignment.then_some(assigned);
         let interval_ms = self.next_interval_ms(group_id, &update.member_id);
         let answer =
             ConsumerHeartbeatAnswer::for_member(&update.member_id, update.after.epoch, interval_ms, assignment);

@@ -79,12 +79,20 @@ pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
 
 /// Is `u` among the flags of a group? With the flag `x`, blanks and comments may follow its bracket.
 fn asks_for_unicode(pattern: &str) -> bool {
-    let opens = |&(at, _): &(usize, &str)| pattern[..at].ends_with(|it: char| it == '(' || it.is_whitespace());
-    pattern.match_indices('?').filter(opens).any(|(at, _)| {
-        let rest = &pattern[at + 1..];
-        let behind = rest.trim_start_matches(|it| "imsRUux-".contains(it));
-        behind.starts_with([':', ')']) && rest[..rest.len() - behind.len()].contains('u')
-    })
+    for (question_mark, _) in pattern.match_indices('?') {
+        let opens_group = pattern[..question_mark].ends_with(|last: char| last == '(' || last.is_whitespace());
+        if !opens_group {
+            continue;
+        }
+
+        let rest = &pattern[question_mark + 1..];
+        let after_flags = rest.trim_start_matches(|flag| "imsRUux-".contains(flag));
+        let flags = &rest[..rest.len() - after_flags.len()];
+        if after_flags.starts_with([':', ')']) && flags.contains('u') {
+            return true;
+        }
+    }
+    false
 }
 
 fn build(pattern: &str) -> Result<Regex, String> {

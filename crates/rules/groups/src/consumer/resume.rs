@@ -16,7 +16,7 @@ impl DecisionContext<'_> {
         let session_ms = self.soft.options.of_group(group_id).session_timeout_ms;
         for (id, member) in group.members() {
             let session_ms = member.classic.as_ref().map_or(session_ms, |classic| classic.session_timeout_ms);
-            self.restart_classic_session(group_id, id, session_ms);
+            self.restart_consumer_session(group_id, id, session_ms);
             if member.state == MemberState::UnrevokedPartitions && !member.is_classic() && member.epoch != AWAY {
                 let timer = Timer::Revocation { group: group_id.clone(), member: id.clone() };
                 self.soft.timers.schedule(timer, self.now.after_ms(member.rebalance_timeout_ms.into()));

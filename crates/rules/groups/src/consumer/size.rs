@@ -39,7 +39,8 @@ pub(super) fn of_member(id: &Str, member: &ConsumerMember) -> usize {
 pub(super) fn of_held(member: &ConsumerMember) -> usize {
     let partitions = |held: &HeldPartitions| -> usize { held.values().map(|numbers| numbers.len()).sum() };
     // The estimate does not grow during a revocation, because revoking must never need memory.
-    let topics = member.assigned.len() + member.revoking.keys().filter(|it| !member.assigned.contains_key(it)).count();
+    let only_revoking = member.revoking.keys().filter(|topic| !member.assigned.contains_key(topic));
+    let topics = member.assigned.len() + only_revoking.count();
     topics * TOPIC_BYTES + (partitions(&member.assigned) + partitions(&member.revoking)) * HELD_BYTES
 }
 

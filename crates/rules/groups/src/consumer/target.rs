@@ -55,6 +55,7 @@ impl Draft<'_> {
         if is_recent && !group.is_empty() && group.has_targets() {
             return Target::DueInMs(i64::from(options.assignment_interval_ms) - since_ms);
         }
+
         let preferred = group.preferred_assignor().and_then(|name| Assignor::named(name));
         let assignor = preferred.unwrap_or_else(|| options.default_assignor());
         let targets = assignor.assign(&spec_of(group, topics));
@@ -91,9 +92,9 @@ fn spec_of(group: &ConsumerGroup, topics: &Topics) -> AssignmentSpec {
         let member = MemberSpec { instance_id: member.instance_id.clone(), topics: ids.clone(), target };
         spec.members.insert(id.clone(), member);
     }
-    let counts = spec.topics.clone();
+
     for member in spec.members.values_mut() {
-        retain_existing(&mut member.target, &counts);
+        retain_existing(&mut member.target, &spec.topics);
     }
     spec
 }

@@ -55,10 +55,10 @@ impl Topics {
     }
 
     /// The topic names that satisfy the predicate.
-    pub(crate) fn names_that(&self, holds: impl Fn(&str) -> bool) -> BTreeSet<Str> {
+    pub(crate) fn names_that(&self, is_wanted: impl Fn(&str) -> bool) -> BTreeSet<Str> {
         let mut names = BTreeSet::new();
         self.0.each_name(&mut |name| {
-            if holds(name) {
+            if is_wanted(name) {
                 names.insert(name.clone());
             }
         });

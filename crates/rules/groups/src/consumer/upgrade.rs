@@ -24,9 +24,11 @@ impl DecisionContext<'_> {
             let message = format!("Cannot upgrade classic group {group_id} to consumer group because {reason}.");
             Err(Refusal::new(ErrorCode::GroupIdNotFound, message))
         };
+
         draft.write_beside(GroupRecord::group_tombstone(&group_id));
         let live = self.soft.groups.get(group_id.as_str());
         let Some(live) = live.filter(|group| group.state() != GroupState::Empty) else { return Ok(()) };
+
         let options = self.soft.options.of_group(&group_id);
         if !options.migration.allows_upgrade() {
             return refused("online upgrade is disabled");
@@ -41,12 +43,14 @@ impl DecisionContext<'_> {
             Ok(members) => members,
             Err(reason) => return refused(reason),
         };
+
         for (id, member) in &members {
             draft.write(ConsumerEntry::member(id, member));
         }
         let hash = self.soft.topics.hash_of(&draft.group().subscribed_topics());
         // An unfinished rebalance must still happen, so a new target follows.
-        let epoch = live.generation.saturating_add(i32::from(live.state() != GroupState::Stable));
+        let epoch =
+            if live.state() == GroupState::Stable { live.generation } else { live.generation.saturating_add(1) };
         draft.write(ConsumerEntry::epoch(epoch, hash));
         for (id, member) in &members {
             draft.write(ConsumerEntry::target(id, &partitions_of(&member.assigned)));
@@ -62,6 +66,7 @@ impl DecisionContext<'_> {
     pub(super) fn remove_upgraded_group(&mut self, group_id: &Str) {
         let Some(mut classic) = self.soft.groups.remove(group_id.as_str()) else { return };
         classic.cancel_timers(&mut self.soft.timers);
+
         let mut waiting = Vec::new();
         classic.abandon(&mut waiting);
         for (ticket, answer) in waiting {
@@ -75,7 +80,7 @@ impl DecisionContext<'_> {
             self.answer(ticket, response);
         }
         for member in classic.members.iter() {
-            self.restart_classic_session(group_id, &member.member_id, member.session_timeout_ms);
+            self.restart_consumer_session(group_id, &member.member_id, member.session_timeout_ms);
         }
     }
 }
@@ -92,24 +97,25 @@ fn members_of(classic: &ClassicGroup, topics: &Topics) -> Result<Vec<(Str, Consu
         // Use the member's first protocol. A member that joined after the last generation need not support the selected
         // one.
         let metadata = member.protocols().first().map(|(_, metadata)| metadata.clone()).unwrap_or_default();
-        let said = consumer_protocol::subscription(&metadata).map_err(|_| MALFORMED)?;
-        let given = consumer_protocol::assignment(&member.assignment).map_err(|_| MALFORMED)?;
-        if given.has_user_data {
+        let subscription = consumer_protocol::subscription(&metadata).map_err(|_| MALFORMED)?;
+        let assignment = consumer_protocol::assignment(&member.assignment).map_err(|_| MALFORMED)?;
+        if assignment.has_user_data {
             return Err(CUSTOM);
         }
-        let given = given.topics.into_iter();
-        let given = collect(given.filter_map(|(name, numbers)| Some((topics.topic(&name)?.id, numbers))));
+
+        let by_name = assignment.topics.into_iter();
+        let by_id = collect(by_name.filter_map(|(name, numbers)| Some((topics.topic(&name)?.id, numbers))));
         let epoch = classic.generation;
-        let assigned: HeldPartitions = given
+        let assigned: HeldPartitions = by_id
             .into_iter()
             .map(|(topic, numbers)| (topic, numbers.into_iter().map(|number| (number, epoch)).collect()))
             .collect();
         let upgraded = ConsumerMember {
             instance_id: member.instance_id.clone(),
-            rack_id: said.rack_id,
+            rack_id: subscription.rack_id,
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
-            topics: said.topics,
+            topics: subscription.topics,
             regex: None,
             rebalance_timeout_ms: member.rebalance_timeout_ms,
             assignor: None,

@@ -64,7 +64,8 @@ impl<T> ByPartition<T> {
 
     /// The groups that have this topic, with its partitions.
     pub(crate) fn of_topic<'a>(&'a self, topic: &'a Str) -> impl Iterator<Item = (&'a Str, &'a BTreeMap<i32, T>)> {
-        let readers = self.readers.range((topic.clone(), Str::EMPTY)..).take_while(move |it| it.0 == *topic);
+        let from_topic = self.readers.range((topic.clone(), Str::EMPTY)..);
+        let readers = from_topic.take_while(move |(read_topic, _)| read_topic == topic);
         readers.filter_map(|(topic, group)| Some((group, self.groups.get(group)?.get(topic)?)))
     }
 

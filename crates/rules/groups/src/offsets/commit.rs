@@ -100,16 +100,16 @@ impl CommittedTopic {
 
 /// The partitions that a commit with an older member epoch may include.
 #[derive(Clone, Debug)]
-enum Held {
+enum Owned {
     Partitions(Box<HeldSince>),
     Tasks(TasksSince),
 }
 
-impl Held {
+impl Owned {
     fn admits(&self, topic: &str, topic_id: Uuid, partition: i32) -> bool {
         match self {
-            Held::Partitions(held) => held.admits(topic_id, partition),
-            Held::Tasks(held) => held.admits(topic, partition),
+            Owned::Partitions(partitions) => partitions.admits(topic_id, partition),
+            Owned::Tasks(tasks) => tasks.admits(topic, partition),
         }
     }
 }
@@ -118,12 +118,13 @@ impl DecisionContext<'_> {
     pub(crate) fn commit_offsets(&mut self, ticket: Ticket, command: CommitOffsets) {
         let mut records = Vec::new();
         let checked = self.check_commit(&command);
-        let held = checked.as_ref().ok().cloned().flatten();
-        let mut topics: Vec<CommittedTopic> = command
-            .topics
-            .iter()
-            .map(|topic| self.commit_topic(&command, topic, held.as_ref(), &mut records))
-            .collect();
+        let owned = checked.as_ref().ok().and_then(Option::as_ref);
+        let mut topics = Vec::with_capacity(command.topics.len());
+        for topic in &command.topics {
+            topics.push(self.commit_topic(&command, topic, owned, &mut records));
+        }
+
+        // An error of the whole request replaces the result of every partition, and no record is written.
         let size: usize = records.iter().map(GroupRecord::estimated_bytes).sum();
         let refusal = match checked {
             Ok(_) if self.check_size(&command.group_id, &records).is_err() => Some(ErrorCode::InvalidCommitOffsetSize),
@@ -145,41 +146,46 @@ impl DecisionContext<'_> {
     /// Whether these offsets fit into the memory limit. One that replaces an offset and has no longer metadata needs no
     /// memory, except while its transaction is open. New offsets have a lower limit, which reserves memory for that.
     fn has_memory_for(&self, command: &CommitOffsets, records: &[GroupRecord], size: usize) -> bool {
-        let most = self.soft.usage.offset_bytes().saturating_add(size + records.len() * MAX_ENTRY_BYTES);
+        let worst_case = self.soft.usage.offset_bytes().saturating_add(size + records.len() * MAX_ENTRY_BYTES);
         let limit = self.soft.options.max_offset_bytes;
-        let takes_place = |record: &GroupRecord| match record {
+        if worst_case <= for_newcomers(limit) {
+            return true;
+        }
+
+        let replaces_without_growth = |record: &GroupRecord| match record {
             GroupRecord::OffsetCommit { key, value: Some(value) }
             | GroupRecord::TransactionalOffsetCommit { key, value, .. } => {
-                let standing = self.durable.offsets.get(&key.group, &key.topic, key.partition);
-                standing.is_some_and(|standing| value.metadata.len() <= standing.metadata.len())
+                let current = self.durable.offsets.get(&key.group, &key.topic, key.partition);
+                current.is_some_and(|current| value.metadata.len() <= current.metadata.len())
             }
             _ => false,
         };
-        most <= for_newcomers(limit)
-            || (records.iter().all(takes_place) && (command.transaction.is_none() || most <= limit))
+        records.iter().all(replaces_without_growth) && (command.transaction.is_none() || worst_case <= limit)
     }
 
     /// Checks a commit. A commit also shows that its member is alive, and must not wait behind the member's held
     /// heartbeat.
-    fn check_commit(&mut self, command: &CommitOffsets) -> Result<Option<Held>, ErrorCode> {
+    fn check_commit(&mut self, command: &CommitOffsets) -> Result<Option<Owned>, ErrorCode> {
         if command.transaction.is_some() && command.group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId);
         }
         if self.soft.is_being_deleted(&command.group_id) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
+
         if let Some(consumers) = self.consumer_group(&command.group_id) {
             let scope = consumers.check_commit(command);
             self.release_consumer(&command.group_id, &command.member_id);
-            return Ok(scope?.map(Box::new).map(Held::Partitions));
+            return Ok(scope?.map(Box::new).map(Owned::Partitions));
         }
         if let Some(streams) = self.streams_group(&command.group_id) {
-            return Ok(streams.check_commit(command)?.map(Held::Tasks));
+            return Ok(streams.check_commit(command)?.map(Owned::Tasks));
         }
         if self.share_group(&command.group_id).is_some() {
             return Err(ErrorCode::GroupIdNotFound);
         }
-        self.check_classic_commit(command).map(|()| None)
+        self.check_classic_commit(command)?;
+        Ok(None)
     }
 
     fn check_classic_commit(&mut self, command: &CommitOffsets) -> Result<(), ErrorCode> {
@@ -189,6 +195,7 @@ impl DecisionContext<'_> {
         if command.generation < 0 && state == GroupState::Empty {
             return Ok(());
         }
+
         let has_identity = command.generation >= 0 || !command.member_id.is_empty() || command.instance_id.is_some();
         if !has_identity {
             // Old producers commit in transactions without a member id.
@@ -201,14 +208,13 @@ impl DecisionContext<'_> {
         if is_transactional {
             return Ok(());
         }
+
         group.complete_held_heartbeat(&command.member_id, ErrorCode::None);
-        match state {
-            GroupState::CompletingRebalance => Err(ErrorCode::RebalanceInProgress),
-            _ => {
-                group.restart_session(&command.member_id);
-                Ok(())
-            }
+        if state == GroupState::CompletingRebalance {
+            return Err(ErrorCode::RebalanceInProgress);
         }
+        group.restart_session(&command.member_id);
+        Ok(())
     }
 
     /// The same for a group without members, or one that does not exist.
@@ -218,30 +224,35 @@ impl DecisionContext<'_> {
             let has_capacity = exists || self.has_capacity_for_group();
             return if has_capacity { Ok(()) } else { Err(ErrorCode::PolicyViolation) };
         }
-        Err(match (exists, command.reports_missing_group) {
-            (true, _) => ErrorCode::UnknownMemberId,
-            (false, true) => ErrorCode::GroupIdNotFound,
-            (false, false) => ErrorCode::IllegalGeneration,
-        })
+
+        if exists {
+            Err(ErrorCode::UnknownMemberId)
+        } else if command.reports_missing_group {
+            Err(ErrorCode::GroupIdNotFound)
+        } else {
+            Err(ErrorCode::IllegalGeneration)
+        }
     }
 
+    /// Appends a record for each acceptable partition of the topic, and returns the results of all.
     fn commit_topic(
         &self,
         command: &CommitOffsets,
         topic: &CommitTopic,
-        held: Option<&Held>,
+        owned: Option<&Owned>,
         records: &mut Vec<GroupRecord>,
     ) -> CommittedTopic {
+        // A request without a topic id refers to the topic that has the name now. Only `owned` needs the id.
+        let topic_id =
+            if owned.is_some() && topic.topic_id.is_zero() { self.present_id(&topic.name) } else { topic.topic_id };
+
         let mut results = Vec::with_capacity(topic.partitions.len());
-        // A request without a topic id refers to the topic that has the name now.
-        let known = held.filter(|_| topic.topic_id.is_zero()).and_then(|_| self.soft.topics.topic(&topic.name));
-        let topic_id = known.map_or(topic.topic_id, |topic| topic.id);
         for partition in &topic.partitions {
             let mut error = ErrorCode::None;
-            if held.is_some_and(|held| !held.admits(&topic.name, topic_id, partition.partition)) {
+            if owned.is_some_and(|owned| !owned.admits(&topic.name, topic_id, partition.partition)) {
                 error = command.stale_epoch();
             } else if is_longer_than(partition.metadata.as_deref(), self.soft.options.offset_metadata_max_bytes) {
-                let needed = partition.metadata.as_ref().map_or(0, |it| it.len());
+                let needed = partition.metadata.as_ref().map_or(0, |metadata| metadata.len());
                 self.soft.rejections.note_for(&state_machine::limits::OFFSET_METADATA, &command.group_id, needed);
                 error = ErrorCode::OffsetMetadataTooLarge;
             } else {

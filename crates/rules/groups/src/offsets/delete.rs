@@ -65,32 +65,40 @@ impl DecisionContext<'_> {
 
     /// One tombstone for each offset, however often it is named.
     fn delete_unread(&mut self, command: &DeleteOffsets) -> Result<Vec<DeletedOffsets>, ErrorCode> {
-        let (group_id, durable) = (&command.group_id, self.durable);
+        let group_id = &command.group_id;
         let named = command.topics.iter().map(|(name, _)| name);
-        let read = self.soft.groups.get(group_id.as_str()).map(|group| group.read_among(named)).unwrap_or_default();
-        let (consumers, streams) = (self.consumer_group(group_id), self.streams_group(group_id));
-        let (committed, pending) = (durable.offsets.group(group_id), durable.pending.group(group_id));
-        let mut gone = BTreeSet::new();
+        let classic = self.soft.groups.get(group_id.as_str());
+        let read_by_classic = classic.map(|group| group.read_among(named)).unwrap_or_default();
+        let consumers = self.consumer_group(group_id);
+        let streams = self.streams_group(group_id);
+        let committed = self.durable.offsets.group(group_id);
+        let pending = self.durable.pending.group(group_id);
+
+        let mut to_delete = BTreeSet::new();
         let mut topics = Vec::with_capacity(command.topics.len());
         for (name, partitions) in &command.topics {
-            let is_read = read.contains(name.as_bytes())
+            let is_read = read_by_classic.contains(name.as_bytes())
                 || consumers.is_some_and(|group| group.is_subscribed_to(name))
                 || streams.is_some_and(|group| group.is_subscribed_to(name));
-            let committed = committed.and_then(|topics| topics.get(name.as_str()));
-            let pending = pending.and_then(|topics| topics.get(name.as_str()));
-            let is_there = |partition: &&i32| {
-                committed.is_some_and(|it| it.contains_key(partition))
-                    || pending.is_some_and(|it| it.contains_key(partition))
-            };
             if !is_read {
-                gone.extend(partitions.iter().filter(is_there).map(|&partition| (name, partition)));
+                let committed = committed.and_then(|topics| topics.get(name.as_str()));
+                let pending = pending.and_then(|topics| topics.get(name.as_str()));
+                for partition in partitions {
+                    let has_offset = committed.is_some_and(|offsets| offsets.contains_key(partition))
+                        || pending.is_some_and(|offsets| offsets.contains_key(partition));
+                    if has_offset {
+                        to_delete.insert((name, *partition));
+                    }
+                }
             }
+
             let error = if is_read { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
             let partitions = partitions.iter().map(|&partition| PartitionResult { partition, error }).collect();
             topics.push(DeletedOffsets { name: name.clone(), partitions });
         }
+
         let tombstone = |(name, partition)| GroupRecord::offset_tombstone(group_id, name, partition);
-        let records: Vec<GroupRecord> = gone.into_iter().map(tombstone).collect();
+        let records: Vec<GroupRecord> = to_delete.into_iter().map(tombstone).collect();
         self.check_size(group_id, &records).map_err(|refusal| refusal.code)?;
         self.out.records.extend(records);
         Ok(topics)

@@ -47,8 +47,8 @@ fn remaining<'a, T>(
     cursor: Option<&ExpiryCursor>,
 ) -> impl Iterator<Item = (&'a Str, &'a T)> + use<'a, T> {
     let first = match cursor {
-        Some((at, _)) if *at > stage => None,
-        Some((at, group_id)) if *at == stage => Some(group_id.clone()),
+        Some((cursor_stage, _)) if *cursor_stage > stage => None,
+        Some((cursor_stage, group_id)) if *cursor_stage == stage => Some(group_id.clone()),
         _ => Some(Str::EMPTY),
     };
     first.into_iter().flat_map(move |first| groups.range(first..))
@@ -58,71 +58,95 @@ impl DecisionContext<'_> {
     /// Searches all groups. If the tombstones do not fit into one decision, the next one follows at once.
     pub(crate) fn remove_expired(&mut self) {
         let mut budget = WriteBudget::new(&self.soft.options);
-        let durable = self.durable;
         let resumed = self.soft.expiry_cursor.take();
-        for (group_id, stored) in remaining(&durable.groups, Stage::Classic, resumed.as_ref()) {
-            let records = self.expired_records(group_id, stored);
-            let is_buried = matches!(records.last(), Some(GroupRecord::GroupMetadata { value: None, .. }));
-            for record in records {
-                if !budget.admits(&record) {
-                    self.soft.expiry_cursor = Some((Stage::Classic, group_id.clone()));
-                    self.soft.timers.schedule(Timer::Cleanup, self.now.monotonic);
-                    return;
-                }
-                self.out.records.push(record);
-            }
-            if is_buried {
-                self.drop_soft_state(group_id);
-            }
-        }
-        for (group_id, group) in remaining(&durable.consumers, Stage::Consumer, resumed.as_ref()) {
-            let is_read = |topic: &str| group.is_subscribed_to(topic);
-            let since = if group.is_empty() { Since::Moment(group.target_timestamp) } else { Since::Commit };
-            let (mut records, all_expired) = self.expired_offsets(group_id, since, is_read);
-            let is_over = all_expired && !durable.pending.has_group(group_id) && !self.has_consumers(group_id);
-            let is_over = is_over && group.is_empty();
-            if is_over {
-                records.extend(self.consumer_tombstones(group_id));
-            }
-            for record in records {
-                if !budget.admits(&record) {
-                    self.soft.expiry_cursor = Some((Stage::Consumer, group_id.clone()));
-                    self.soft.timers.schedule(Timer::Cleanup, self.now.monotonic);
-                    return;
-                }
-                self.out.records.push(record);
-            }
-            if is_over {
-                self.forget_consumer_group(group_id);
-            }
-        }
-        let is_done = self.expire_streams(&mut budget, resumed.as_ref());
+        let is_done = self.expire_classic(&mut budget, resumed.as_ref())
+            && self.expire_consumers(&mut budget, resumed.as_ref())
+            && self.expire_streams(&mut budget, resumed.as_ref());
+
         let interval_ms = if is_done { self.soft.options.retention_check_interval_ms } else { 0 };
         self.soft.timers.schedule(Timer::Cleanup, self.now.after_ms(interval_ms));
     }
 
-    /// The same for streams groups. Returns false if the decision is full before the end.
+    /// Searches the classic groups. Returns false if the decision is full before the end.
+    fn expire_classic(&mut self, budget: &mut WriteBudget, resumed: Option<&ExpiryCursor>) -> bool {
+        let durable = self.durable;
+        for (group_id, stored) in remaining(&durable.groups, Stage::Classic, resumed) {
+            let records = self.expired_records(group_id, stored);
+            let removes_group = matches!(records.last(), Some(GroupRecord::GroupMetadata { value: None, .. }));
+
+            if !self.write_tombstones(records, budget, Stage::Classic, group_id) {
+                return false;
+            }
+            if removes_group {
+                self.drop_soft_state(group_id);
+            }
+        }
+        true
+    }
+
+    /// The same for groups of the consumer protocol.
+    fn expire_consumers(&mut self, budget: &mut WriteBudget, resumed: Option<&ExpiryCursor>) -> bool {
+        let durable = self.durable;
+        for (group_id, group) in remaining(&durable.consumers, Stage::Consumer, resumed) {
+            let is_read = |topic: &str| group.is_subscribed_to(topic);
+            let since = if group.is_empty() { Since::Moment(group.target_timestamp) } else { Since::Commit };
+            let (mut records, all_expired) = self.expired_offsets(group_id, since, is_read);
+            let removes_group = all_expired
+                && !durable.pending.has_group(group_id)
+                && !self.has_consumers(group_id)
+                && group.is_empty();
+            if removes_group {
+                records.extend(self.consumer_tombstones(group_id));
+            }
+
+            if !self.write_tombstones(records, budget, Stage::Consumer, group_id) {
+                return false;
+            }
+            if removes_group {
+                self.forget_consumer_group(group_id);
+            }
+        }
+        true
+    }
+
+    /// The same for streams groups.
     fn expire_streams(&mut self, budget: &mut WriteBudget, resumed: Option<&ExpiryCursor>) -> bool {
         let durable = self.durable;
         for (group_id, _) in remaining(&durable.streams, Stage::Streams, resumed) {
             let Some(group) = self.streams_group(group_id) else { continue };
+            let is_read = |topic: &str| group.is_subscribed_to(topic);
             let since = if group.is_empty() { Since::Moment(group.target_timestamp) } else { Since::Commit };
-            let (mut records, all_expired) =
-                self.expired_offsets(group_id, since, |topic| group.is_subscribed_to(topic));
-            let is_over = all_expired && group.is_empty() && !durable.pending.has_group(group_id);
-            if is_over {
+            let (mut records, all_expired) = self.expired_offsets(group_id, since, is_read);
+            let removes_group = all_expired && group.is_empty() && !durable.pending.has_group(group_id);
+            if removes_group {
                 records.extend(self.streams_tombstones(group_id));
             }
-            for record in records {
-                if !budget.admits(&record) {
-                    self.soft.expiry_cursor = Some((Stage::Streams, group_id.clone()));
-                    return false;
-                }
-                self.out.records.push(record);
+
+            if !self.write_tombstones(records, budget, Stage::Streams, group_id) {
+                return false;
             }
-            if is_over {
+            if removes_group {
                 self.forget_streams_group(group_id);
             }
+        }
+        true
+    }
+
+    /// Writes as many of a group's tombstones as the budget admits. If some remain, it returns false, and the next
+    /// search continues at this group.
+    fn write_tombstones(
+        &mut self,
+        records: Vec<GroupRecord>,
+        budget: &mut WriteBudget,
+        stage: Stage,
+        group_id: &Str,
+    ) -> bool {
+        for record in records {
+            if !budget.admits(&record) {
+                self.soft.expiry_cursor = Some((stage, group_id.clone()));
+                return false;
+            }
+            self.out.records.push(record);
         }
         true
     }
@@ -137,6 +161,7 @@ impl DecisionContext<'_> {
         let committed = self.durable.offsets.group(group_id).into_iter().flatten().map(|(topic, _)| topic);
         let read = live.map(|group| group.read_among(committed)).unwrap_or_default();
         let is_read = |topic: &str| read.contains(topic.as_bytes());
+
         let (mut records, all_expired) = self.expired_offsets(group_id, since, is_read);
         if all_expired && !self.durable.pending.has_group(group_id) && live.is_none_or(ClassicGroup::is_idle) {
             records.push(GroupRecord::group_tombstone(group_id));
@@ -184,8 +209,11 @@ impl DecisionContext<'_> {
 }
 
 fn since_of_live(group: &ClassicGroup) -> Since {
+    // A group without a protocol type has never had members.
+    if group.protocol_type.is_none() {
+        return Since::Commit;
+    }
     match group.state() {
-        _ if group.protocol_type.is_none() => Since::Commit,
         GroupState::Empty => group.state_timestamp().map_or(Since::Commit, Since::Moment),
         GroupState::Stable if group.uses_consumer_protocol() => Since::Commit,
         _ => Since::Never,

@@ -111,12 +111,10 @@ impl DecisionContext<'_> {
     }
 
     fn fetch_group(&self, group: FetchGroup, require_stable: bool) -> FetchedGroup {
-        let consumers = self.consumer_group(&group.group_id);
-        let (member_id, epoch) = (group.member_id.as_ref(), group.member_epoch);
-        let of_streams = || self.streams_group(&group.group_id).map(|it| it.check_fetch(member_id, epoch));
-        if let Some(Err(code)) = consumers.map(|it| it.check_fetch(member_id, epoch)).or_else(of_streams) {
+        if let Err(code) = self.check_fetching_member(&group) {
             return FetchedGroup::failed(group.group_id, code);
         }
+
         let committed = self.durable.offsets.group(&group.group_id);
         let topics = match group.topics {
             Some(topics) => topics
@@ -128,6 +126,18 @@ impl DecisionContext<'_> {
         FetchedGroup { group_id: group.group_id, error: ErrorCode::None, topics }
     }
 
+    /// Only consumer groups and streams groups check the member and its epoch.
+    fn check_fetching_member(&self, request: &FetchGroup) -> Result<(), ErrorCode> {
+        let member_id = request.member_id.as_ref();
+        if let Some(group) = self.consumer_group(&request.group_id) {
+            group.check_fetch(member_id, request.member_epoch)
+        } else if let Some(group) = self.streams_group(&request.group_id) {
+            group.check_fetch(member_id, request.member_epoch)
+        } else {
+            Ok(())
+        }
+    }
+
     fn fetch_topic(
         &self,
         group_id: &Str,
@@ -136,13 +146,13 @@ impl DecisionContext<'_> {
         require_stable: bool,
     ) -> FetchedTopic {
         let offsets = committed.and_then(|topics| topics.get(topic.name.as_str()));
-        let meant = if topic.topic_id.is_zero() { self.present_id(&topic.name) } else { topic.topic_id };
+        let topic_id = if topic.topic_id.is_zero() { self.present_id(&topic.name) } else { topic.topic_id };
         let partitions = topic.partitions.iter().map(|&partition| {
             if require_stable && self.durable.pending.is_open(group_id, &topic.name, partition) {
                 return FetchedPartition::none(partition, ErrorCode::UnstableOffsetCommit);
             }
             match offsets.and_then(|offsets| offsets.get(&partition)) {
-                Some(offset) if is_same_topic(offset.topic_id, meant) => FetchedPartition::found(partition, offset),
+                Some(offset) if is_same_topic(offset.topic_id, topic_id) => FetchedPartition::found(partition, offset),
                 _ => FetchedPartition::none(partition, ErrorCode::None),
             }
         });
@@ -156,19 +166,22 @@ impl DecisionContext<'_> {
         committed: Option<&Topics<OffsetAndMetadata>>,
         require_stable: bool,
     ) -> Vec<FetchedTopic> {
-        let topics = committed.into_iter().flatten().map(|(name, offsets)| {
-            let meant = self.present_id(name);
-            let standing = offsets.iter().filter(|(_, offset)| is_same_topic(offset.topic_id, meant));
-            let partitions = standing.map(|(&partition, _)| partition).collect();
-            FetchTopic { name: name.clone(), topic_id: Uuid::ZERO, partitions }
-        });
-        let topics = topics.filter(|topic| !topic.partitions.is_empty());
-        topics.map(|topic| self.fetch_topic(group_id, committed, topic, require_stable)).collect()
+        let mut fetched = Vec::new();
+        for (name, offsets) in committed.into_iter().flatten() {
+            let topic_id = self.present_id(name);
+            let current = offsets.iter().filter(|(_, offset)| is_same_topic(offset.topic_id, topic_id));
+            let partitions: Vec<i32> = current.map(|(&partition, _)| partition).collect();
+            if !partitions.is_empty() {
+                let topic = FetchTopic { name: name.clone(), topic_id: Uuid::ZERO, partitions };
+                fetched.push(self.fetch_topic(group_id, committed, topic, require_stable));
+            }
+        }
+        fetched
     }
 
     /// The id of the topic that has this name now, or zero. A node that was killed right after a deletion still has
     /// offsets of the earlier topic.
-    fn present_id(&self, name: &str) -> Uuid {
+    pub(super) fn present_id(&self, name: &str) -> Uuid {
         self.soft.topics.topic(name).map_or(Uuid::ZERO, |topic| topic.id)
     }
 }

@@ -58,10 +58,10 @@ impl OffsetAndMetadata {
             leader_epoch: value.leader_epoch,
             metadata: if value.metadata.is_empty() { Str::EMPTY } else { value.metadata.detached() },
             commit_timestamp: value.commit_timestamp,
-            expire_timestamp: Some(value.expire_timestamp).filter(|&at| at >= 0),
+            expire_timestamp: (value.expire_timestamp >= 0).then_some(value.expire_timestamp),
             topic_id: value.topic_id,
             is_local: local.is_some(),
-            is_reset: local.is_some_and(|it| it.is_reset.is_some()),
+            is_reset: local.is_some_and(|field| field.is_reset.is_some()),
             order,
         }
     }

@@ -23,6 +23,7 @@ impl DecisionContext<'_> {
     pub(crate) fn topics_deleted(&mut self, ticket: Ticket, topics: Vec<DeletedTopic>) {
         self.soft.deleted_topics.extend(topics);
         self.remove_deleted_topics();
+
         let limit = self.soft.options.max_deleted_topics;
         let fits = self.soft.deleted_topics.len() <= limit;
         if !fits {
@@ -58,6 +59,7 @@ impl GroupCoordinator {
                 is_gone.then(|| GroupRecord::offset_tombstone(group_id, &topic.name, partition))
             })
         });
+        // A tombstone also drops the pending offsets of its partition, so only the other partitions need one more.
         let pending = self.pending.of_topic(&topic.name).flat_map(move |(group_id, open)| {
             open.keys()
                 .filter(move |&&partition| self.offsets.get(group_id, &topic.name, partition).is_none())

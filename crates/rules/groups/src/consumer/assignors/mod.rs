@@ -66,8 +66,10 @@ impl Assignor {
 
     /// Computes the targets of all members, including empty ones.
     pub fn assign(self, spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
+        if spec.members.is_empty() {
+            return BTreeMap::new();
+        }
         match self {
-            _ if spec.members.is_empty() => BTreeMap::new(),
             Assignor::Range => range::assign(spec),
             Assignor::Uniform if spec.is_homogeneous() => uniform::assign(spec),
             Assignor::Uniform => uneven::assign(spec),
@@ -79,8 +81,8 @@ impl AssignmentSpec {
     /// Do all members read the same topics?
     fn is_homogeneous(&self) -> bool {
         let mut members = self.members.values();
-        let first = members.next();
-        members.all(|member| first.is_some_and(|first| first.topics == member.topics))
+        let Some(first) = members.next() else { return true };
+        members.all(|member| member.topics == first.topics)
     }
 }
 

@@ -21,8 +21,12 @@ struct RangeCursor {
 
 impl RangeCursor {
     fn take(&mut self) -> std::ops::Range<i32> {
-        let length = self.quota + i32::from(self.extra > 0);
-        self.extra -= i32::from(self.extra > 0);
+        let mut length = self.quota;
+        if self.extra > 0 {
+            length += 1;
+            self.extra -= 1;
+        }
+
         let start = self.next;
         self.next = (start + length).min(self.end);
         start..self.next
@@ -34,17 +38,19 @@ pub(super) fn assign(spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
     for topic in spec.members.values().flat_map(|member| &member.topics) {
         *readers.entry(*topic).or_default() += 1;
     }
-    let cuts = readers.into_iter().filter_map(|(topic, readers)| {
-        let end = *spec.topics.get(&topic)?;
-        Some((topic, RangeCursor { next: 0, end, quota: end / readers, extra: end % readers }))
-    });
-    let mut cuts: BTreeMap<Uuid, RangeCursor> = cuts.collect();
+
+    let mut cursors: BTreeMap<Uuid, RangeCursor> = BTreeMap::new();
+    for (topic, reader_count) in readers {
+        let Some(&end) = spec.topics.get(&topic) else { continue };
+        cursors.insert(topic, RangeCursor { next: 0, end, quota: end / reader_count, extra: end % reader_count });
+    }
+
     let mut members: Vec<(&Str, &MemberSpec)> = spec.members.iter().collect();
     members.sort_by_key(|(id, member)| (member.instance_id.is_none(), &member.instance_id, *id));
     let targets = members.into_iter().map(|(id, member)| {
         let mut target = Partitions::new();
         for topic in &member.topics {
-            let range = cuts.get_mut(topic).map_or(0..0, RangeCursor::take);
+            let range = cursors.get_mut(topic).map_or(0..0, RangeCursor::take);
             if !range.is_empty() {
                 target.insert(*topic, range.collect());
             }

@@ -30,6 +30,7 @@ pub(super) fn assign(spec: &AssignmentSpec) -> BTreeMap<Str, Partitions> {
             table.give(least, topic, number);
         }
     }
+
     while table.even_out() {}
     table.ids.into_iter().cloned().zip(table.targets).collect()
 }
@@ -38,9 +39,9 @@ impl<'a> Table<'a> {
     fn of(spec: &'a AssignmentSpec) -> Table<'a> {
         let mut readers: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
         let mut targets = Vec::with_capacity(spec.members.len());
-        for (place, member) in spec.members.values().enumerate() {
+        for (index, member) in spec.members.values().enumerate() {
             for topic in member.topics.iter().filter(|topic| spec.topics.contains_key(*topic)) {
-                readers.entry(*topic).or_default().push(place);
+                readers.entry(*topic).or_default().push(index);
             }
             let mut target = member.target.clone();
             target.retain(|topic, _| member.topics.contains(topic));
@@ -50,6 +51,7 @@ impl<'a> Table<'a> {
         Table { ids: spec.members.keys().collect(), targets, sizes, readers }
     }
 
+    /// The partitions of subscribed topics that no member has.
     fn free(&self, spec: &AssignmentSpec) -> Vec<(Uuid, i32)> {
         let taken: BTreeSet<(Uuid, i32)> = self
             .targets
@@ -58,7 +60,7 @@ impl<'a> Table<'a> {
             .flat_map(|(topic, numbers)| numbers.iter().map(|number| (*topic, *number)))
             .collect();
         let all = self.readers.keys().flat_map(|topic| (0..spec.topics[topic]).map(|number| (*topic, number)));
-        all.filter(|place| !taken.contains(place)).collect()
+        all.filter(|partition| !taken.contains(partition)).collect()
     }
 
     /// The topic's subscriber with the fewest partitions.
@@ -83,11 +85,17 @@ impl<'a> Table<'a> {
         has_moved
     }
 
+    /// Moves one partition of the topic from its most loaded owner to its least loaded subscriber, if they differ by
+    /// more than one. Returns whether it did.
     fn even_out_topic(&mut self, topic: Uuid) -> bool {
         let Some(least) = self.least_loaded_reader(topic) else { return false };
         let readers = self.readers[&topic].iter().copied();
-        let most = readers.filter(|reader| self.targets[*reader].contains_key(&topic)).max_by_key(|it| self.sizes[*it]);
-        let Some(most) = most.filter(|most| self.sizes[*most] > self.sizes[least] + 1) else { return false };
+        let owners = readers.filter(|reader| self.targets[*reader].contains_key(&topic));
+        let Some(most) = owners.max_by_key(|owner| self.sizes[*owner]) else { return false };
+        if self.sizes[most] <= self.sizes[least] + 1 {
+            return false;
+        }
+
         let Some(numbers) = self.targets[most].get_mut(&topic) else { return false };
         let Some(number) = numbers.pop_last() else { return false };
         if numbers.is_empty() {
