@@ -21,10 +21,12 @@ impl DeletedRecords {
     /// Adds a deletion. The count starts again if an operator has dismissed the earlier ones.
     pub fn add(earlier: Option<Self>, count: i64, now_ms: TimestampMs, dismissed_ms: TimestampMs) -> Self {
         // A leader's clock can be behind its predecessor's.
-        let last_ms = earlier.map_or(now_ms, |it| now_ms.max(it.last_ms.saturating_add(1)));
-        match earlier.filter(|it| it.last_ms > dismissed_ms) {
-            Some(it) => DeletedRecords { last_ms, first_ms: it.first_ms, count: it.count.saturating_add(count) },
-            None => DeletedRecords { last_ms, first_ms: last_ms, count },
+        let last_ms = earlier.map_or(now_ms, |earlier| now_ms.max(earlier.last_ms.saturating_add(1)));
+        match earlier {
+            Some(earlier) if earlier.last_ms > dismissed_ms => {
+                DeletedRecords { last_ms, first_ms: earlier.first_ms, count: earlier.count.saturating_add(count) }
+            }
+            _ => DeletedRecords { last_ms, first_ms: last_ms, count },
         }
     }
 

@@ -44,6 +44,7 @@ pub struct ShareCoordinator {
     pub(super) bytes: usize,
     /// The base offset of the last record batch.
     pub(super) position: Offset,
+    /// The highest offset that a snapshot has named as the start of a complete replay.
     replay_from: Offset,
 }
 
@@ -53,6 +54,7 @@ pub(super) struct Entry {
     pub(super) current: Snapshot,
     /// The base offset of the record batch with that snapshot.
     pub(super) snapshot_at: Offset,
+    /// The number of updates since that snapshot.
     pub(super) updates: usize,
 }
 
@@ -110,14 +112,17 @@ impl Ledger for ShareCoordinator {
         let (records, state) = match command {
             Command::State(key, operation) | Command::Ordered(key, operation, _) => {
                 match self.operate(soft, now, &key, operation, order) {
-                    Ok((value, state)) => (Vec::from_iter(value.map(|value| ShareStateRecord { key, value })), state),
+                    Ok((Some(value), state)) => (vec![ShareStateRecord { key, value }], state),
+                    Ok((None, state)) => (Vec::new(), state),
                     Err(code) => return Decision::answer(ticket, Answer::State(Err(code))),
                 }
             }
             Command::TopicsDeleted(ids) => {
-                (self.tombstones(soft, |key| ids.contains(&key.topic_id)), ShareState::default())
+                let tombstones = self.tombstones(soft, |key| ids.contains(&key.topic_id));
+                (tombstones, ShareState::default())
             }
         };
+
         if !records.is_empty() {
             soft.writes += records.len() as u64;
             soft.last_write = self.position;

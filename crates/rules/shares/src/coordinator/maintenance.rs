@@ -19,9 +19,11 @@ impl ShareCoordinator {
         if soft.is_checkpointing || self.has_long_tail(soft) {
             return Some(Duration::ZERO);
         }
-        (self.position > 0 || !self.entries.is_empty()).then_some(soft.next_checkpoint.min(soft.next_prune))
+        let has_records = self.position > 0 || !self.entries.is_empty();
+        has_records.then_some(soft.next_checkpoint.min(soft.next_prune))
     }
 
+    /// Whether so many records follow the last checkpoint that the next one is due before its time.
     fn has_long_tail(&self, soft: &Soft) -> bool {
         let limit = soft.options.records_per_checkpoint.max((self.bytes / STATE_BYTES_PER_RECORD) as i64);
         soft.last_write - soft.checkpoint >= limit
@@ -47,20 +49,31 @@ impl ShareCoordinator {
         if !records.is_empty() {
             return Decision { records, answers: Vec::new() };
         }
+
+        // What is redundant now is deleted only in the next round.
         soft.next_prune = now.after_ms(soft.options.prune_interval_ms);
-        Decision::answer(DRIVER, Answer::Prune(std::mem::replace(&mut soft.prunable, self.oldest_snapshot())))
+        let prune_before = std::mem::replace(&mut soft.prunable, self.oldest_snapshot());
+        Decision::answer(DRIVER, Answer::Prune(prune_before))
     }
 
     fn oldest_snapshot(&self) -> Offset {
         self.entries.values().map(|entry| entry.snapshot_at).min().unwrap_or(self.position)
     }
 
+    /// New snapshots for as many of the keys with a snapshot before the checkpoint as one record batch holds.
     fn continue_checkpoint(&self, soft: &mut Soft, now: Now) -> Vec<ShareStateRecord> {
-        let (checkpoint, mut admits) = (soft.checkpoint, batch_limit(soft));
-        let mut old = self.entries.iter().filter(|(_, entry)| entry.snapshot_at < checkpoint).peekable();
-        let next = || old.next_if(|(key, entry)| admits(record_bytes(key, entry.current.state.batches.len())));
-        let batch: Vec<_> = std::iter::from_fn(next).collect();
-        soft.is_checkpointing = old.peek().is_some();
+        let checkpoint = soft.checkpoint;
+        let mut admits = batch_limit(soft);
+        let mut outdated = self.entries.iter().filter(|(_, entry)| entry.snapshot_at < checkpoint).peekable();
+        let mut batch = Vec::new();
+        while let Some(next) =
+            outdated.next_if(|(key, entry)| admits(record_bytes(key, entry.current.state.batches.len())))
+        {
+            batch.push(next);
+        }
+        soft.is_checkpointing = outdated.peek().is_some();
+
+        // A replay from the checkpoint is complete only with the last batch of snapshots.
         let replay_from = if soft.is_checkpointing { types::NO_OFFSET } else { checkpoint };
         let records = batch.into_iter().map(|(key, entry)| {
             let epoch = entry.current.epoch.wrapping_add(1);
@@ -80,9 +93,11 @@ impl ShareCoordinator {
 
 /// Admits records by their size while they fit into one record batch, and always the first.
 fn batch_limit(soft: &Soft) -> impl FnMut(usize) -> bool + use<> {
-    let (limit, mut used) = (soft.options.max_record_bytes, 0);
+    let limit = soft.options.max_record_bytes;
+    let mut used = 0;
     move |bytes| {
+        let is_first = used == 0;
         used += bytes;
-        used == bytes || used <= limit
+        is_first || used <= limit
     }
 }

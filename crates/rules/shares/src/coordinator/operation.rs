@@ -44,13 +44,19 @@ impl ShareCoordinator {
         if !soft.exists(key) {
             return Err(ErrorCode::UnknownTopicOrPartition);
         }
+
         let entry = self.entries.get(key);
-        if entry.and_then(|it| it.current.fence).zip(order).is_some_and(|(fence, id)| fence.rejects(id, now.wall_ms)) {
+        if let Some(entry) = entry
+            && let Some(fence) = entry.current.fence
+            && let Some(id) = order
+            && fence.rejects(id, now.wall_ms)
+        {
             return Err(ErrorCode::FencedStateEpoch);
         }
+
         let value = match operation {
             Operation::Initialize { state_epoch, .. }
-                if entry.is_some_and(|it| is_repeated(it, state_epoch, order)) =>
+                if entry.is_some_and(|entry| is_repeated(entry, state_epoch, order)) =>
             {
                 None
             }
@@ -65,8 +71,13 @@ impl ShareCoordinator {
                 let entry = led_at(entry, leader_epoch)?;
                 let stored = &entry.current.state;
                 let state = ShareState { leader_epoch: leader_epoch.max(stored.leader_epoch), ..stored.clone() };
+                if leader_epoch <= stored.leader_epoch {
+                    return Ok((None, state));
+                }
+
+                // Storing the new leader's epoch fences the earlier leaders.
                 let change = ShareState { batches: Vec::new(), ..state };
-                return Ok(((leader_epoch > stored.leader_epoch).then(|| write(entry, soft, now, &change)), state));
+                return Ok((Some(write(entry, soft, now, &change)), state));
             }
             Operation::Write(change) => {
                 let entry = led_at(entry, change.leader_epoch)?;
@@ -96,26 +107,32 @@ fn initialize(
     state_epoch: i32,
     start_offset: Offset,
 ) -> Result<Option<Value>, ErrorCode> {
-    let stored = entry.map(|entry| &entry.current.state);
-    match stored {
-        _ if start_offset < NO_OFFSET => return Err(ErrorCode::InvalidRequest),
-        Some(it) if state_epoch != NO_EPOCH && state_epoch < it.state_epoch => return Err(ErrorCode::FencedStateEpoch),
-        // A late copy of the first request must not erase the progress since: the group would skip to the log's end.
-        Some(it) if state_epoch == it.state_epoch && start_offset == NO_OFFSET => return Ok(None),
-        None if soft.bytes.total().get() >= for_newcomers(soft.options.max_bytes) => {
-            soft.rejections.note(&state_machine::limits::OFFSET_MEMORY);
-            return Err(ErrorCode::PolicyViolation);
-        }
-        _ => {}
+    if start_offset < NO_OFFSET {
+        return Err(ErrorCode::InvalidRequest);
     }
+
+    let stored = entry.map(|entry| &entry.current.state);
+    if let Some(stored) = stored {
+        if state_epoch != NO_EPOCH && state_epoch < stored.state_epoch {
+            return Err(ErrorCode::FencedStateEpoch);
+        }
+        // A late copy of the first request must not erase the progress since: the group would skip to the log's end.
+        if state_epoch == stored.state_epoch && start_offset == NO_OFFSET {
+            return Ok(None);
+        }
+    } else if soft.bytes.total().get() >= for_newcomers(soft.options.max_bytes) {
+        soft.rejections.note(&state_machine::limits::OFFSET_MEMORY);
+        return Err(ErrorCode::PolicyViolation);
+    }
+
     let partition_epoch = soft.partitions.leader_epoch(key.topic_id, key.partition);
     let state = ShareState {
-        state_epoch: stored.map_or(state_epoch, |it| it.state_epoch.max(state_epoch)),
-        leader_epoch: stored.map_or(NO_EPOCH, |it| it.leader_epoch),
+        state_epoch: stored.map_or(state_epoch, |stored| stored.state_epoch.max(state_epoch)),
+        leader_epoch: stored.map_or(NO_EPOCH, |stored| stored.leader_epoch),
         start_offset,
         complete_count: if start_offset == NO_OFFSET { -1 } else { 0 },
-        log_epoch: partition_epoch.filter(|_| start_offset > 0).map(LogEpoch::Reset),
-        deleted: stored.and_then(|it| it.deleted),
+        log_epoch: if start_offset > 0 { partition_epoch.map(LogEpoch::Reset) } else { None },
+        deleted: stored.and_then(|stored| stored.deleted),
         batches: Vec::new(),
     };
     Ok(Some(snapshot(entry, state, now)))
@@ -134,7 +151,7 @@ fn check_write(key: &ShareKey, stored: &ShareState, change: &ShareState, soft: &
     if change.state_epoch != NO_EPOCH && (change.state_epoch != stored.state_epoch || is_unread) {
         return Err(ErrorCode::FencedStateEpoch);
     }
-    let is_valid = change.batches.iter().all(|it| (0..=it.last_offset).contains(&it.first_offset));
+    let is_valid = change.batches.iter().all(|batch| (0..=batch.last_offset).contains(&batch.first_offset));
     if !is_valid {
         return Err(ErrorCode::InvalidRequest);
     }
@@ -152,15 +169,17 @@ fn check_write(key: &ShareKey, stored: &ShareState, change: &ShareState, soft: &
     Ok(())
 }
 
+/// The record that stores a change: an update, or a snapshot once `updates_per_snapshot` updates follow the last one.
 fn write(entry: &Entry, soft: &Soft, now: Now, change: &ShareState) -> Value {
     let stored = &entry.current.state;
     if entry.updates >= soft.options.updates_per_snapshot {
         return snapshot(Some(entry), stored.updated(change), now);
     }
+
     // Kafka's replay takes the start offset of an update as it is, so the record has the resulting one.
     let header = stored.header_after(change);
     let batches = merge(&[], &change.batches, header.start_offset);
-    let deleted = header.deleted.filter(|_| header.deleted != stored.deleted);
+    let deleted = if header.deleted == stored.deleted { None } else { header.deleted };
     Value::Update { snapshot_epoch: entry.current.epoch, change: ShareState { batches, deleted, ..header } }
 }
 

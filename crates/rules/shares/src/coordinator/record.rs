@@ -67,10 +67,12 @@ impl ShareStateRecord {
     /// Encodes the key and the value.
     pub fn to_bytes(&self) -> Result<(Bytes, Option<Bytes>), CodecError> {
         let ShareKey { group: group_id, topic_id, partition } = self.key.clone();
-        let key = match self.is_update() {
-            true => encode_key(&ShareUpdateKey { group_id, topic_id, partition })?,
-            false => encode_key(&ShareSnapshotKey { group_id, topic_id, partition })?,
+        let key = if self.is_update() {
+            encode_key(&ShareUpdateKey { group_id, topic_id, partition })?
+        } else {
+            encode_key(&ShareSnapshotKey { group_id, topic_id, partition })?
         };
+
         let value = match &self.value {
             Value::Snapshot { snapshot: Snapshot { epoch, created_ms, written_ms, state, fence }, replay_from } => {
                 let mut value = ShareSnapshotValue {
@@ -114,20 +116,25 @@ impl ShareStateRecord {
 
     /// Decodes a record.
     pub fn from_bytes(key: Bytes, value: Option<Bytes>) -> Result<ShareStateRecord, CodecError> {
-        let (group, topic_id, partition, value) = match (ShareRecordKey::from_bytes(key)?, value) {
+        match (ShareRecordKey::from_bytes(key)?, value) {
             (ShareRecordKey::ShareSnapshot(key), value) => {
-                (key.group_id, key.topic_id, key.partition, value.map_or(Ok(Value::Tombstone), snapshot)?)
+                let key = ShareKey { group: key.group_id, topic_id: key.topic_id, partition: key.partition };
+                let value = match value {
+                    Some(bytes) => decode_snapshot(bytes)?,
+                    None => Value::Tombstone,
+                };
+                Ok(ShareStateRecord { key, value })
             }
-            (ShareRecordKey::ShareUpdate(key), Some(value)) => {
-                (key.group_id, key.topic_id, key.partition, update(value)?)
+            (ShareRecordKey::ShareUpdate(key), Some(bytes)) => {
+                let key = ShareKey { group: key.group_id, topic_id: key.topic_id, partition: key.partition };
+                Ok(ShareStateRecord { key, value: decode_update(bytes)? })
             }
-            _ => return Err("unknown record type".into()),
-        };
-        Ok(ShareStateRecord { key: ShareKey { group, topic_id, partition }, value })
+            _ => Err("unknown record type".into()),
+        }
     }
 }
 
-fn snapshot(bytes: Bytes) -> Result<Value, CodecError> {
+fn decode_snapshot(bytes: Bytes) -> Result<Value, CodecError> {
     let value: ShareSnapshotValue = decode_value(bytes)?;
     let state = ShareState {
         log_epoch: value.share_log_epoch().and_then(LogEpoch::from_field),
@@ -138,14 +145,19 @@ fn snapshot(bytes: Bytes) -> Result<Value, CodecError> {
         complete_count: value.delivery_complete_count,
         batches: decode_batches!(value.state_batches).ok_or(UNKNOWN_STATE)?,
     };
-    let (created_ms, written_ms) = (value.create_timestamp, value.write_timestamp);
-    let fence = value.fence().map(|it| Fence { id: OrderId(it.epoch, it.offset), at_ms: it.at_ms });
-    let snapshot = Snapshot { epoch: value.snapshot_epoch, created_ms, written_ms, state, fence };
+    let fence = value.fence().map(|field| Fence { id: OrderId(field.epoch, field.offset), at_ms: field.at_ms });
+    let snapshot = Snapshot {
+        epoch: value.snapshot_epoch,
+        created_ms: value.create_timestamp,
+        written_ms: value.write_timestamp,
+        state,
+        fence,
+    };
     let replay_from = value.share_replay_from().unwrap_or(NO_OFFSET);
     Ok(Value::Snapshot { snapshot, replay_from })
 }
 
-fn update(bytes: Bytes) -> Result<Value, CodecError> {
+fn decode_update(bytes: Bytes) -> Result<Value, CodecError> {
     let value: ShareUpdateValue = decode_value(bytes)?;
     let change = ShareState {
         log_epoch: value.share_log_epoch().and_then(LogEpoch::from_field),

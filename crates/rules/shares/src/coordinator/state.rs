@@ -23,7 +23,8 @@ impl ShareKey {
     /// Parses `group:topicId:partition`. The group may contain colons.
     pub fn parse(text: &str) -> Option<ShareKey> {
         let mut parts = text.rsplitn(3, ':');
-        let (partition, topic_id) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let partition = parts.next()?.parse().ok()?;
+        let topic_id = parts.next()?.parse().ok()?;
         let group = parts.next().filter(|group| !group.trim().is_empty())?;
         Some(ShareKey { group: group.into(), topic_id, partition })
     }
@@ -78,16 +79,21 @@ impl ShareState {
     /// The same without batches.
     pub(super) fn header_after(&self, change: &ShareState) -> ShareState {
         let is_late = (0..self.start_offset).contains(&change.start_offset);
+        let log_epoch = if is_late {
+            self.log_epoch
+        } else if change.log_epoch.is_none() {
+            // A Kafka leader writes no epoch, so the epoch is unknown after its change.
+            None
+        } else {
+            self.log_epoch.max(change.log_epoch)
+        };
+
         ShareState {
             state_epoch: self.state_epoch,
             leader_epoch: self.leader_epoch.max(change.leader_epoch),
             start_offset: self.start_offset.max(change.start_offset),
             complete_count: if is_late { self.complete_count } else { change.complete_count },
-            log_epoch: if is_late {
-                self.log_epoch
-            } else {
-                change.log_epoch.and(self.log_epoch.max(change.log_epoch))
-            },
+            log_epoch,
             deleted: self.deleted.max(change.deleted),
             batches: Vec::new(),
         }
@@ -99,30 +105,42 @@ impl ShareState {
 pub fn merge(old: &[StateBatch], new: &[StateBatch], start_offset: Offset) -> Vec<StateBatch> {
     let mut sorted: Vec<_> = old.iter().chain(new).filter(|batch| batch.last_offset >= start_offset).collect();
     sorted.sort_by_key(|batch| batch.first_offset);
-    let mut coming = sorted.into_iter().peekable();
-    let (mut begun, mut merged, mut at) = (BinaryHeap::new(), Vec::<StateBatch>::new(), start_offset);
+
+    // Sweep over the offsets. The heap has the batches that begin at or before `position`, with the winner on top.
+    let mut upcoming = sorted.into_iter().peekable();
+    let mut begun = BinaryHeap::new();
+    let mut merged: Vec<StateBatch> = Vec::new();
+    let mut position = start_offset;
     loop {
-        while let Some(batch) = coming.next_if(|batch| batch.first_offset <= at) {
+        while let Some(batch) = upcoming.next_if(|batch| batch.first_offset <= position) {
             begun.push((batch.delivery_count, batch.state, batch.last_offset));
         }
-        while begun.peek().is_some_and(|&(_, _, last)| last < at) {
+        while begun.peek().is_some_and(|&(_, _, last_offset)| last_offset < position) {
             begun.pop();
         }
-        let next_first = coming.peek().map(|batch| batch.first_offset);
-        let Some(&(delivery_count, state, last)) = begun.peek() else {
+
+        let next_first = upcoming.peek().map(|batch| batch.first_offset);
+        let Some(&(delivery_count, state, winner_last)) = begun.peek() else {
+            // No batch covers this offset, so skip the gap.
             let Some(first) = next_first else { return merged };
-            at = first;
+            position = first;
             continue;
         };
-        let last_offset = next_first.map_or(last, |first| last.min(first - 1));
-        match merged.last_mut() {
-            Some(it) if (it.last_offset + 1, it.state, it.delivery_count) == (at, state, delivery_count) => {
-                it.last_offset = last_offset;
-            }
-            _ => merged.push(StateBatch { first_offset: at, last_offset, state, delivery_count }),
+
+        // The winner is certain only until the next batch begins.
+        let last_offset = next_first.map_or(winner_last, |first| winner_last.min(first - 1));
+        if let Some(previous) = merged.last_mut()
+            && previous.last_offset + 1 == position
+            && previous.state == state
+            && previous.delivery_count == delivery_count
+        {
+            previous.last_offset = last_offset;
+        } else {
+            merged.push(StateBatch { first_offset: position, last_offset, state, delivery_count });
         }
+
         let Some(next) = last_offset.checked_add(1) else { return merged };
-        at = next;
+        position = next;
     }
 }
 
@@ -130,11 +148,11 @@ pub fn merge(old: &[StateBatch], new: &[StateBatch], start_offset: Offset) -> Ve
 #[macro_export]
 macro_rules! encode_batches {
     ($batches:expr, $module:ident) => {
-        Vec::from_iter($batches.iter().map(|it| $module::StateBatche {
-            first_offset: it.first_offset,
-            last_offset: it.last_offset,
-            delivery_state: it.state.id(),
-            delivery_count: it.delivery_count,
+        Vec::from_iter($batches.iter().map(|batch| $module::StateBatche {
+            first_offset: batch.first_offset,
+            last_offset: batch.last_offset,
+            delivery_state: batch.state.id(),
+            delivery_count: batch.delivery_count,
             ..Default::default()
         }))
     };
@@ -144,12 +162,12 @@ macro_rules! encode_batches {
 #[macro_export]
 macro_rules! decode_batches {
     ($batches:expr) => {
-        Option::<Vec<_>>::from_iter($batches.iter().map(|it| {
-            $crate::DeliveryState::from_id(it.delivery_state).map(|state| $crate::StateBatch {
-                first_offset: it.first_offset,
-                last_offset: it.last_offset,
+        Option::<Vec<_>>::from_iter($batches.iter().map(|batch| {
+            $crate::DeliveryState::from_id(batch.delivery_state).map(|state| $crate::StateBatch {
+                first_offset: batch.first_offset,
+                last_offset: batch.last_offset,
                 state,
-                delivery_count: it.delivery_count,
+                delivery_count: batch.delivery_count,
             })
         }))
     };

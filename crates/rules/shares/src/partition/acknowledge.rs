@@ -74,7 +74,10 @@ impl<'a> Acknowledgements<'a> {
                 return Err(AcknowledgeError::Order);
             }
             end = last + 1;
-            if ![1, end - first].contains(&(types.len() as i64)) || types.iter().any(|it| !(0..=highest).contains(it)) {
+
+            let type_count = types.len() as i64;
+            let covers_offsets = type_count == 1 || type_count == end - first;
+            if !covers_offsets || types.iter().any(|id| !(0..=highest).contains(id)) {
                 return Err(AcknowledgeError::Types);
             }
         }
@@ -85,8 +88,11 @@ impl<'a> Acknowledgements<'a> {
     pub fn runs(&self) -> impl Iterator<Item = (Offset, Offset, AcknowledgeType)> {
         self.0.iter().flat_map(|&(first, last, types)| {
             types.chunk_by(i8::eq).scan(first, move |position, run| {
-                let end = if types.len() == 1 { last + 1 } else { *position + run.len() as i64 };
-                Some((std::mem::replace(position, end), end, AcknowledgeType::ALL[run[0] as usize]))
+                let run_first = *position;
+                // A single type applies to the whole batch.
+                let run_end = if types.len() == 1 { last + 1 } else { run_first + run.len() as i64 };
+                *position = run_end;
+                Some((run_first, run_end, AcknowledgeType::ALL[run[0] as usize]))
             })
         })
     }
@@ -104,10 +110,15 @@ impl SharePartition {
         acknowledgements: &Acknowledgements<'_>,
     ) -> Result<u64, AcknowledgeError> {
         self.expire(now);
-        let (start, options) = (self.start_offset(), self.options);
-        if let Some((first, ..)) = acknowledgements.runs().next().filter(|run| run.0 < start.min(self.timed_out_end)) {
+        let start = self.start_offset();
+        let options = self.options;
+        if let Some((first, ..)) = acknowledgements.runs().next()
+            && first < start.min(self.timed_out_end)
+        {
             return Err(AcknowledgeError::NotAcquired(first));
         }
+
+        // Check every run before the first change, so that they apply all or not at all.
         let runs = || acknowledgements.runs().filter(|&(_, end, _)| end > start);
         for (first, end, kind) in runs() {
             if kind == AcknowledgeType::Renew && !options.allows_renewal {
@@ -123,6 +134,7 @@ impl SharePartition {
                 return Err(AcknowledgeError::NotAcquired(first.max(range.first)));
             }
         }
+
         for (first, end, kind) in runs() {
             self.ranges.change(first, end, |range| {
                 Some(match kind {
@@ -135,6 +147,8 @@ impl SharePartition {
             });
         }
         self.ranges.compact();
+
+        // A renewal changes only a lock, which is not stored, so it waits for no write.
         let only_renews = acknowledgements.runs().all(|(.., kind)| kind == AcknowledgeType::Renew);
         Ok(if only_renews { self.stored } else { self.last_write() })
     }

@@ -74,21 +74,26 @@ pub struct Acquired {
 pub(super) struct Delay {
     /// When the next new batch is due, while it is not.
     pub(super) until: Option<Duration>,
-    /// The batches before this offset are due at this time at the latest. A timestamp in the future would otherwise
+    /// The batches before this offset are due at `latest_due` at the latest. A timestamp in the future would otherwise
     /// block the partition.
-    latest: (Offset, Duration),
+    capped_end: Offset,
+    latest_due: Duration,
 }
 
 impl Delay {
+    /// Whether the batch is not due yet. If so, `until` is set to the time at which it is.
     fn holds_back(&mut self, now: Now, delay_ms: i64, batch: &LogBatch, readable_end: Offset) -> bool {
         let left_ms = batch.timestamp.saturating_add(delay_ms).saturating_sub(now.wall_ms);
         if delay_ms <= 0 || left_ms <= 0 {
             return false;
         }
-        if batch.first >= self.latest.0 {
-            self.latest = (readable_end, now.after_ms(delay_ms));
+
+        if batch.first >= self.capped_end {
+            self.capped_end = readable_end;
+            self.latest_due = now.after_ms(delay_ms);
         }
-        self.until = Some(now.after_ms(left_ms).min(self.latest.1)).filter(|until| *until > now.monotonic);
+        let due = now.after_ms(left_ms).min(self.latest_due);
+        self.until = if due > now.monotonic { Some(due) } else { None };
         self.until.is_some()
     }
 }
@@ -96,8 +101,11 @@ impl Delay {
 /// One call of [`SharePartition::acquire`].
 struct Fetch {
     acquired: Vec<Acquired>,
+    /// The state that the acquired records get.
     lock: State,
+    /// What remains of the request's limit. It is negative after an overshoot.
     records_left: i64,
+    /// How far the fetch may exceed that limit to reach the end of a log batch.
     overshoot: i64,
     batch_size: i64,
     /// The delivery count of the failing records to which the fetch is limited.
@@ -109,7 +117,8 @@ impl Fetch {
     fn add(&mut self, first: Offset, end: Offset, delivery_count: i16) -> bool {
         self.records_left -= end - first;
         if let Some(last) = self.acquired.last_mut()
-            && (last.end, last.delivery_count) == (first, delivery_count)
+            && last.end == first
+            && last.delivery_count == delivery_count
             && last.end - last.first < self.batch_size
         {
             last.end = end;
@@ -123,8 +132,11 @@ impl Fetch {
 impl SharePartition {
     /// The offset from which to read the log; `None` while no record can be acquired, whatever the log has.
     pub fn next_offset(&self, is_memory_low: bool) -> Option<Offset> {
-        let again = self.ranges.iter().find(|range| self.is_deliverable(range)).map(|range| range.first);
-        again.or_else(|| (self.delay.until.is_none() && self.free_locks(is_memory_low) > 0).then(|| self.ranges.end()))
+        if let Some(redelivery) = self.ranges.iter().find(|range| self.is_deliverable(range)) {
+            return Some(redelivery.first);
+        }
+        let may_acquire_new = self.delay.until.is_none() && self.free_locks(is_memory_low) > 0;
+        may_acquire_new.then(|| self.ranges.end())
     }
 
     /// The first offset after the window, if that is full and has no record to deliver again.
@@ -133,6 +145,7 @@ impl SharePartition {
         is_blocked.then(|| self.ranges.end())
     }
 
+    /// A released record is delivered again only when the write with its release is complete.
     fn is_deliverable(&self, range: &Range) -> bool {
         range.state == State::Available && range.write <= self.stored
     }
@@ -140,60 +153,72 @@ impl SharePartition {
     /// How many new records fit into the window. Kafka's window includes final records. With a retry back-off they
     /// count once per range, or one failing record would stop the partition for all its back-offs.
     fn free_locks(&self, is_memory_low: bool) -> i64 {
+        // While dead letters are stalled, the window begins after the leading ranges that need no further delivery.
         let is_behind = |range: &&Range| range.state.is_final() || matches!(range.state, State::Archiving(_));
         let allowed_behind = if self.are_letters_stalled && !is_memory_low { MAX_STALLED_RANGES } else { 0 };
         let behind = self.ranges.iter().take(allowed_behind).take_while(is_behind).count();
+
         let mut window = self.ranges.iter().skip(behind);
         let used = match self.options.backoff_ms {
             0 => window.next().map_or(0, |first| self.ranges.end() - first.first),
             _ => window.map(|range| if range.state.is_final() { 1 } else { range.len() }).sum(),
         };
+
         let limit = if is_memory_low { LOW_MEMORY_LOCKS } else { i64::MAX };
         self.options.max_locks.min(limit) - used
     }
 
     /// Locks records of these batches for a member, and archives the offsets that have nothing to deliver.
     pub fn acquire(&mut self, now: Now, request: &Acquire, log: &LogRead) -> Vec<Acquired> {
+        let record_limit = if request.is_memory_low { LOW_MEMORY_LOCKS } else { i32::MAX.into() };
         let mut fetch = Fetch {
             acquired: Vec::new(),
             lock: State::Acquired { owner: request.owner, until: now.after_ms(self.options.lock_ms) },
-            records_left: request.max_records.min(if request.is_memory_low {
-                LOW_MEMORY_LOCKS
-            } else {
-                i32::MAX.into()
-            }),
+            records_left: request.max_records.min(record_limit),
             overshoot: if request.is_exact || request.is_memory_low { 0 } else { MAX_OVERSHOOT },
             batch_size: if request.is_exact { i64::MAX } else { request.batch_size },
             isolated: None,
         };
-        let (mut position, mut free_locks) = (log.from, self.free_locks(request.is_memory_low));
+        let mut position = log.from;
+        let mut free_locks = self.free_locks(request.is_memory_low);
+
         for batch in &log.batches {
             if position > self.ranges.end() {
                 break;
             }
+
+            // Archive the gap before the batch, and the batch too if it has nothing to deliver.
             self.skip(position, if batch.is_skipped { batch.end } else { batch.first });
             position = batch.end;
             if batch.is_skipped {
                 continue;
             }
+
             if fetch.records_left <= 0 || !self.redeliver(&mut fetch, batch) {
                 break;
             }
-            let (first, allowed) = (self.ranges.end(), fetch.records_left.min(free_locks));
+
+            // The rest of the batch has never been delivered.
+            let first = self.ranges.end();
             if first >= batch.end {
                 continue;
             }
+            let allowed = fetch.records_left.min(free_locks);
             let is_full = allowed <= 0 || fetch.isolated.is_some();
             if is_full || self.delay.holds_back(now, self.options.delay_ms, batch, log.readable_end) {
                 break;
             }
+
             let end = batch.end.min(first.saturating_add(allowed + fetch.overshoot));
             free_locks -= end - first;
-            match fetch.add(first, end, 1) {
-                true => self.ranges.grow_last(end),
-                false => self.ranges.extend_to(end, fetch.lock, 1),
+            let continues_range = fetch.add(first, end, 1);
+            if continues_range {
+                self.ranges.grow_last(end);
+            } else {
+                self.ranges.extend_to(end, fetch.lock, 1);
             }
         }
+
         self.ranges.compact();
         fetch.acquired
     }
@@ -204,15 +229,23 @@ impl SharePartition {
         loop {
             let found = self.ranges.overlapping(position, batch.end).find(|range| self.is_deliverable(range)).copied();
             let Some(range) = found else { return true };
-            let limit = self.isolation_limit(&range);
-            if let (Some(limit), true) = (limit, fetch.acquired.is_empty()) {
-                (fetch.isolated, fetch.overshoot) = (Some(range.count), 0);
+
+            // If the first records of a fetch are failing ones, it takes only records with their delivery count.
+            // Otherwise it ends before the first failing record.
+            let isolation_limit = self.isolation_limit(&range);
+            if let Some(limit) = isolation_limit
+                && fetch.acquired.is_empty()
+            {
+                fetch.isolated = Some(range.count);
+                fetch.overshoot = 0;
                 fetch.records_left = fetch.records_left.min(limit);
             }
+            let needed_isolation = isolation_limit.is_some().then_some(range.count);
             let allowed = fetch.records_left + fetch.overshoot;
-            if allowed <= 0 || fetch.isolated != limit.map(|_| range.count) {
+            if allowed <= 0 || fetch.isolated != needed_isolation {
                 return false;
             }
+
             let first = range.first.max(position);
             position = range.end.min(batch.end).min(first.saturating_add(allowed));
             self.ranges.change(first, position, |_| Some(fetch.lock));
@@ -223,11 +256,15 @@ impl SharePartition {
     /// From half the delivery limit on, each delivery has half as many records, and the last one has a single record.
     /// A record that crashes its consumer then takes no other record to the limit.
     fn isolation_limit(&self, range: &Range) -> Option<i64> {
-        let (limit, count) = (i64::from(self.options.delivery_limit), i64::from(range.count));
-        if count > 0 && count + 1 >= limit {
+        let limit = i64::from(self.options.delivery_limit);
+        let count = i64::from(range.count);
+        let is_last_delivery = count > 0 && count + 1 >= limit;
+        if is_last_delivery {
             return Some(1);
         }
-        let halvings = count - ((limit + 1) / 2).max(2) + 1;
+
+        let first_halved_count = ((limit + 1) / 2).max(2);
+        let halvings = count - first_halved_count + 1;
         (halvings > 0).then(|| (range.original_len >> halvings.min(62)).max(1))
     }
 }

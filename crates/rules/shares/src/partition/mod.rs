@@ -184,7 +184,8 @@ impl SharePartition {
     /// Continues from the coordinator's state, whose batches are in order. Offsets between them are available.
     pub fn load(options: Options, start_offset: Offset, batches: &[StateBatch]) -> SharePartition {
         let mut ranges = Ranges::new(start_offset);
-        for batch in batches.iter().filter(|it| it.first_offset <= it.last_offset && it.last_offset < Offset::MAX) {
+        let is_valid = |batch: &&StateBatch| batch.first_offset <= batch.last_offset && batch.last_offset < Offset::MAX;
+        for batch in batches.iter().filter(is_valid) {
             let count = batch.delivery_count.max(0);
             let state = match batch.state {
                 DeliveryState::Available | DeliveryState::Acquired => State::Available,
@@ -197,6 +198,7 @@ impl SharePartition {
             ranges.extend_to(batch.first_offset, State::Available, 0);
             ranges.extend_to(batch.last_offset + 1, state, count);
         }
+
         let mut partition = SharePartition {
             options,
             ranges,
@@ -218,7 +220,11 @@ impl SharePartition {
 
     /// Applies changed settings, also to the records that wait for a delivery. Pending dead letters remain.
     pub fn configure(&mut self, now: Now, options: Options) {
-        (self.options, self.delay) = (options, Delay::default());
+        self.options = options;
+        self.delay = Delay::default();
+
+        // A running back-off can become shorter, but never longer. A record that has reached the new delivery limit is
+        // not delivered again.
         self.ranges.change_all(|range| match (range.state, options.released(now, range.count)) {
             (State::BackingOff { until }, State::BackingOff { until: new }) if until <= new => None,
             (State::BackingOff { .. }, new) => Some(new),
@@ -286,9 +292,11 @@ impl SharePartition {
         if first < end {
             self.ranges.extend_to(end, State::Available, 0);
             self.ranges.change(first, end, |range| {
-                let waits = matches!(range.state, State::Available | State::BackingOff { .. });
-                skipped += if waits { range.len() } else { 0 };
-                waits.then_some(State::Archived)
+                if !matches!(range.state, State::Available | State::BackingOff { .. }) {
+                    return None;
+                }
+                skipped += range.len();
+                Some(State::Archived)
             });
         }
         skipped
@@ -314,8 +322,10 @@ impl SharePartition {
     /// Archives the records of these dead letters, which the dead-letter topic has acknowledged.
     pub fn archive(&mut self, written: &[DeadLetter]) {
         for run in written.chunk_by(|one, next| one.offset + 1 == next.offset) {
-            let (first, end) = (run[0].offset, run[0].offset + run.len() as i64);
-            self.ranges.change(first, end, |it| matches!(it.state, State::Archiving(_)).then_some(State::Archived));
+            let first = run[0].offset;
+            let end = first + run.len() as i64;
+            self.ranges
+                .change(first, end, |range| matches!(range.state, State::Archiving(_)).then_some(State::Archived));
         }
         self.ranges.compact();
     }
@@ -340,7 +350,9 @@ impl SharePartition {
         if !self.is_write_due() {
             return None;
         }
-        (self.ranges.begun, self.ranges.is_changed) = (self.stored + 1, false);
+
+        self.ranges.begun = self.stored + 1;
+        self.ranges.is_changed = false;
         Some(StateWrite {
             start_offset: self.start_offset(),
             complete_count: self.ranges.count(State::is_final).try_into().unwrap_or(i32::MAX),

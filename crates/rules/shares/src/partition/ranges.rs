@@ -60,6 +60,14 @@ impl Range {
         matches!(self.state, State::Acquired { owner, .. } if owner == member)
     }
 
+    /// Whether the two can become one range. Final records are never delivered again, so their original length and
+    /// their write may differ.
+    fn can_join(&self, next: &Range) -> bool {
+        self.state == next.state
+            && self.count == next.count
+            && (self.state.is_final() || (self.original_len == next.original_len && self.write == next.write))
+    }
+
     pub(super) fn batch(&self) -> StateBatch {
         let state = self.state.kind();
         StateBatch { first_offset: self.first, last_offset: self.end - 1, state, delivery_count: self.count }
@@ -116,7 +124,9 @@ impl Ranges {
     /// Adds the offsets before `end` to the last range.
     pub(super) fn grow_last(&mut self, end: Offset) {
         if let Some(last) = self.list.last_mut() {
-            (last.end, last.original_len, self.end) = (end, end - last.first, end);
+            last.end = end;
+            last.original_len = end - last.first;
+            self.end = end;
         }
     }
 
@@ -137,8 +147,12 @@ impl Ranges {
             let Some(state) = next(range) else { continue };
             match state.kind() {
                 kind if kind == range.state.kind() => {}
+                // Locks are only in memory, so acquiring needs no write.
                 DeliveryState::Acquired => range.count += 1,
-                _ => (range.write, self.is_changed) = (self.begun + 1, true),
+                _ => {
+                    range.write = self.begun + 1;
+                    self.is_changed = true;
+                }
             }
             range.state = state;
         }
@@ -153,14 +167,16 @@ impl Ranges {
     pub(super) fn compact(&mut self) {
         let done = self.iter().take_while(|range| range.state.is_final()).count();
         self.list.drain(..done);
+
         self.list.dedup_by(|next, range| {
-            let is_equal = (range.state, range.count) == (next.state, next.count)
-                && (range.state.is_final() || (range.original_len, range.write) == (next.original_len, next.write));
-            if is_equal {
-                (range.end, range.write) = (next.end, range.write.max(next.write));
+            if !range.can_join(next) {
+                return false;
             }
-            is_equal
+            range.end = next.end;
+            range.write = range.write.max(next.write);
+            true
         });
+
         if self.list.capacity() > KEPT_RANGES + 4 * self.list.len() {
             self.list.shrink_to(KEPT_RANGES + self.list.len());
         }
