@@ -40,16 +40,18 @@ pub fn assign(subtopologies: &[Tasks], members: &[Member], standby_replicas: usi
     if members.is_empty() {
         return Vec::new();
     }
-    let ids = |(subtopology, tasks): (usize, &Tasks)| {
-        (0..tasks.count).map(move |partition| TaskId { subtopology, partition })
-    };
-    let mut tasks: Vec<TaskId> = subtopologies.iter().enumerate().flat_map(ids).collect();
-    let previous_active = owners(members, |it| &it.active);
-    let previous_standby = owners(members, |it| &it.standby);
+
+    let mut tasks = Vec::new();
+    for (subtopology, Tasks { count, .. }) in subtopologies.iter().enumerate() {
+        tasks.extend((0..*count).map(|partition| TaskId { subtopology, partition }));
+    }
+    let previous_active = owners(members, |assignment| &assignment.active);
+    let previous_standby = owners(members, |assignment| &assignment.standby);
     let mut state = State::new(members);
     state.assign_active(&tasks, [&previous_active, &previous_standby]);
 
     let active_count = tasks.len();
+    // A process never gets a task twice, and one process has the active task.
     let replicas = standby_replicas.min(state.process_tasks.len() - 1);
     tasks.retain(|task| subtopologies[task.subtopology].is_stateful);
     let quota = (active_count + tasks.len() * replicas).div_ceil(members.len());
@@ -63,16 +65,33 @@ type Owners = BTreeMap<TaskId, Vec<usize>>;
 fn owners(members: &[Member], role: fn(&Assignment) -> &BTreeSet<TaskId>) -> Owners {
     let mut owners = Owners::new();
     for (index, member) in members.iter().enumerate() {
-        role(&member.previous).iter().for_each(|task| owners.entry(*task).or_default().push(index));
+        for task in role(&member.previous) {
+            owners.entry(*task).or_default().push(index);
+        }
     }
     owners
+}
+
+/// How a member holds a task.
+#[derive(Clone, Copy)]
+enum Role {
+    Active,
+    Standby,
+}
+
+/// A member's process, and its rank among the members of that process.
+#[derive(Clone, Copy)]
+struct Position {
+    process: usize,
+    rank: usize,
 }
 
 /// The assignment so far. Members and processes are indexes.
 struct State {
     assignments: Vec<Assignment>,
-    /// Each member's process, and its rank among the members of that process.
-    positions: Vec<(usize, usize)>,
+    /// The position of each member.
+    positions: Vec<Position>,
+    /// The tasks of each process, in either role.
     process_tasks: Vec<BTreeSet<TaskId>>,
     /// (load, rank, member). The rank spreads tasks over processes before it fills the threads of one.
     by_load: BTreeSet<(usize, usize, usize)>,
@@ -80,18 +99,20 @@ struct State {
 
 impl State {
     fn new(members: &[Member]) -> State {
-        let mut processes: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
+        // For each process id, the position that its next member gets.
+        let mut next_positions: BTreeMap<&str, Position> = BTreeMap::new();
         let mut positions = Vec::with_capacity(members.len());
         for member in members {
-            let next = processes.len();
-            let position = processes.entry(&member.process_id).or_insert((next, 0));
+            let in_new_process = Position { process: next_positions.len(), rank: 0 };
+            let position = next_positions.entry(&member.process_id).or_insert(in_new_process);
             positions.push(*position);
-            position.1 += 1;
+            position.rank += 1;
         }
+
         State {
             assignments: vec![Assignment::default(); members.len()],
-            process_tasks: vec![BTreeSet::new(); processes.len()],
-            by_load: positions.iter().enumerate().map(|(member, &(_, rank))| (0, rank, member)).collect(),
+            process_tasks: vec![BTreeSet::new(); next_positions.len()],
+            by_load: positions.iter().enumerate().map(|(member, position)| (0, position.rank, member)).collect(),
             positions,
         }
     }
@@ -101,32 +122,37 @@ impl State {
     }
 
     fn may_take(&self, member: usize, task: TaskId) -> bool {
-        !self.process_tasks[self.positions[member].0].contains(&task)
+        !self.process_tasks[self.positions[member].process].contains(&task)
     }
 
-    fn give(&mut self, member: usize, task: TaskId, is_active: bool) {
-        let ((process, rank), load) = (self.positions[member], self.load(member));
+    fn give(&mut self, member: usize, task: TaskId, role: Role) {
+        let Position { process, rank } = self.positions[member];
+        let load = self.load(member);
         self.by_load.remove(&(load, rank, member));
         self.by_load.insert((load + 1, rank, member));
+
         self.process_tasks[process].insert(task);
         let assignment = &mut self.assignments[member];
-        if is_active { &mut assignment.active } else { &mut assignment.standby }.insert(task);
+        match role {
+            Role::Active => assignment.active.insert(task),
+            Role::Standby => assignment.standby.insert(task),
+        };
     }
 
     /// Gives the task to the least loaded of its previous owners that have fewer tasks than `quota`.
-    fn give_back(&mut self, task: TaskId, owners: &Owners, quota: usize, is_active: bool) -> Option<usize> {
+    fn give_back(&mut self, task: TaskId, owners: &Owners, quota: usize, role: Role) -> Option<usize> {
         let candidates = owners.get(&task)?.iter().copied();
         let member = candidates
-            .filter(|&it| self.load(it) < quota && self.may_take(it, task))
-            .min_by_key(|&it| self.load(it))?;
-        self.give(member, task, is_active);
+            .filter(|&owner| self.load(owner) < quota && self.may_take(owner, task))
+            .min_by_key(|&owner| self.load(owner))?;
+        self.give(member, task, role);
         Some(member)
     }
 
-    fn give_to_least_loaded(&mut self, task: TaskId, is_active: bool) {
+    fn give_to_least_loaded(&mut self, task: TaskId, role: Role) {
         let member = self.by_load.iter().map(|&(_, _, member)| member).find(|&member| self.may_take(member, task));
         if let Some(member) = member {
-            self.give(member, task, is_active);
+            self.give(member, task, role);
         }
     }
 
@@ -134,26 +160,36 @@ impl State {
         let share = tasks.len() / self.assignments.len();
         // The number of members that may still exceed the share by one.
         let mut spare = tasks.len() % self.assignments.len();
+
         // A member above its quota keeps its low partitions, so it gives up tasks of every subtopology.
-        let mut left = tasks.to_vec();
-        left.sort_by_key(|task| (task.partition, task.subtopology));
+        let mut unassigned = tasks.to_vec();
+        unassigned.sort_by_key(|task| (task.partition, task.subtopology));
         for owners in preferred {
-            left.retain(|&task| {
-                let Some(member) = self.give_back(task, owners, share + spare.min(1), true) else { return true };
-                spare -= usize::from(self.load(member) > share);
+            unassigned.retain(|&task| {
+                let quota = if spare > 0 { share + 1 } else { share };
+                let Some(member) = self.give_back(task, owners, quota, Role::Active) else { return true };
+                if self.load(member) > share {
+                    spare -= 1;
+                }
                 false
             });
         }
-        left.sort();
-        left.into_iter().for_each(|task| self.give_to_least_loaded(task, true));
+
+        unassigned.sort();
+        for task in unassigned {
+            self.give_to_least_loaded(task, Role::Active);
+        }
     }
 
     fn assign_standbys(&mut self, tasks: &[TaskId], replicas: usize, quota: usize, preferred: [&Owners; 2]) {
-        let mut left: Vec<TaskId> = tasks.iter().flat_map(|&task| std::iter::repeat_n(task, replicas)).collect();
+        let mut unassigned: Vec<TaskId> = tasks.iter().flat_map(|&task| std::iter::repeat_n(task, replicas)).collect();
         for owners in preferred {
-            left.retain(|&task| self.give_back(task, owners, quota, false).is_none());
+            unassigned.retain(|&task| self.give_back(task, owners, quota, Role::Standby).is_none());
         }
-        left.into_iter().for_each(|task| self.give_to_least_loaded(task, false));
+
+        for task in unassigned {
+            self.give_to_least_loaded(task, Role::Standby);
+        }
     }
 }
 

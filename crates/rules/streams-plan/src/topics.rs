@@ -90,11 +90,16 @@ type Counts<'a> = BTreeMap<&'a str, i32>;
 /// Plans a topology. `partitions_of` returns the partition count of a topic that exists.
 pub fn plan(subtopologies: &[Subtopology], partitions_of: &dyn Fn(&str) -> Option<i32>) -> Result<Plan, PlanError> {
     let mut counts = source_counts(subtopologies, partitions_of)?;
-    let fixed = subtopologies.iter().flat_map(|it| &it.repartition_source_topics).filter(|it| it.partitions > 0);
-    counts.extend(fixed.map(|topic| (topic.name.as_str(), topic.partitions)));
+    for topic in subtopologies.iter().flat_map(|subtopology| &subtopology.repartition_source_topics) {
+        if topic.partitions > 0 {
+            counts.insert(&topic.name, topic.partitions);
+        }
+    }
+
+    // The counts so far are those of existing topics, or are set by the topology. Only derived ones may change.
     let mut rigid: BTreeSet<&str> = counts.keys().copied().collect();
     derive_repartition_counts(subtopologies, &mut counts)?;
-    for group in subtopologies.iter().flat_map(|it| &it.copartition_groups) {
+    for group in subtopologies.iter().flat_map(|subtopology| &subtopology.copartition_groups) {
         copartition(group, &mut rigid, &mut counts)?;
     }
 
@@ -106,14 +111,17 @@ pub fn plan(subtopologies: &[Subtopology], partitions_of: &dyn Fn(&str) -> Optio
             return Err(PlanError::InvalidTopology(format!("Subtopology {} reads no topic.", subtopology.id)));
         }
         plan.tasks.push(Tasks { count, is_stateful: !subtopology.changelog_topics.is_empty() });
+
         for topic in &subtopology.repartition_source_topics {
-            internal.insert(&topic.name, (topic, counts.get(topic.name.as_str()).copied().unwrap_or(count)));
+            let partitions = counts.get(topic.name.as_str()).copied().unwrap_or(count);
+            internal.insert(&topic.name, (topic, partitions));
         }
         for topic in &subtopology.changelog_topics {
             let (_, partitions) = internal.entry(&topic.name).or_insert((topic, count));
             *partitions = count.max(*partitions);
         }
     }
+
     for (name, (topic, partitions)) in internal {
         match partitions_of(name) {
             None => plan.missing_topics.push(InternalTopic { partitions, ..topic.clone() }),
@@ -130,12 +138,14 @@ pub fn plan(subtopologies: &[Subtopology], partitions_of: &dyn Fn(&str) -> Optio
     Ok(plan)
 }
 
+/// The partition counts of the user's topics, which must all exist.
 fn source_counts<'a>(
     subtopologies: &'a [Subtopology],
     partitions_of: &dyn Fn(&str) -> Option<i32>,
 ) -> Result<Counts<'a>, PlanError> {
-    let (mut counts, mut missing) = (Counts::new(), BTreeSet::new());
-    for name in subtopologies.iter().flat_map(|it| &it.source_topics) {
+    let mut counts = Counts::new();
+    let mut missing = BTreeSet::new();
+    for name in subtopologies.iter().flat_map(|subtopology| &subtopology.source_topics) {
         if let Some(count) = partitions_of(name) {
             counts.insert(name, count);
         } else {
@@ -156,10 +166,16 @@ fn derive_repartition_counts<'a>(subtopologies: &'a [Subtopology], counts: &mut 
     let mut readers: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     let mut writers: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (index, subtopology) in subtopologies.iter().enumerate() {
-        subtopology.repartition_source_topics.iter().for_each(|it| readers.entry(&it.name).or_default().push(index));
-        subtopology.repartition_sink_topics.iter().for_each(|name| writers.entry(name).or_default().push(index));
+        for topic in &subtopology.repartition_source_topics {
+            readers.entry(&topic.name).or_default().push(index);
+        }
+        for name in &subtopology.repartition_sink_topics {
+            writers.entry(name).or_default().push(index);
+        }
     }
-    let mut widths: Vec<i32> = subtopologies.iter().map(|it| widest_input(it, counts)).collect();
+
+    // A subtopology's width is its widest known input. It is ready to pass that on as soon as it has one.
+    let mut widths: Vec<i32> = subtopologies.iter().map(|subtopology| widest_input(subtopology, counts)).collect();
     let mut ready: BTreeSet<usize> = (0..widths.len()).filter(|&index| widths[index] > 0).collect();
     while let Some(index) = ready.pop_first() {
         for name in &subtopologies[index].repartition_sink_topics {
@@ -176,6 +192,7 @@ fn derive_repartition_counts<'a>(subtopologies: &'a [Subtopology], counts: &mut 
             }
         }
     }
+
     match readers.keys().find(|name| !counts.contains_key(*name)) {
         None => Ok(()),
         Some(name) => Err(PlanError::InvalidTopology(format!(
@@ -192,18 +209,21 @@ fn copartition<'a>(
 ) -> Result<(), PlanError> {
     let known = || group.iter().filter_map(|name| Some((name.as_str(), *counts.get(name.as_str())?)));
     let deciding: Vec<(&str, i32)> = known().filter(|(name, _)| rigid.contains(name)).collect();
-    if deciding.windows(2).any(|pair| pair[0].1 != pair[1].1) {
+    let rigid_count = deciding.first().map(|&(_, count)| count);
+    if deciding.iter().any(|&(_, count)| Some(count) != rigid_count) {
         let sizes: Vec<String> = deciding.iter().map(|(name, count)| format!("{name} has {count}")).collect();
         return Err(PlanError::IncorrectlyPartitioned(format!(
             "Joined topics must have the same number of partitions, but {}. Repartition one of them before the join.",
             sizes.join(", ")
         )));
     }
-    let count = deciding.first().map(|(_, count)| *count).or_else(|| known().map(|(_, count)| count).max());
+
+    // Without a rigid topic, the widest one decides.
+    let Some(count) = rigid_count.or_else(|| known().map(|(_, count)| count).max()) else { return Ok(()) };
     for name in group {
-        if let (Some(entry), Some(count)) = (counts.get_mut(name.as_str()), count) {
+        if let Some(entry) = counts.get_mut(name.as_str()) {
             *entry = count;
-            if !deciding.is_empty() {
+            if rigid_count.is_some() {
                 rigid.insert(name);
             }
         }
