@@ -77,10 +77,12 @@ impl DecisionContext<'_> {
         if transaction.state.is_prepared() {
             return Err(ErrorCode::ConcurrentTransactions);
         }
+
         let is_open = transaction.state == TransactionState::Ongoing;
         if is_open && transaction.contains_all(&command.partitions) {
             return Ok(None);
         }
+
         let mut added = Transaction {
             state: TransactionState::Ongoing,
             start_ms: if is_open { transaction.start_ms } else { self.now.wall_ms },
@@ -88,12 +90,14 @@ impl DecisionContext<'_> {
             ..transaction.clone()
         };
         added.add(&command.partitions);
-        if !self.fits(&command.transactional_id, &added) {
+
+        let id = &command.transactional_id;
+        if !self.fits(id, &added) {
             // A Produce request can get this error too, and MESSAGE_TOO_LARGE would make its producer split the batch.
             return Err(ErrorCode::PolicyViolation);
         }
-        let (id, before) = (&command.transactional_id, transaction);
-        if self.memory_with(added.bytes(id).saturating_sub(before.bytes(id))) > self.soft.options.max_bytes {
+        let growth = added.bytes(id).saturating_sub(transaction.bytes(id));
+        if self.memory_with(growth) > self.soft.options.max_bytes {
             self.soft.rejections.note(&state_machine::limits::TRANSACTION_MEMORY);
             return Err(ErrorCode::PolicyViolation);
         }
@@ -107,18 +111,15 @@ impl DecisionContext<'_> {
                 command.response_with(ErrorCode::ConcurrentTransactions)
             }
             Ok(transaction) => {
-                let partitions = command.partitions.iter();
-                let verified = partitions.flat_map(|(topic, numbers)| {
-                    numbers.iter().map(|&partition| VerifiedPartition {
-                        topic: topic.clone(),
-                        partition,
-                        error: match transaction.contains(topic, partition) {
-                            true => ErrorCode::None,
-                            false => ErrorCode::TransactionAbortable,
-                        },
-                    })
-                });
-                Answer::Verified(verified.collect())
+                let mut verified = Vec::new();
+                for (topic, partitions) in &command.partitions {
+                    for &partition in partitions {
+                        let is_added = transaction.contains(topic, partition);
+                        let error = if is_added { ErrorCode::None } else { ErrorCode::TransactionAbortable };
+                        verified.push(VerifiedPartition { topic: topic.clone(), partition, error });
+                    }
+                }
+                Answer::Verified(verified)
             }
         };
         self.answer(ticket, answer);

@@ -52,17 +52,17 @@ pub enum Answer {
 impl Answer {
     /// The error response of the same type, for a failure of the log or the driver with this `code`.
     pub(crate) fn refused(self, code: ErrorCode) -> Answer {
-        let told = client_error(code);
+        let error = client_error(code);
         match self {
-            Answer::Producer(_) | Answer::NeedsProducerId => Answer::Producer(Err(told)),
+            Answer::Producer(_) | Answer::NeedsProducerId => Answer::Producer(Err(error)),
             Answer::Verified(partitions) => Answer::Verified(
-                partitions.into_iter().map(|partition| VerifiedPartition { error: told, ..partition }).collect(),
+                partitions.into_iter().map(|partition| VerifiedPartition { error, ..partition }).collect(),
             ),
-            Answer::Described(_) => Answer::Described(Err(told)),
-            Answer::Listed(_) => Answer::Listed(Err(told)),
+            Answer::Described(_) => Answer::Described(Err(error)),
+            Answer::Listed(_) => Answer::Listed(Err(error)),
             // Either the transaction was not prepared after all, or the next ledger orders the markers again.
             order @ Answer::WriteMarkers(_) => order,
-            Answer::Done(_) => Answer::Done(told),
+            Answer::Done(_) => Answer::Done(error),
         }
     }
 }
@@ -70,7 +70,8 @@ impl Answer {
 impl Command {
     /// The error response to a command that is rejected with `code` before it is decided.
     pub(crate) fn refused(self, code: ErrorCode) -> Answer {
-        let kind = match self {
+        // Only the type of this response matters: `Answer::refused` fills in the error.
+        let placeholder = match self {
             Command::InitProducerId(_) | Command::End(_) => Answer::NeedsProducerId,
             Command::VerifyPartitions(verify) => verify.response_with(ErrorCode::None),
             Command::Describe(_) => Answer::Described(Err(ErrorCode::None)),
@@ -79,7 +80,7 @@ impl Command {
                 Answer::Done(ErrorCode::None)
             }
         };
-        kind.refused(code)
+        placeholder.refused(code)
     }
 }
 

@@ -64,7 +64,9 @@ impl TransactionCoordinator {
     /// How many transactional ids are in each state, in the order of the states.
     pub fn count_by_state(&self) -> [usize; TransactionState::ALL.len()] {
         let mut counts = [0; TransactionState::ALL.len()];
-        self.transactions.values().for_each(|transaction| counts[transaction.state as usize] += 1);
+        for transaction in self.transactions.values() {
+            counts[transaction.state as usize] += 1;
+        }
         counts
     }
 }
@@ -134,23 +136,26 @@ impl Ledger for TransactionCoordinator {
 
     fn expire(&self, soft: &mut Soft, now: Now) -> Decision {
         let mut context = DecisionContext::begin(self, soft, now);
-        let mut written = 0;
+        let mut written_bytes = 0;
+
         // A timer that is rescheduled for this same moment waits for the next call, so that this call terminates. After
         // a long stop many timers are due at once; those whose records would make the batch too large also wait for the
         // next call.
         for _ in 0..context.soft.timers.count_due(now.monotonic) {
-            if written > context.soft.options.max_record_bytes / 2 {
+            if written_bytes > context.soft.options.max_record_bytes / 2 {
                 break;
             }
             let Some(timer) = context.soft.timers.pop_due(now.monotonic) else { break };
-            let before = context.out.records.len();
+
+            let first_new_record = context.out.records.len();
             match timer {
                 Timer::TimeOut(id) => context.time_out(&id),
                 Timer::Markers(id) => context.order_markers(&id, Ending::Resumed),
                 Timer::Held(id) => context.stop_holding(&id),
                 Timer::Expiration => context.remove_expired(),
             }
-            written += context.out.records[before..].iter().map(TransactionRecord::estimated_bytes).sum::<usize>();
+            let new_records = &context.out.records[first_new_record..];
+            written_bytes += new_records.iter().map(TransactionRecord::estimated_bytes).sum::<usize>();
         }
         context.out
     }
@@ -212,18 +217,22 @@ impl<'a> DecisionContext<'a> {
             Some((id, _)) => id.clone(),
             None => transactional_id.detached(),
         };
-        let previous = self.transaction(&id).map(|before| before.producer.id);
+        let previous_producer_id = self.transaction(&id).map(|before| before.producer.id);
         let transaction = Transaction {
-            previous_producer_id: previous.unwrap_or(transaction.previous_producer_id),
+            previous_producer_id: previous_producer_id.unwrap_or(transaction.previous_producer_id),
             last_update_ms: self.now.wall_ms,
             ..transaction
         };
+
         let was_open = self.transaction(&id).is_some_and(|before| before.state == TransactionState::Ongoing);
-        match (was_open, transaction.state == TransactionState::Ongoing) {
-            (false, true) => self.soft.watch(&id, &transaction, self.now),
-            (true, false) => self.soft.timers.cancel(Timer::TimeOut(id.clone())),
-            _ => {}
+        let is_open = transaction.state == TransactionState::Ongoing;
+        if is_open && !was_open {
+            self.soft.watch(&id, &transaction, self.now);
+        } else if was_open && !is_open {
+            self.soft.timers.cancel(Timer::TimeOut(id.clone()));
         }
+
+        // Continue with the record's copy, which lacks the fields that its version cannot store.
         let record = TransactionRecord::of(&id, transaction, self.soft.options.transaction_version);
         if let TransactionRecord::Transaction { transaction, .. } = &record {
             self.changed.insert(id, transaction.clone());

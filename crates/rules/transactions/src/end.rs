@@ -52,8 +52,8 @@ enum Next {
 impl DecisionContext<'_> {
     pub(crate) fn end(&mut self, ticket: Ticket, command: EndTransaction) {
         let id = command.transactional_id.clone();
-        let bumps = command.client_version >= 2;
-        let next = if bumps { self.next_with_epochs(&command) } else { self.next_without_epochs(&command) };
+        let bumps_epoch = command.client_version >= 2;
+        let next = if bumps_epoch { self.next_with_epochs(&command) } else { self.next_without_epochs(&command) };
         let begins = match next {
             Ok(Next::Prepare { begins }) => begins,
             Ok(Next::Ended) => {
@@ -63,6 +63,7 @@ impl DecisionContext<'_> {
             Ok(Next::Ending) => return self.hold(ticket, &id, Command::End(command)),
             Err(code) => return self.answer(ticket, Answer::Producer(Err(code))),
         };
+
         let Some(known) = self.transaction(&id) else { return };
         let mut prepared = Transaction {
             state: if command.committed { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort },
@@ -70,7 +71,7 @@ impl DecisionContext<'_> {
             client_version: command.client_version,
             ..known.clone()
         };
-        if bumps {
+        if bumps_epoch {
             if known.is_exhausted() {
                 let Some(fresh) = command.fresh_producer_id else {
                     return self.answer(ticket, Answer::NeedsProducerId);
@@ -82,49 +83,58 @@ impl DecisionContext<'_> {
             }
             self.soft.last_epochs.insert(id.detached(), known.producer.epoch);
         }
+
         let producer = prepared.successor();
         self.prepare(&id, prepared, Ending::Client);
         self.answer(ticket, Answer::Producer(Ok(producer)));
     }
 
+    /// The next step in transaction version 2, as in the table at the top of this file.
     fn next_with_epochs(&self, command: &EndTransaction) -> Result<Next, ErrorCode> {
         let known = self.known(&command.transactional_id)?;
-        let (present, said) = (known.producer, command.producer);
-        if known.state.is_prepared() && said == known.successor() {
+        let current = known.producer;
+        let requested = command.producer;
+        if known.state.is_prepared() && requested == known.successor() {
             return Ok(Next::Ending);
         }
-        let again_after_new_id = known.previous_producer_id == said.id
-            && known.producer.id != said.id
-            && said.epoch == LAST_EPOCH
-            && present.epoch == 0;
-        let again = again_after_new_id || i32::from(present.epoch) == i32::from(said.epoch) + 1;
-        if present.id != said.id && !again_after_new_id {
+
+        // A retry carries the producer from before the bump. That is the previous epoch, or the last epoch of the
+        // previous producer id if the bump exhausted that id.
+        let is_retry_with_old_id = known.previous_producer_id == requested.id
+            && current.id != requested.id
+            && requested.epoch == LAST_EPOCH
+            && current.epoch == 0;
+        let is_retry = is_retry_with_old_id || i32::from(current.epoch) == i32::from(requested.epoch) + 1;
+        if current.id != requested.id && !is_retry_with_old_id {
             return Err(ErrorCode::InvalidProducerIdMapping);
         }
+
         let has_valid_epoch = match known.state {
-            state if state.is_prepared() => again && !again_after_new_id,
-            state if state.is_complete() => again || said.epoch == present.epoch,
-            _ => said.epoch == present.epoch,
+            state if state.is_prepared() => is_retry && !is_retry_with_old_id,
+            state if state.is_complete() => is_retry || requested.epoch == current.epoch,
+            _ => requested.epoch == current.epoch,
         };
         if !has_valid_epoch {
             return Err(ErrorCode::ProducerFenced);
         }
         // Fencing has used the reserved epoch, with which no producer may write. A new producer gets a new id.
-        if known.state.is_complete() && present.epoch > LAST_EPOCH {
+        if known.state.is_complete() && current.epoch > LAST_EPOCH {
             return Err(ErrorCode::ProducerFenced);
         }
+
         match (known.state, command.committed) {
             (TransactionState::Ongoing, _) => Ok(Next::Prepare { begins: false }),
             (TransactionState::PrepareCommit, true) | (TransactionState::PrepareAbort, false) => Ok(Next::Ending),
-            (TransactionState::CompleteCommit, true) | (TransactionState::CompleteAbort, false) if again => {
+            (TransactionState::CompleteCommit, true) | (TransactionState::CompleteAbort, false) if is_retry => {
                 Ok(Next::Ended)
             }
             (TransactionState::Empty, false) => Ok(Next::Prepare { begins: true }),
-            (state, false) if state.is_complete() && !again => Ok(Next::Prepare { begins: true }),
+            (state, false) if state.is_complete() && !is_retry => Ok(Next::Prepare { begins: true }),
             _ => Err(ErrorCode::InvalidTxnState),
         }
     }
 
+    /// The next step before transaction version 2, where the end of a transaction leaves the epoch as it is.
     fn next_without_epochs(&self, command: &EndTransaction) -> Result<Next, ErrorCode> {
         let known = self.known(&command.transactional_id)?;
         if known.producer.id != command.producer.id {

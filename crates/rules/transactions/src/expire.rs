@@ -11,22 +11,29 @@ impl DecisionContext<'_> {
         let options = &self.soft.options;
         let expired_before = self.now.wall_ms.saturating_sub(options.id_expiration_ms);
         // Half of the batch limit, because the sizes are estimates.
-        let mut room = options.max_record_bytes / 2;
-        let mut next = self.now.after_ms(options.expiration_check_interval_ms);
-        let transactions = self.durable.transactions.range(std::mem::take(&mut self.soft.expiry_cursor)..);
-        let expired = transactions.filter(|(_, it)| it.state.is_idle() && it.last_update_ms <= expired_before);
-        for (id, _) in expired {
+        let mut bytes_left = options.max_record_bytes / 2;
+        let mut next_check = self.now.after_ms(options.expiration_check_interval_ms);
+
+        let first_id = std::mem::take(&mut self.soft.expiry_cursor);
+        for (id, transaction) in self.durable.transactions.range(first_id..) {
+            let is_expired = transaction.state.is_idle() && transaction.last_update_ms <= expired_before;
+            if !is_expired {
+                continue;
+            }
+
             let record = TransactionRecord::Removed { transactional_id: id.clone() };
             let size = record.estimated_bytes();
-            if size > room && !self.out.records.is_empty() {
-                next = self.now.monotonic;
+            if size > bytes_left && !self.out.records.is_empty() {
+                // The batch is full. The next decision is due at once, and continues with this id.
+                next_check = self.now.monotonic;
                 self.soft.expiry_cursor = id.clone();
                 break;
             }
-            room = room.saturating_sub(size);
+            bytes_left = bytes_left.saturating_sub(size);
             self.out.records.push(record);
             self.soft.last_epochs.remove(id.as_str());
         }
-        self.soft.timers.schedule(Timer::Expiration, next);
+
+        self.soft.timers.schedule(Timer::Expiration, next_check);
     }
 }

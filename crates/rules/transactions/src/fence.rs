@@ -13,7 +13,8 @@ use crate::{Producer, Transaction, TransactionState};
 impl DecisionContext<'_> {
     /// Aborts an open transaction that is past its timeout.
     pub(crate) fn time_out(&mut self, transactional_id: &Str) {
-        if self.transaction(transactional_id).is_some_and(|it| it.state == TransactionState::Ongoing) {
+        let transaction = self.transaction(transactional_id);
+        if transaction.is_some_and(|transaction| transaction.state == TransactionState::Ongoing) {
             self.fence(transactional_id, Ending::TimedOut);
         }
     }
@@ -30,6 +31,7 @@ impl DecisionContext<'_> {
             client_version: level,
             ..open.clone()
         };
+
         if level >= 2 {
             self.soft.last_epochs.insert(transactional_id.detached(), epoch);
         } else {

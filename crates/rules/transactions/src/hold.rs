@@ -25,12 +25,15 @@ impl DecisionContext<'_> {
         let options = &self.soft.options;
         let held = self.soft.held.entry(transactional_id.detached()).or_default();
         if held.len() >= options.max_held || options.hold_ms <= 0 {
+            // Do not leave behind the entry that the lookup has just created.
             if held.is_empty() {
                 self.soft.held.remove(transactional_id.as_str());
             }
             self.answer(ticket, command.refused(ErrorCode::ConcurrentTransactions));
             return;
         }
+
+        // The requests of one id share the deadline of the first.
         if held.is_empty() {
             let until = self.now.after_ms(options.hold_ms);
             self.soft.timers.schedule(Timer::Held(transactional_id.detached()), until);
@@ -49,7 +52,8 @@ impl DecisionContext<'_> {
 
     /// Fails the waiting requests of this id after `hold_ms`.
     pub(crate) fn stop_holding(&mut self, transactional_id: &Str) {
-        for Held { ticket, command } in self.soft.held.remove(transactional_id.as_str()).unwrap_or_default() {
+        let Some(held) = self.soft.held.remove(transactional_id.as_str()) else { return };
+        for Held { ticket, command } in held {
             self.answer(ticket, command.refused(ErrorCode::ConcurrentTransactions));
         }
     }

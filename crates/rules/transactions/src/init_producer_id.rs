@@ -65,21 +65,11 @@ impl DecisionContext<'_> {
         if command.timeout_ms <= 0 || command.timeout_ms > self.soft.options.max_timeout_ms {
             return Err(ErrorCode::InvalidTransactionTimeout);
         }
+
         let Some(known) = self.transaction(&command.transactional_id) else {
-            let fresh = command.fresh_producer_id;
-            let new = Transaction::new(fresh.unwrap_or(NO_PRODUCER_ID), command.timeout_ms, self.now.wall_ms);
-            if self.durable.transactions.len() >= self.soft.options.max_transactional_ids {
-                self.soft.rejections.note(&state_machine::limits::TRANSACTIONAL_IDS);
-                return Err(ErrorCode::PolicyViolation);
-            }
-            let memory = self.memory_with(new.bytes(&command.transactional_id));
-            if memory > state_machine::for_newcomers(self.soft.options.max_bytes) {
-                self.soft.rejections.note(&state_machine::limits::TRANSACTION_MEMORY);
-                return Err(ErrorCode::PolicyViolation);
-            }
-            return Ok(if fresh.is_some() { Next::Write(Box::new(new)) } else { Next::NeedsProducerId });
+            return self.first_producer(command);
         };
-        if !command.expected.is_none_or(|expected| is_expected(expected, known)) {
+        if command.expected.is_some_and(|expected| !is_expected(expected, known)) {
             return Err(ErrorCode::ProducerFenced);
         }
         match known.state {
@@ -91,9 +81,9 @@ impl DecisionContext<'_> {
             state if !state.is_idle() => return Ok(Next::Wait),
             _ => {}
         }
-        let producer = match self.following(command, known)? {
-            Some(producer) => producer,
-            None => return Ok(Next::NeedsProducerId),
+
+        let Some(producer) = self.next_epoch(command, known)? else {
+            return Ok(Next::NeedsProducerId);
         };
         Ok(Next::Write(Box::new(Transaction {
             producer,
@@ -107,8 +97,29 @@ impl DecisionContext<'_> {
         })))
     }
 
+    /// The next step for a transactional id that is not known yet, if the limits allow one more.
+    fn first_producer(&self, command: &InitProducerId) -> Result<Next, ErrorCode> {
+        if self.durable.transactions.len() >= self.soft.options.max_transactional_ids {
+            self.soft.rejections.note(&state_machine::limits::TRANSACTIONAL_IDS);
+            return Err(ErrorCode::PolicyViolation);
+        }
+
+        let producer_id = command.fresh_producer_id.unwrap_or(NO_PRODUCER_ID);
+        let transaction = Transaction::new(producer_id, command.timeout_ms, self.now.wall_ms);
+        let memory = self.memory_with(transaction.bytes(&command.transactional_id));
+        if memory > state_machine::for_newcomers(self.soft.options.max_bytes) {
+            self.soft.rejections.note(&state_machine::limits::TRANSACTION_MEMORY);
+            return Err(ErrorCode::PolicyViolation);
+        }
+
+        if command.fresh_producer_id.is_none() {
+            return Ok(Next::NeedsProducerId);
+        }
+        Ok(Next::Write(Box::new(transaction)))
+    }
+
     /// The next producer epoch; `None` if that needs a new producer id.
-    fn following(&self, command: &InitProducerId, known: &Transaction) -> Result<Option<Producer>, ErrorCode> {
+    fn next_epoch(&self, command: &InitProducerId, known: &Transaction) -> Result<Option<Producer>, ErrorCode> {
         let present = known.producer;
         let last_epoch = self.soft.last_epochs.get(command.transactional_id.as_str()).copied();
         let fresh = command.fresh_producer_id.map(|id| Producer { id, epoch: 0 });
@@ -127,12 +138,12 @@ impl DecisionContext<'_> {
     }
 
     /// Remembers the previous epoch of a recovering producer, so that it can retry. A new producer clears that epoch.
-    fn note_recovery(&mut self, id: &Str, expected: Option<Producer>, now: Producer) {
+    fn note_recovery(&mut self, id: &Str, expected: Option<Producer>, granted: Producer) {
         match expected {
             None => {
                 self.soft.last_epochs.remove(id.as_str());
             }
-            Some(expected) if expected.epoch != now.epoch => {
+            Some(expected) if expected.epoch != granted.epoch => {
                 self.soft.last_epochs.insert(id.detached(), expected.epoch);
             }
             Some(_) => {}

@@ -7,7 +7,7 @@ use state_machine::Ticket;
 use types::Str;
 
 use crate::coordinator::DecisionContext;
-use crate::{Answer, TransactionState};
+use crate::{Answer, Transaction, TransactionState};
 
 /// A ListTransactions request.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -18,6 +18,16 @@ pub struct ListTransactions {
     pub producer_ids: BTreeSet<i64>,
     /// Only those that have been open for longer, in milliseconds; `None` for all.
     pub longer_than_ms: Option<i64>,
+}
+
+impl ListTransactions {
+    /// Whether the transaction passes all filters.
+    fn matches(&self, transaction: &Transaction, now_ms: i64) -> bool {
+        let age_ms = now_ms.saturating_sub(transaction.start_ms);
+        self.states.as_ref().is_none_or(|states| states.contains(&transaction.state))
+            && (self.producer_ids.is_empty() || self.producer_ids.contains(&transaction.producer.id))
+            && self.longer_than_ms.is_none_or(|threshold_ms| age_ms > threshold_ms)
+    }
 }
 
 /// A transactional id in a list.
@@ -33,18 +43,16 @@ pub struct ListedTransaction {
 
 impl DecisionContext<'_> {
     pub(crate) fn list(&mut self, ticket: Ticket, command: &ListTransactions) {
-        let now_ms = self.now.wall_ms;
-        let listed = self.durable.transactions.iter().filter(|(_, it)| {
-            command.states.as_ref().is_none_or(|states| states.contains(&it.state))
-                && (command.producer_ids.is_empty() || command.producer_ids.contains(&it.producer.id))
-                && command.longer_than_ms.is_none_or(|least| now_ms.saturating_sub(it.start_ms) > least)
-        });
-        let listed = listed.map(|(id, it)| ListedTransaction {
-            transactional_id: id.clone(),
-            producer_id: it.producer.id,
-            state: it.state,
-        });
-        let listed = listed.collect();
+        let mut listed = Vec::new();
+        for (id, transaction) in &self.durable.transactions {
+            if command.matches(transaction, self.now.wall_ms) {
+                listed.push(ListedTransaction {
+                    transactional_id: id.clone(),
+                    producer_id: transaction.producer.id,
+                    state: transaction.state,
+                });
+            }
+        }
         self.answer(ticket, Answer::Listed(Ok(listed)));
     }
 }

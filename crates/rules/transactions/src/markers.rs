@@ -46,8 +46,8 @@ impl MarkerOrder {
     /// transaction is open.
     pub fn is_due(&self, coordinator: &crate::TransactionCoordinator) -> bool {
         let state = if self.committed { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort };
-        let found = coordinator.transaction(&self.transactional_id);
-        found.is_some_and(|it| it.state == state && it.producer == self.producer && it.partitions == self.partitions)
+        let Some(transaction) = coordinator.transaction(&self.transactional_id) else { return false };
+        transaction.state == state && transaction.producer == self.producer && transaction.partitions == self.partitions
     }
 }
 
@@ -63,7 +63,11 @@ pub struct MarkersWritten {
 impl DecisionContext<'_> {
     /// Orders the markers of a transaction that is prepared.
     pub(crate) fn order_markers(&mut self, transactional_id: &Str, ending: Ending) {
-        let Some(transaction) = self.transaction(transactional_id).filter(|it| it.state.is_prepared()) else { return };
+        let Some(transaction) = self.transaction(transactional_id) else { return };
+        if !transaction.state.is_prepared() {
+            return;
+        }
+
         let order = MarkerOrder {
             transactional_id: transactional_id.detached(),
             producer: transaction.producer,
@@ -78,10 +82,13 @@ impl DecisionContext<'_> {
     /// Completes the transaction, and decides the requests that waited for that.
     pub(crate) fn markers_written(&mut self, ticket: Ticket, command: &MarkersWritten) {
         let id = &command.transactional_id;
-        let ordered = self.transaction(id).filter(|it| it.state.is_prepared() && it.producer == command.producer);
-        if ordered.is_none() {
+        let awaits_markers = self
+            .transaction(id)
+            .is_some_and(|transaction| transaction.state.is_prepared() && transaction.producer == command.producer);
+        if !awaits_markers {
             return self.answer(ticket, Answer::Done(ErrorCode::InvalidTxnState));
         }
+
         self.complete(id);
         self.answer(ticket, Answer::Done(ErrorCode::None));
         self.release_held(id);

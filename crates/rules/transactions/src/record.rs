@@ -75,6 +75,7 @@ impl TransactionRecord {
         };
         let transactional_id = known.transactional_id.detached();
         let Some(bytes) = value else { return Ok(TransactionRecord::Removed { transactional_id }) };
+
         let version = bytes.first_chunk().map_or(0, |version| i16::from_be_bytes(*version));
         let value: TransactionLogValue = decode_value(bytes).map_err(RecordError::from)?;
         let transaction = Transaction::from_value(&value).ok_or(CodecError::UnknownState(value.transaction_status))?;
@@ -117,9 +118,11 @@ impl TransactionRecord {
 
 /// An upper estimate of the record's size for a transactional id in this state.
 pub(crate) fn estimated_bytes(transactional_id: &Str, transaction: &Transaction) -> usize {
-    let topics = transaction.partitions.iter();
-    let topics = topics.map(|(topic, numbers)| TOPIC_FRAME_BYTES + topic.len() + 4 * numbers.len());
-    FRAME_BYTES + transactional_id.len() + topics.sum::<usize>()
+    let mut bytes = FRAME_BYTES + transactional_id.len();
+    for (topic, partitions) in &transaction.partitions {
+        bytes += TOPIC_FRAME_BYTES + topic.len() + size_of::<i32>() * partitions.len();
+    }
+    bytes
 }
 
 #[cfg(test)]

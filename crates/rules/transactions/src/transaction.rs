@@ -86,9 +86,11 @@ impl Transaction {
 
     /// Its approximate memory, including this id.
     pub(crate) fn bytes(&self, transactional_id: &str) -> usize {
-        let topics = self.partitions.iter();
-        let topics = topics.map(|(topic, numbers)| TOPIC_BYTES + topic.len() + PARTITION_BYTES * numbers.len());
-        ID_BYTES + transactional_id.len() + topics.sum::<usize>()
+        let mut bytes = ID_BYTES + transactional_id.len();
+        for (topic, partitions) in &self.partitions {
+            bytes += TOPIC_BYTES + topic.len() + PARTITION_BYTES * partitions.len();
+        }
+        bytes
     }
 
     /// Does it contain all these partitions?
