@@ -96,7 +96,8 @@ impl MetadataVersion {
 
     /// Did the format of the records change anywhere between the two?
     pub fn format_differs(self, other: MetadataVersion) -> bool {
-        let (older, newer) = (self.min(other), self.max(other));
+        let older = self.min(other);
+        let newer = self.max(other);
         LEVELS.iter().any(|&(level, _, changed)| changed && level > older.0 && level <= newer.0)
     }
 

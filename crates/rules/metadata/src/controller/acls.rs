@@ -44,10 +44,11 @@ pub struct DeleteAcls {
 
 pub(super) fn create(draft: &mut Draft<'_>, command: CreateAcls) -> Vec<Result<(), Refusal>> {
     let mut random = Random::new(command.seed);
-    let asked = command.acls.len();
-    let mut results = Vec::with_capacity(asked);
+    let entry_count = command.acls.len();
+    let mut results = Vec::with_capacity(entry_count);
     let before = draft.mark();
     let mut created = 0;
+
     for acl in command.acls {
         let checked = check(&acl);
         let new = record(Uuid::ZERO, &acl);
@@ -56,7 +57,7 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreateAcls) -> Vec<Result<(
             if created > MAX_ACLS_PER_REQUEST {
                 draft.roll_back(before);
                 let message = "Unable to perform excessively large batch operation.";
-                return vec![Err(Refusal::new(ErrorCode::PolicyViolation, message)); asked];
+                return vec![Err(Refusal::new(ErrorCode::PolicyViolation, message)); entry_count];
             }
             let id = new_id(draft, &mut random);
             draft.push(MetadataRecord::AccessControlEntry(AccessControlEntryRecord { id, ..new }));
@@ -94,50 +95,64 @@ fn check(acl: &Acl) -> Result<(), Refusal> {
     if acl.host.is_empty() {
         return refuse(ErrorCode::InvalidRequest, "Host pattern cannot be null or empty".to_owned());
     }
-    AclHost::parse(&acl.host).map(|_| ()).or_else(|malformed| refuse(ErrorCode::InvalidRequest, malformed.to_string()))
+    match AclHost::parse(&acl.host) {
+        Ok(_) => Ok(()),
+        Err(malformed) => refuse(ErrorCode::InvalidRequest, malformed.to_string()),
+    }
 }
 
 /// Counts the look-ups of the filters and the ACLs that these find, and stops at the limit.
 fn visits_too_many(draft: &Draft<'_>, filters: &[AclFilter]) -> bool {
-    let limit = MAX_VISITS.max(draft.image().acls().len());
-    let after_lookups = filters.iter().try_fold(limit, |left, filter| {
+    let mut visits_left = MAX_VISITS.max(draft.image().acls().len());
+    for filter in filters {
         let lookups = filter.names().map_or(1, |names| names.len());
-        left.checked_sub(lookups * VISITS_PER_LOOKUP)
-    });
-    let Some(left) = after_lookups else { return true };
+        let visits = lookups * VISITS_PER_LOOKUP;
+        if visits > visits_left {
+            return true;
+        }
+        visits_left -= visits;
+    }
 
     let candidates = filters.iter().flat_map(|filter| draft.image().acl_candidates(filter));
-    candidates.take(left + 1).count() > left
+    candidates.take(visits_left + 1).count() > visits_left
 }
 
 pub(super) fn delete(draft: &mut Draft<'_>, command: &DeleteAcls) -> Vec<Result<Vec<Acl>, Refusal>> {
+    let reject_all =
+        |message: String| vec![Err(Refusal::new(ErrorCode::InvalidRequest, message)); command.filters.len()];
+
     // One filter is always allowed, whatever it visits.
     if command.filters.len() > 1 && visits_too_many(draft, &command.filters) {
         let message = "Too many filters for the current number of ACLs: send fewer filters per request, or give each \
                        a resource name and a principal.";
-        return vec![Err(Refusal::new(ErrorCode::InvalidRequest, message)); command.filters.len()];
+        return reject_all(message.to_owned());
     }
 
-    let mut gone = BTreeSet::new();
-    let mut repeated = 0;
+    let mut deleted_ids = BTreeSet::new();
+    let mut repeated_bytes = 0;
     let mut results = Vec::new();
     for filter in &command.filters {
-        let candidates = draft.image().acl_candidates(filter).filter_map(|it| Some((it.id, entry(it)?)));
-        let meant: Vec<(Uuid, Acl)> = candidates.filter(|(_, acl)| filter.matches(acl)).collect();
-        let again = meant.iter().filter(|(id, _)| !gone.insert(*id));
-        repeated += again
-            .map(|(_, acl)| RESPONSE_ENTRY_BYTES + acl.name.len() + acl.principal.len() + acl.host.len())
-            .sum::<usize>();
-        if gone.len() > MAX_ACLS_PER_REQUEST || repeated > MAX_REPEATED_BYTES {
-            let message = match gone.len() > MAX_ACLS_PER_REQUEST {
-                true => format!("Cannot remove more than {MAX_ACLS_PER_REQUEST} acls in a single delete operation."),
-                false => "Too many filters match the same ACLs: send fewer filters per request.".to_owned(),
-            };
-            return vec![Err(Refusal::new(ErrorCode::InvalidRequest, message)); command.filters.len()];
+        let candidates = draft.image().acl_candidates(filter).filter_map(|stored| Some((stored.id, entry(stored)?)));
+        let matching: Vec<(Uuid, Acl)> = candidates.filter(|(_, acl)| filter.matches(acl)).collect();
+        for (id, acl) in &matching {
+            let is_repeated = !deleted_ids.insert(*id);
+            if is_repeated {
+                repeated_bytes += RESPONSE_ENTRY_BYTES + acl.name.len() + acl.principal.len() + acl.host.len();
+            }
         }
-        results.push(Ok(meant.into_iter().map(|(_, acl)| acl).collect()));
+
+        if deleted_ids.len() > MAX_ACLS_PER_REQUEST {
+            return reject_all(format!(
+                "Cannot remove more than {MAX_ACLS_PER_REQUEST} acls in a single delete operation."
+            ));
+        }
+        if repeated_bytes > MAX_REPEATED_BYTES {
+            return reject_all("Too many filters match the same ACLs: send fewer filters per request.".to_owned());
+        }
+        results.push(Ok(matching.into_iter().map(|(_, acl)| acl).collect()));
     }
-    for id in gone {
+
+    for id in deleted_ids {
         let record = RemoveAccessControlEntryRecord { id, ..Default::default() };
         draft.push(MetadataRecord::RemoveAccessControlEntry(record));
     }

@@ -66,6 +66,7 @@ pub(super) fn alter(draft: &mut Draft<'_>, command: AlterConfigs) -> Vec<AlterCo
             }
             changes.push((name.clone(), value.clone()));
         }
+
         if let Some(present) = draft.image().configs_of(resource) {
             // A tool that sets one key with this request does not mean to end the deletion protection.
             let is_removed = |name: &&Str| !named.contains(name) && name.as_str() != super::PROTECTION;
@@ -86,31 +87,38 @@ pub(super) fn alter_each<C>(
     changes_of: impl Fn(&Draft<'_>, &ConfigResource, &C) -> Result<Vec<Change>, Refusal>,
 ) -> Vec<AlterConfigsResult> {
     let before = draft.mark();
-    let twice: BTreeSet<ConfigResource> = {
-        let mut seen = BTreeSet::new();
-        entries.iter().map(|(resource, _)| resource).filter(|resource| !seen.insert(*resource)).cloned().collect()
-    };
+    let mut seen = BTreeSet::new();
+    let mut duplicates = BTreeSet::new();
+    for (resource, _) in &entries {
+        if !seen.insert(resource) {
+            duplicates.insert(resource.clone());
+        }
+    }
+
     let mut results = Vec::with_capacity(entries.len());
     for (resource, entry) in entries {
-        let result = if twice.contains(&resource) {
+        let result = if duplicates.contains(&resource) {
             Err(Refusal::new(ErrorCode::InvalidRequest, "The resource appears more than once in the request."))
         } else {
             changes_of(draft, &resource, &entry).and_then(|changes| change(draft, &resource, changes))
         };
         results.push(AlterConfigsResult { resource, result });
     }
+
     if validate_only {
         draft.roll_back(before);
     }
     results
 }
 
+/// Validates the configs that result from the changes, and only then writes the records.
 pub(super) fn change(
     draft: &mut Draft<'_>,
     resource: &ConfigResource,
     mut changes: Vec<Change>,
 ) -> Result<(), Refusal> {
     check_kind(resource)?;
+
     let present = draft.image().configs_of(resource).cloned().unwrap_or_default();
     let mut configs = Configs::clone(&present);
     for (name, value) in &changes {
@@ -121,25 +129,29 @@ pub(super) fn change(
         };
     }
     for (name, value) in backup_configs(draft, resource, &present, &configs) {
-        changes.retain(|change| change.0 != name);
+        changes.retain(|(changed, _)| *changed != name);
         changes.push((name.clone(), Some(value.clone())));
         configs.insert(name, value);
     }
+
     check_amount(resource, &present, &configs)?;
     draft.options().configs.check_change(resource, &present, &configs)?;
     for (name, value) in configs.iter().filter(|(name, value)| present.get(*name) != Some(*value)) {
         draft.options().configs.check_new(resource.kind, name, value)?;
     }
     for (name, value) in draft.options().configs.check_transition(resource, &present, &configs)? {
-        changes.retain(|change| change.0 != name);
+        changes.retain(|(changed, _)| *changed != name);
         changes.push((name, Some(value)));
     }
     // Keys can outlive their resource, such as those of a broker that was unregistered.
     if present.is_empty() || changes.iter().any(|(_, value)| value.is_some()) {
         check_existence(draft, resource)?;
     }
-    let before = changes.iter().any(|(name, _)| *name == MIN_IN_SYNC_REPLICAS).then(|| draft.mark());
+
+    let changes_min_in_sync = changes.iter().any(|(name, _)| *name == MIN_IN_SYNC_REPLICAS);
+    let before = changes_min_in_sync.then(|| draft.mark());
     for (name, value) in changes {
+        // An unchanged broker config is written again, so that brokers reload the file that it names.
         if resource.kind != ConfigResourceType::BROKER && present.get(&name) == value.as_ref() {
             continue;
         }

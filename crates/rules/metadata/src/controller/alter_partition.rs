@@ -119,16 +119,19 @@ fn alter_one(
         let message = format!("Topic '{}' has no partition {}.", topic.name, wanted.partition);
         return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
     };
+
     check_epochs(sender, partition, wanted)?;
     let recovery_state = check_set(partition, wanted)?;
     check_members(draft, partition, wanted)?;
     check_broker_health(draft, &topic, partition, wanted)?;
+
     let mut change = draft.change(&topic, wanted.partition, partition);
     change.isr = wanted.isr.iter().map(|member| member.broker_id).collect();
     change.leader_recovery_state = recovery_state;
     let Some(record) = change.into_record() else {
         return Ok(state_of(partition));
     };
+
     let changed = partition.changed(&record);
     let deposed = record.leader != NO_LEADER_CHANGE && record.leader != sender;
     draft.push_partition_change(Some(record));
@@ -153,7 +156,7 @@ fn state_of(partition: &PartitionRegistration) -> PartitionState {
 }
 
 fn check_epochs(sender: NodeId, partition: &PartitionRegistration, wanted: &NewPartitionState) -> Result<(), Refusal> {
-    let (leader_epoch, partition_epoch) = (partition.leader_epoch, partition.partition_epoch);
+    let PartitionRegistration { leader_epoch, partition_epoch, .. } = *partition;
     if wanted.leader_epoch > leader_epoch || wanted.partition_epoch > partition_epoch {
         let message = format!(
             "The request has leader epoch {} and partition epoch {}, but this controller has only reached \
@@ -195,6 +198,7 @@ fn check_set(partition: &PartitionRegistration, wanted: &NewPartitionState) -> R
     if !isr.contains(&partition.leader) {
         return invalid("The ISR does not contain the leader.".to_owned());
     }
+
     let Some(recovery_state) = LeaderRecoveryState::from_code(wanted.leader_recovery_state) else {
         return invalid(format!("Unknown leader recovery state {}.", wanted.leader_recovery_state));
     };
@@ -217,7 +221,7 @@ fn check_broker_health(
     wanted: &NewPartitionState,
 ) -> Result<(), Refusal> {
     let replicas = super::fitness::Replicas::of(draft, topic, partition);
-    let mut joining = wanted.isr.iter().map(|it| it.broker_id).filter(|id| !partition.isr.contains(id));
+    let mut joining = wanted.isr.iter().map(|member| member.broker_id).filter(|id| !partition.isr.contains(id));
     match joining.find(|&id| replicas.is_stopped(id)) {
         Some(id) if partition.isr.len() >= draft.min_in_sync_replicas(topic, partition) => {
             let message = format!("Broker {id} is not eligible for the ISR: its disk hangs or its metadata is stale.");

@@ -93,6 +93,7 @@ fn begin(
     may_change_factor: bool,
 ) -> Result<(), Refusal> {
     check_chosen_replicas(draft.image(), target, None)?;
+
     let staying = partition.replicas.iter().filter(|id| !partition.removing_replicas.contains(id)).count();
     if !may_change_factor && target.len() != staying {
         let message = format!(
@@ -101,6 +102,7 @@ fn begin(
         );
         return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message));
     }
+
     let plan = reassignment::plan(partition, target);
     let mut change = draft.change(topic, number, partition);
     change.replicas = plan.replicas;
@@ -120,6 +122,7 @@ fn cancel_reassignment(
     if !partition.is_reassigning() {
         return Err(Refusal::new(ErrorCode::NoReassignmentInProgress, "The partition is not being reassigned."));
     }
+
     let (replicas, isr, unclean) = reassignment::reverted(partition);
     if replicas.is_empty() {
         return Err(Refusal::new(
@@ -132,6 +135,7 @@ fn cancel_reassignment(
              and unclean leader election is disabled.";
         return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
     }
+
     let mut change = draft.change(topic, number, partition);
     change.replicas = replicas;
     change.isr = isr;

@@ -65,6 +65,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Re
             format!("Directory assignment is not supported at metadata.version {}.", draft.image().metadata_version());
         return Err(Refusal::new(ErrorCode::UnsupportedVersion, message));
     }
+
     let broker = draft.broker_with_epoch(command.broker_id, command.broker_epoch)?.clone();
     let topics = command.directories.iter().flat_map(|directory| &directory.topics);
     let assignments: usize = topics.map(|topic| topic.partitions.len()).sum();
@@ -72,7 +73,11 @@ pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Re
         let message = format!("One request may assign at most {MAX_ASSIGNMENTS} replicas, not {assignments}.");
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
-    let (mut online, mut offline, mut given_up) = (Vec::new(), Vec::new(), Vec::new());
+
+    let mut online = Vec::new();
+    let mut offline = Vec::new();
+    // The replicas that the broker reports as lost while another broker leads.
+    let mut given_up = Vec::new();
     let mut assigned = Vec::with_capacity(command.directories.len());
     for DirectoryAssignment { directory, topics } in command.directories {
         let is_online = broker.has_online_directory(directory);
@@ -82,15 +87,14 @@ pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Re
             for number in numbers {
                 let result = assign_one(draft, broker.id, directory, topic_id, number);
                 if result.is_ok() {
-                    let alike = if is_online {
-                        &mut online
+                    if is_online {
+                        online.push((topic_id, number));
                     } else if directory == Uuid::DIRECTORY_LOST && is_led_by_another(draft, broker.id, topic_id, number)
                     {
-                        &mut given_up
+                        given_up.push((topic_id, number));
                     } else {
-                        &mut offline
-                    };
-                    alike.push((topic_id, number));
+                        offline.push((topic_id, number));
+                    }
                 }
                 partitions.push((number, result));
             }
@@ -98,6 +102,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Re
         }
         assigned.push(AssignedDirectory { directory, topics: assigned_topics });
     }
+
     remove_from_partitions(draft, broker.id, Departure::Clean, &offline);
     // A replica that stayed in the ELR could not be fetched again, and the ISR would stay too small.
     remove_from_partitions(draft, broker.id, Departure::Unclean, &given_up);
@@ -107,7 +112,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, command: AssignReplicasToDirs) -> Re
 
 fn is_led_by_another(draft: &Draft<'_>, broker: NodeId, topic_id: Uuid, number: i32) -> bool {
     let partition = draft.image().topic_by_id(topic_id).and_then(|topic| topic.partitions.get(&number));
-    partition.is_some_and(|it| it.has_leader() && it.leader != broker)
+    partition.is_some_and(|partition| partition.has_leader() && partition.leader != broker)
 }
 
 fn assign_one(
@@ -128,6 +133,7 @@ fn assign_one(
         let message = format!("Broker {broker} is not a replica of {}-{number}.", topic.name);
         return Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message));
     }
+
     let mut change = draft.change(&topic, number, partition);
     change.directory = Some((broker, directory));
     let record = change.into_record();

@@ -25,7 +25,7 @@ pub(super) fn broker_value(image: &ClusterImage, options: &ControllerOptions, ke
 
 pub(super) fn is_on(image: &ClusterImage, options: &ControllerOptions) -> bool {
     options.configs.has_backup()
-        && broker_value(image, options, all_topics::KEY).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+        && broker_value(image, options, all_topics::KEY).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// The configs that put this topic into the backup, if the setting is on.
@@ -33,8 +33,10 @@ pub(super) fn added_configs(draft: &Draft<'_>, name: &str, configs: &Configs) ->
     if !is_on(draft.image(), draft.options()) {
         return Vec::new();
     }
-    let local_time = broker_value(draft.image(), draft.options(), "log.local.retention.ms");
-    all_topics::added_configs(name, configs, local_time.is_some_and(|it| it.trim() != "-2"))
+    let local_retention = broker_value(draft.image(), draft.options(), "log.local.retention.ms");
+    // The default, -2, stands for the topic's whole retention.
+    let has_local_retention = local_retention.is_some_and(|value| value.trim() != "-2");
+    all_topics::added_configs(name, configs, has_local_retention)
 }
 
 /// Puts existing topics into the backup. A topic that cannot be changed raises the condition `topic-not-backed-up`.
@@ -49,7 +51,7 @@ pub(super) fn add_existing_topics(draft: &mut Draft<'_>, soft: &mut Soft, now: N
     soft.next_backup_check = now.monotonic + CHECK_INTERVAL;
 
     let before = draft.image().clone();
-    if checked.is_some_and(|it| it.has_same_topics_and_configs(&before)) {
+    if checked.is_some_and(|checked| checked.has_same_topics_and_configs(&before)) {
         soft.backup_checked = Some(Box::new(before));
         return;
     }
@@ -58,7 +60,7 @@ pub(super) fn add_existing_topics(draft: &mut Draft<'_>, soft: &mut Soft, now: N
     let mut changed_topics = 0;
     for name in before.topic_names() {
         let resource = ConfigResource::topic(name);
-        let configs = before.configs_of(&resource).map_or(&no_configs, |it| &**it);
+        let configs = before.configs_of(&resource).map_or(&no_configs, |configs| &**configs);
         if !all_topics::is_undecided(name, configs) {
             continue;
         }

@@ -26,7 +26,7 @@ pub fn balancer_feature() -> FeatureRange {
 
 /// Whether a node with these features has the balancer.
 pub fn has_balancer(features: &[FeatureRange]) -> bool {
-    features.iter().any(|it| it.name == FEATURE)
+    features.iter().any(|feature| feature.name == FEATURE)
 }
 
 /// The ids in a value of `vltava.balancer.drain`.
@@ -59,12 +59,13 @@ pub enum BalanceStep {
 }
 
 fn is_enabled(image: &ClusterImage, options: &ControllerOptions) -> bool {
-    broker_value(image, options, BALANCER_ENABLE).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+    broker_value(image, options, BALANCER_ENABLE).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// The brokers that get no new replicas, because the balancer would move them away again.
 pub(super) fn draining(draft: &Draft<'_>) -> Vec<NodeId> {
-    let (image, options) = (draft.image(), draft.options());
+    let image = draft.image();
+    let options = draft.options();
     if !is_enabled(image, options) {
         return Vec::new();
     }
@@ -74,47 +75,53 @@ pub(super) fn draining(draft: &Draft<'_>) -> Vec<NodeId> {
 /// Ends the drain of a broker that is unregistered, so that a later broker with its id gets replicas.
 pub(super) fn forget_drain(draft: &mut Draft<'_>, broker: NodeId) {
     let cluster = ConfigResource::cluster();
-    let ids = draft.image().config(&cluster, BALANCER_DRAIN).map(|it| drained_ids(it)).unwrap_or_default();
-    if ids.contains(&broker) {
-        let others: Vec<String> = ids.iter().filter(|id| **id != broker).map(NodeId::to_string).collect();
-        let value = (!others.is_empty()).then(|| Str::from(others.join(",")));
-        draft.push_config(&cluster, &Str::from_static(BALANCER_DRAIN), value);
+    let Some(value) = draft.image().config(&cluster, BALANCER_DRAIN) else { return };
+    let ids = drained_ids(value);
+    if !ids.contains(&broker) {
+        return;
     }
+
+    let others: Vec<String> = ids.iter().filter(|id| **id != broker).map(NodeId::to_string).collect();
+    let value = if others.is_empty() { None } else { Some(Str::from(others.join(","))) };
+    draft.push_config(&cluster, &Str::from_static(BALANCER_DRAIN), value);
 }
 
 pub(super) fn balance(draft: &mut Draft<'_>, changes: Vec<Balance>) -> Vec<Result<(), Refusal>> {
-    let (is_enabled, draining) = (is_enabled(draft.image(), draft.options()), draining(draft));
-    let results = changes.into_iter().map(|change| {
-        let topic = draft.image().topic_by_id(change.topic_id).cloned();
-        let found = topic.as_ref().and_then(|topic| Some((topic, topic.partitions.get(&change.partition)?)));
-        let Some((topic, partition)) = found.filter(|(_, it)| it.partition_epoch == change.partition_epoch) else {
-            return Err(Refusal::new(ErrorCode::InvalidUpdateVersion, "The partition has changed since the plan."));
-        };
-        if !partition.has_leader() {
-            return reject("The partition has no leader.");
-        }
-        if partition.is_reassigning() && partition.balancer_reason.is_none() {
-            return reject("Another client reassigns the partition.");
-        }
+    let is_enabled = is_enabled(draft.image(), draft.options());
+    let draining = draining(draft);
+    changes.into_iter().map(|change| balance_one(draft, change, is_enabled, &draining)).collect()
+}
 
-        match change.step {
-            BalanceStep::Cancel => cancel(draft, topic, change.partition, partition),
-            _ if !is_enabled => reject("The balancer is off."),
-            BalanceStep::Start(target, reason) => {
-                check_target(draft.image(), partition, &target, &draining)?;
-                start(draft, topic, change.partition, partition, &target, reason);
-                Ok(())
-            }
-            BalanceStep::Elect => {
-                let mut election = draft.change(topic, change.partition, partition);
-                election.election = Election::Preferred;
-                let record = election.into_record();
-                draft.push_partition_change(record);
-                Ok(())
-            }
+fn balance_one(draft: &mut Draft<'_>, change: Balance, is_enabled: bool, draining: &[NodeId]) -> Result<(), Refusal> {
+    let outdated = || Refusal::new(ErrorCode::InvalidUpdateVersion, "The partition has changed since the plan.");
+    let topic = draft.image().topic_by_id(change.topic_id).cloned().ok_or_else(outdated)?;
+    let partition = topic.partitions.get(&change.partition).ok_or_else(outdated)?;
+    if partition.partition_epoch != change.partition_epoch {
+        return Err(outdated());
+    }
+    if !partition.has_leader() {
+        return reject("The partition has no leader.");
+    }
+    if partition.is_reassigning() && partition.balancer_reason.is_none() {
+        return reject("Another client reassigns the partition.");
+    }
+
+    match change.step {
+        BalanceStep::Cancel => cancel(draft, &topic, change.partition, partition),
+        _ if !is_enabled => reject("The balancer is off."),
+        BalanceStep::Start(target, reason) => {
+            check_target(draft.image(), partition, &target, draining)?;
+            start(draft, &topic, change.partition, partition, &target, reason);
+            Ok(())
         }
-    });
-    results.collect()
+        BalanceStep::Elect => {
+            let mut election = draft.change(&topic, change.partition, partition);
+            election.election = Election::Preferred;
+            let record = election.into_record();
+            draft.push_partition_change(record);
+            Ok(())
+        }
+    }
 }
 
 fn reject(message: &'static str) -> Result<(), Refusal> {
@@ -135,7 +142,8 @@ fn check_target(
     }
 
     let takes_replica = |id: &NodeId| {
-        image.broker(*id).is_some_and(|it| it.is_active() && it.takes_new_replicas()) && !draining.contains(id)
+        image.broker(*id).is_some_and(|broker| broker.is_active() && broker.takes_new_replicas())
+            && !draining.contains(id)
     };
     if !target.iter().all(|id| partition.replicas.contains(id) || takes_replica(id)) {
         return reject("A new replica's broker is down, cordoned or being drained.");
@@ -160,7 +168,7 @@ fn start(
     change.removing_replicas = plan.removing;
 
     let mut record = change.into_record();
-    if let Some(record) = record.as_mut().filter(|_| !only_reorders) {
+    if !only_reorders && let Some(record) = &mut record {
         record.set_balancer_reason(reason);
     }
     draft.push_partition_change(record);
@@ -175,6 +183,7 @@ fn cancel(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &Partiti
     if partition.adding_replicas.iter().any(|id| partition.eligible_leader_replicas.contains(id)) {
         return reject("The ISR is below its minimum, and a new replica is an eligible leader replica.");
     }
+
     let mut change = draft.change(topic, number, partition);
     change.election = Election::Online;
     change.replicas = replicas;

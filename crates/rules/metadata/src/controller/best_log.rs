@@ -129,8 +129,10 @@ pub(super) type Reports = SharedMap<NodeId, (i64, Arc<LogReport>)>;
 
 /// Do elections among these replicas compare their logs?
 pub(super) fn are_compared(image: &ClusterImage, replicas: &[NodeId]) -> bool {
-    let reports = |id: &NodeId| image.broker(*id).is_none_or(|it| it.features.iter().any(|it| it.name == FEATURE));
-    replicas.len() > 1 && replicas.iter().all(reports) && !types::canary::planted("elects-without-comparing")
+    let sends_reports = |id: &NodeId| {
+        image.broker(*id).is_none_or(|broker| broker.features.iter().any(|feature| feature.name == FEATURE))
+    };
+    replicas.len() > 1 && replicas.iter().all(sends_reports) && !types::canary::planted("elects-without-comparing")
 }
 
 /// Stores the report of a heartbeat, and holds the elections that it completes.
@@ -138,12 +140,14 @@ pub(super) fn receive(draft: &mut Draft<'_>, soft: &mut Soft, broker: NodeId, ep
     if draft.broker_with_epoch(broker, epoch).is_err() {
         return;
     }
+
     report.logs.retain(|(topic_id, number), _| {
         let partition = draft.image().topic_by_id(*topic_id).and_then(|topic| topic.partitions.get(number));
-        partition.is_some_and(|it| !it.has_leader() && it.replicas.contains(&broker))
+        partition.is_some_and(|partition| !partition.has_leader() && partition.replicas.contains(&broker))
     });
     report.deletions.retain(|key, _| report.logs.contains_key(key));
     report.incomplete.retain(|key, _| report.logs.contains_key(key));
+
     let concerned: Vec<_> = report.logs.keys().copied().collect();
     soft.reports.insert(broker, (epoch, Arc::new(report)));
     draft.reports = soft.reports.clone();
@@ -172,7 +176,9 @@ impl Known<'_> {
     /// Is this log's later epoch an abandoned branch? A leader can commit records of an earlier epoch without writing
     /// in its own, so the last epoch alone does not show which log is newer.
     fn is_superseded_by(&self, other: &Known<'_>) -> bool {
-        let (own, theirs) = (&self.log, &other.log);
+        let own = &self.log;
+        let theirs = &other.log;
+
         // Checkpointed high watermarks lag, and the last leader may have committed all of its log.
         let committed = if other.is_last_leader { theirs.end_offset } else { theirs.high_watermark };
         let lacks_committed = (own.high_watermark..committed).contains(&own.last_epoch_start);
@@ -183,16 +189,21 @@ impl Known<'_> {
 
     /// Does `other` have records of an earlier epoch where this log has a later one that may be uncommitted?
     fn is_disputed_by(&self, other: &Known<'_>) -> bool {
-        let (own, theirs) = (&self.log, &other.log);
+        let own = &self.log;
+        let theirs = &other.log;
+
         // Only a leader between that epoch and the current one can have committed the other records.
-        (theirs.last_epoch.saturating_add(1)..own.leader_epoch - 1).contains(&own.last_epoch)
-            && theirs.last_epoch != NO_EPOCH
-            && (own.high_watermark..theirs.end_offset).contains(&own.last_epoch_start)
+        let is_later_epoch = own.last_epoch > theirs.last_epoch && theirs.last_epoch != NO_EPOCH;
+        let had_leader_since = own.last_epoch < own.leader_epoch - 1;
+        let overlaps_uncommitted = (own.high_watermark..theirs.end_offset).contains(&own.last_epoch_start);
+        is_later_epoch && had_leader_since && overlaps_uncommitted
     }
 
     /// Does this log add nothing to `other` but records that were deleted? As the leader it would serve them again.
     fn has_missed_deletion_of(&self, other: &Known<'_>) -> bool {
-        let (own, theirs) = (&self.log, &other.log);
+        let own = &self.log;
+        let theirs = &other.log;
+
         let is_prefix = own.last_epoch == theirs.last_epoch && own.end_offset <= theirs.end_offset;
         let is_deleted = |epoch: LeaderEpoch| own.last_epoch <= epoch && own.end_offset <= theirs.start_offset;
         !self.is_eligible
@@ -202,7 +213,9 @@ impl Known<'_> {
 
     /// Does this log have every record of `other`? It must have no hole.
     fn includes(&self, other: &Known<'_>) -> bool {
-        let (own, theirs) = (&self.log, &other.log);
+        let own = &self.log;
+        let theirs = &other.log;
+
         let is_empty = theirs.start_offset >= theirs.end_offset;
         (is_empty || own.start_offset <= theirs.start_offset)
             && own.end_offset >= theirs.end_offset
@@ -219,6 +232,7 @@ impl Known<'_> {
             && !has_missed_deletion
     }
 
+    /// Is this an eligible replica whose log an election can rely on?
     fn has_committed_records(&self) -> bool {
         self.is_eligible && self.log.completeness.is_trusted()
     }
@@ -233,6 +247,25 @@ fn is_original(log: &ReportedLog, broker: &BrokerRegistration, partition: &Parti
         Some(directory) if !broker.has_online_directory(directory) => false,
         _ => has_records || log.completeness != Completeness::Unreadable,
     }
+}
+
+/// The log that this broker's registered process has reported in the partition's current leader epoch, and its report.
+fn current_report<'r>(
+    candidates: &Candidates<'_>,
+    reports: &'r Reports,
+    broker: &BrokerRegistration,
+    key: (Uuid, i32),
+) -> Option<(ReportedLog, &'r LogReport)> {
+    let partition = candidates.partition;
+    let (broker_epoch, report) = reports.get(&broker.id)?;
+    // A broker that departs in this change may be registering a new process.
+    let departs = candidates.never.contains(&Some(broker.id));
+    if *broker_epoch != broker.epoch || partition.has_leader() || departs {
+        return None;
+    }
+
+    let log = *report.logs.get(&key)?;
+    (log.leader_epoch == partition.leader_epoch).then_some((log, &**report))
 }
 
 /// The replicas of one partition. An unregistered broker is not expected to return, so it is not among them.
@@ -271,26 +304,23 @@ impl<'c> Comparison<'c> {
             original: Vec::new(),
             min_in_sync,
         };
+
         let partition = candidates.partition;
         let is_unclean = matches!(election, Election::Unclean | Election::Forced);
         let mut unreadable = Vec::new();
         for broker in candidates.replicas.iter().filter_map(|id| candidates.image.broker(*id)) {
-            // A broker that departs in this change may be registering a new process.
-            let report = reports.get(&broker.id).filter(|(epoch, _)| {
-                *epoch == broker.epoch && !partition.has_leader() && !candidates.never.contains(&Some(broker.id))
-            });
-            let reported = report.and_then(|(_, report)| Some((*report.logs.get(&key)?, &**report)));
-            let reported = reported.filter(|(log, _)| log.leader_epoch == partition.leader_epoch);
+            let reported = current_report(candidates, reports, broker, key);
             if reported.is_some_and(|(log, _)| is_original(&log, broker, partition)) {
                 comparison.original.push(broker.id);
             }
+
+            let is_last_leader = partition.last_known_elr == [broker.id] || partition.isr == [broker.id];
             match reported {
                 Some((log, _)) if log.completeness == Completeness::Partial && !is_unclean => {
                     comparison.unknown.push(broker)
                 }
                 Some((log, report)) if log.completeness != Completeness::Unreadable => {
                     let is_eligible = comparison.is_eligible(broker.id);
-                    let is_last_leader = partition.last_known_elr == [broker.id] || partition.isr == [broker.id];
                     let is_absent = |id| id != Uuid::DIRECTORY_LOST && !broker.has_online_directory(id);
                     let lacks_directory =
                         log.end_offset == 0 && partition.directory_of(broker.id).is_some_and(is_absent);
@@ -305,9 +335,10 @@ impl<'c> Comparison<'c> {
                         lacks_directory,
                     });
                 }
+                // The log cannot be read, but its end is known.
                 Some((log, report)) if log.end_offset > 0 => {
                     let is_lost = partition.directory_of(broker.id) == Some(Uuid::DIRECTORY_LOST);
-                    if let Some(missing) = report.incomplete.get(&key).filter(|_| is_lost) {
+                    if is_lost && let Some(missing) = report.incomplete.get(&key) {
                         let replica = Known {
                             id: broker.id,
                             log,
@@ -315,7 +346,7 @@ impl<'c> Comparison<'c> {
                             has_rebooted: false,
                             is_eligible: false,
                             deleted_epoch: None,
-                            is_last_leader: partition.last_known_elr == [broker.id] || partition.isr == [broker.id],
+                            is_last_leader,
                             lacks_directory: false,
                         };
                         comparison.incomplete.push((replica, *missing));
@@ -324,19 +355,31 @@ impl<'c> Comparison<'c> {
                     unreadable.push((broker, (log.last_epoch, log.end_offset)));
                 }
                 reported => {
-                    comparison.is_report_due |= reported.is_none() && broker.is_active();
+                    if reported.is_none() && broker.is_active() {
+                        comparison.is_report_due = true;
+                    }
                     comparison.unknown.push(broker);
                 }
             }
         }
+
+        // See `Completeness::JustStarted`.
         let has_all_logs = comparison.unknown.is_empty() && unreadable.is_empty();
-        if has_all_logs && comparison.known.iter().all(|it| it.log.completeness.passes_checks()) {
-            for it in comparison.known.iter_mut().filter(|it| it.log.completeness == Completeness::JustStarted) {
-                it.log.completeness = Completeness::Intact;
+        if has_all_logs && comparison.known.iter().all(|replica| replica.log.completeness.passes_checks()) {
+            for replica in &mut comparison.known {
+                if replica.log.completeness == Completeness::JustStarted {
+                    replica.log.completeness = Completeness::Intact;
+                }
             }
         }
-        let furthest = comparison.known.iter().map(Known::position).max();
-        comparison.unknown.extend(unreadable.into_iter().filter(|it| Some(it.1) > furthest).map(|it| &**it.0));
+
+        // An unreadable log counts as unknown only if it ends after all the known ones.
+        let furthest_known = comparison.known.iter().map(Known::position).max();
+        for (broker, position) in unreadable {
+            if furthest_known.is_none_or(|furthest| position > furthest) {
+                comparison.unknown.push(broker);
+            }
+        }
         comparison
     }
 
@@ -346,130 +389,167 @@ impl<'c> Comparison<'c> {
 
     /// Chooses the leader, or none if the election must wait.
     pub fn elect(&self, election: Election) -> Elected {
-        let can_lead = |it: &Known<'_>| self.candidates.can(it.id);
-        let is_complete = |it: &Known<'_>| it.is_eligible && it.log.completeness == Completeness::Complete;
-        let accepts_loss = election == Election::Forced || election == Election::Unclean && !self.is_report_due;
-        let winner = self.best(&|it| can_lead(it) && is_complete(it)).or_else(|| {
-            self.best(&|_| true).filter(|best| can_lead(best) && !self.must_wait() && !self.needs_operator(best))
-        });
-        let last_resort = || self.best(&can_lead).filter(|_| accepts_loss);
-        let winner = winner
-            .or_else(|| self.incomplete_with_all_records())
-            .or_else(|| self.best_incomplete().filter(|_| election == Election::Forced))
-            .or_else(last_resort);
-        winner.map_or(Elected { leader: NO_NODE, unclean: false }, |it| Elected {
-            leader: it.id,
-            unclean: !it.is_eligible && !self.continues_eligible_log(it),
-        })
+        match self.winner(election) {
+            Some(winner) => {
+                Elected { leader: winner.id, unclean: !winner.is_eligible && !self.continues_eligible_log(winner) }
+            }
+            None => Elected { leader: NO_NODE, unclean: false },
+        }
+    }
+
+    /// Tries the choices in the order of their safety.
+    fn winner(&self, election: Election) -> Option<&Known<'c>> {
+        let can_lead = |replica: &Known<'_>| self.candidates.can(replica.id);
+        let is_complete =
+            |replica: &Known<'_>| replica.is_eligible && replica.log.completeness == Completeness::Complete;
+        if let Some(complete) = self.best(&|replica| can_lead(replica) && is_complete(replica)) {
+            return Some(complete);
+        }
+
+        if let Some(best) = self.best(&|_| true)
+            && can_lead(best)
+            && !self.must_wait()
+            && !self.needs_operator(best)
+        {
+            return Some(best);
+        }
+
+        if let Some(incomplete) = self.incomplete_with_all_records() {
+            return Some(incomplete);
+        }
+
+        // The remaining choices may lose records.
+        match election {
+            Election::Forced => self.best_incomplete().or_else(|| self.best(&can_lead)),
+            Election::Unclean if !self.is_report_due => self.best(&can_lead),
+            Election::Unclean | Election::Preferred | Election::Online => None,
+        }
     }
 
     /// Does this replica have all committed records, because it has all records of an intact eligible replica?
     fn continues_eligible_log(&self, winner: &Known<'_>) -> bool {
         // An eligible log that ends below any high watermark is an old snapshot, although it passes its checks.
-        let committed = self.known.iter().map(|it| it.log.high_watermark).fold(self.unreadable_committed, Ord::max);
-        let is_whole =
-            |it: &&Known<'_>| it.is_eligible && it.log.completeness.passes_checks() && it.log.end_offset >= committed;
+        let committed =
+            self.known.iter().map(|replica| replica.log.high_watermark).fold(self.unreadable_committed, Ord::max);
+        let is_whole = |replica: &&Known<'_>| {
+            replica.is_eligible && replica.log.completeness.passes_checks() && replica.log.end_offset >= committed
+        };
         winner.log.completeness.passes_checks()
             && !self.must_wait()
-            && self.known.iter().filter(is_whole).any(|it| winner.continues(it))
+            && self.known.iter().filter(is_whole).any(|replica| winner.continues(replica))
     }
 
     /// Does this replica lack segments?
     pub fn is_incomplete(&self, id: NodeId) -> bool {
-        self.incomplete.iter().any(|(it, _)| it.id == id)
+        self.incomplete.iter().any(|(replica, _)| replica.id == id)
     }
 
     /// The known logs and the incomplete ones.
     fn all(&self) -> impl Iterator<Item = &Known<'c>> {
-        self.known.iter().chain(self.incomplete.iter().map(|(it, _)| it))
+        self.known.iter().chain(self.incomplete.iter().map(|(replica, _)| replica))
     }
 
     /// A log without its first segments that has all records that any replica has left.
     fn incomplete_with_all_records(&self) -> Option<&Known<'c>> {
         let registered = self.candidates.replicas.iter().filter(|id| self.candidates.image.broker(**id).is_some());
         if self.all().count() < registered.count()
-            || self.known.iter().any(|it| it.lacks_directory)
+            || self.known.iter().any(|replica| replica.lacks_directory)
             || self.lacks_all_holders()
         {
             return None;
         }
+
         let candidates = self.incomplete.iter().filter(|(_, missing)| *missing == Missing::Start);
-        candidates.map(|(it, _)| it).find(|it| {
+        candidates.map(|(replica, _)| replica).find(|replica| {
             // A whole log that is as long starts later only because of retention or a deletion.
-            let is_needed = self.known.iter().all(|whole| whole.position() < it.position());
-            is_needed && self.candidates.image.is_active(it.id) && self.all().all(|other| it.includes(other))
+            let is_needed = self.known.iter().all(|whole| whole.position() < replica.position());
+            is_needed && self.candidates.image.is_active(replica.id) && self.all().all(|other| replica.includes(other))
         })
     }
 
     /// The incomplete log for an operator's election, if it ends after the whole ones that can lead.
     fn best_incomplete(&self) -> Option<&Known<'c>> {
-        let whole = self.best(&|it| self.candidates.can(it.id)).filter(|it| it.log.end_offset > 0);
+        let whole = self.best(&|replica| self.candidates.can(replica.id)).filter(|replica| replica.log.end_offset > 0);
         // A hole would hide records that the whole log has.
-        let is_better = |it: &Known<'_>, missing: Missing| {
-            whole.is_none_or(|whole| missing == Missing::Start && it.position() > whole.position())
+        let is_better = |replica: &Known<'_>, missing: Missing| {
+            whole.is_none_or(|whole| missing == Missing::Start && replica.position() > whole.position())
         };
-        let candidates = self
-            .incomplete
-            .iter()
-            .rev()
-            .filter(|(it, missing)| self.candidates.image.is_active(it.id) && is_better(it, *missing));
-        let best = candidates.max_by_key(|(it, missing)| {
-            let is_superseded = self.all().any(|other| it.is_superseded_by(other));
-            (!is_superseded, it.position(), *missing == Missing::Start, Reverse(it.log.start_offset))
+        let candidates =
+            self.incomplete.iter().rev().filter(|(replica, missing)| {
+                self.candidates.image.is_active(replica.id) && is_better(replica, *missing)
+            });
+        let best = candidates.max_by_key(|(replica, missing)| {
+            let is_superseded = self.all().any(|other| replica.is_superseded_by(other));
+            (!is_superseded, replica.position(), *missing == Missing::Start, Reverse(replica.log.start_offset))
         });
-        best.map(|(it, _)| it)
+        best.map(|(replica, _)| replica)
     }
 
     /// Could a replica whose log is unknown hold committed records that the known ones lack?
     fn must_wait(&self) -> bool {
-        let is_covered = |broker: &&BrokerRegistration| {
-            let covers = |it: &Known<'_>| it.covered.contains(&(broker.id, broker.epoch));
-            // A replica that was itself down when another covered the broker knows nothing newer, unless it has led.
-            let was_down = |it: &Known<'_>| {
-                let has_outlived =
-                    |other: &Known<'_>| covers(other) && other.covered.iter().any(|(id, _)| *id == it.id);
-                !it.is_eligible && !it.is_last_leader && self.known.iter().any(has_outlived)
-            };
-            // A broker that registers in this change has just lost its eligibility, and is about to report.
-            let is_absent = broker.fenced && !self.candidates.never.contains(&Some(broker.id));
-            // The others must agree, because one that was down has not seen whether the broker returned meanwhile.
-            is_absent && !self.is_eligible(broker.id) && self.known.iter().all(|it| covers(it) || was_down(it))
-        };
+        if self.is_report_due {
+            return true;
+        }
+
         let has_unreadable = self.unknown.iter().any(|broker| broker.is_active());
         // One log waits for a second if it could not accept writes alone, or if its disk may have been restored.
-        let needs_second = |it: &Known<'_>| self.min_in_sync > 1 || it.has_rebooted;
-        let is_alone = matches!(&self.known[..], [it] if needs_second(it)) && self.candidates.replicas.len() > 2;
-        let is_known = self.known.iter().any(Known::has_committed_records)
+        let needs_second = |replica: &Known<'_>| self.min_in_sync > 1 || replica.has_rebooted;
+        let is_alone = matches!(&self.known[..], [only] if needs_second(only)) && self.candidates.replicas.len() > 2;
+        let knows_committed_records = self.known.iter().any(Known::has_committed_records)
             && (!has_unreadable || self.is_confirmed())
             && !is_alone;
-        self.is_report_due || !is_known && !self.unknown.iter().all(is_covered)
+        !knows_committed_records && !self.unknown.iter().all(|broker| self.is_covered(broker))
+    }
+
+    /// Have the known replicas fsynced the committed records of this broker? See [`LogReport::covered`].
+    fn is_covered(&self, broker: &BrokerRegistration) -> bool {
+        // A broker that registers in this change has just lost its eligibility, and is about to report.
+        let is_absent = broker.fenced && !self.candidates.never.contains(&Some(broker.id));
+        if !is_absent || self.is_eligible(broker.id) {
+            return false;
+        }
+
+        let covers = |replica: &Known<'_>| replica.covered.contains(&(broker.id, broker.epoch));
+        // A replica that was itself down when another covered the broker knows nothing newer, unless it has led.
+        let was_down = |replica: &Known<'_>| {
+            let has_outlived =
+                |other: &Known<'_>| covers(other) && other.covered.iter().any(|(id, _)| *id == replica.id);
+            !replica.is_eligible && !replica.is_last_leader && self.known.iter().any(has_outlived)
+        };
+        // The others must agree, because one that was down has not seen whether the broker returned meanwhile.
+        self.known.iter().all(|replica| covers(replica) || was_down(replica))
     }
 
     /// A snapshot of a disk can pass for intact. So against an unreadable log, an eligible one must reach that log's
     /// high watermark, and a second one must be intact and no longer.
     fn is_confirmed(&self) -> bool {
-        let is_doubtful =
-            |it: &Known<'_>| matches!(it.log.completeness, Completeness::Doubtful | Completeness::JustStarted);
-        let trusted = || self.known.iter().filter(|it| !is_doubtful(it));
-        let is_confirmed = |it: &Known<'_>| {
-            it.has_committed_records()
-                && it.log.end_offset >= self.unreadable_committed
-                && trusted().any(|other| other.id != it.id && other.position() <= it.position())
+        let is_doubtful = |replica: &Known<'_>| {
+            matches!(replica.log.completeness, Completeness::Doubtful | Completeness::JustStarted)
+        };
+        let trusted = || self.known.iter().filter(|replica| !is_doubtful(replica));
+        let is_confirmed = |replica: &Known<'_>| {
+            replica.has_committed_records()
+                && replica.log.end_offset >= self.unreadable_committed
+                && trusted().any(|other| other.id != replica.id && other.position() <= replica.position())
         };
         self.known.iter().any(is_confirmed)
     }
 
     /// Could electing `best` lose committed records although all replicas have reported?
     fn needs_operator(&self, best: &Known<'_>) -> bool {
-        let replaced = || self.known.iter().filter(|it| it.lacks_directory);
+        let replaced = || self.known.iter().filter(|replica| replica.lacks_directory);
         // After a power failure, the last leader's old disk may have flushed what the other holders have lost.
-        let lacks_newest_copies = replaced().count() >= self.min_in_sync && replaced().any(|it| it.is_last_leader);
+        let lacks_newest_copies =
+            replaced().count() >= self.min_in_sync && replaced().any(|replica| replica.is_last_leader);
         let lacks_all_copies = self.lacks_all_holders() || lacks_newest_copies;
-        let confirms = |it: &Known<'_>| {
-            it.log.last_epoch == best.log.last_epoch
-                && (it.is_last_leader || it.log.high_watermark > best.log.last_epoch_start)
+
+        let confirms = |replica: &Known<'_>| {
+            replica.log.last_epoch == best.log.last_epoch
+                && (replica.is_last_leader || replica.log.high_watermark > best.log.last_epoch_start)
         };
-        let is_disputed = self.known.iter().any(|it| best.is_disputed_by(it)) && !self.known.iter().any(confirms);
+        let is_disputed =
+            self.known.iter().any(|replica| best.is_disputed_by(replica)) && !self.known.iter().any(confirms);
+
         (lacks_all_copies || is_disputed) && !self.known.iter().any(Known::has_committed_records)
     }
 
@@ -486,26 +566,31 @@ impl<'c> Comparison<'c> {
     /// Among equal logs, the first replica of the assignment wins.
     fn best(&self, is_wanted: &dyn Fn(&Known<'_>) -> bool) -> Option<&Known<'c>> {
         // A log that restarted at its leader's log start offset has no epoch. A log that ends before it is older.
-        let without_epoch = self.known.iter().filter(|it| it.log.last_epoch == NO_EPOCH);
-        let min_end = without_epoch.map(|it| it.log.end_offset).max().unwrap_or(0);
-        self.known.iter().rev().filter(|it| is_wanted(it)).max_by_key(|it| {
-            let preference = (self.candidates.can(it.id), it.has_committed_records(), Reverse(it.log.start_offset));
-            let is_superseded = self.known.iter().any(|other| it.is_superseded_by(other));
+        let without_epoch = self.known.iter().filter(|replica| replica.log.last_epoch == NO_EPOCH);
+        let min_end = without_epoch.map(|replica| replica.log.end_offset).max().unwrap_or(0);
+
+        // Of equal entries `max_by_key` returns the last, so the replicas are visited in reverse.
+        self.known.iter().rev().filter(|replica| is_wanted(replica)).max_by_key(|replica| {
+            let is_superseded = self.known.iter().any(|other| replica.is_superseded_by(other));
             let is_outdated =
-                self.known.iter().any(|other| it.has_missed_deletion_of(other) && self.candidates.can(other.id));
-            (it.log.end_offset >= min_end, !is_superseded, !is_outdated, it.position(), preference)
+                self.known.iter().any(|other| replica.has_missed_deletion_of(other) && self.candidates.can(other.id));
+            let tie_breaker =
+                (self.candidates.can(replica.id), replica.has_committed_records(), Reverse(replica.log.start_offset));
+            (replica.log.end_offset >= min_end, !is_superseded, !is_outdated, replica.position(), tie_breaker)
         })
     }
 
     /// Does this replica certainly have all committed records? An intact one may be a snapshot of an older state.
     pub fn is_complete(&self, id: NodeId) -> bool {
-        self.known.iter().any(|it| it.id == id && it.is_eligible && it.log.completeness == Completeness::Complete)
+        self.known.iter().any(|replica| {
+            replica.id == id && replica.is_eligible && replica.log.completeness == Completeness::Complete
+        })
     }
 
     /// The replicas that cannot stay eligible beside this leader, because what they lack may have been committed.
     pub fn behind(&self, leader: NodeId) -> Vec<NodeId> {
-        let Some(leader) = self.known.iter().find(|it| it.id == leader) else { return Vec::new() };
-        let uncertain = self.known.iter().filter(|it| it.log.completeness != Completeness::Complete);
-        uncertain.filter(|it| it.position() < leader.position()).map(|it| it.id).collect()
+        let Some(leader) = self.known.iter().find(|replica| replica.id == leader) else { return Vec::new() };
+        let uncertain = self.known.iter().filter(|replica| replica.log.completeness != Completeness::Complete);
+        uncertain.filter(|replica| replica.position() < leader.position()).map(|replica| replica.id).collect()
     }
 }

@@ -56,10 +56,12 @@ pub(super) fn activate(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, command
         let reason = Some(Str::from_static("Controller failover"));
         draft.push(MetadataRecord::AbortTransaction(AbortTransactionRecord { reason, ..Default::default() }));
     }
+
     let bootstrapped = draft.image().finalized_metadata_version().is_none();
     if bootstrapped {
         write_bootstrap(draft, command.bootstrap);
     }
+
     soft.start(draft.image(), draft.options(), now);
     Activated { bootstrapped, aborted_transaction }
 }
@@ -70,6 +72,7 @@ fn write_bootstrap(draft: &mut Draft<'_>, bootstrap: Bootstrap) {
         let name = Some(Str::from_static("Bootstrap records"));
         draft.push(MetadataRecord::BeginTransaction(BeginTransactionRecord { name, ..Default::default() }));
     }
+
     draft.push(feature_record(&Str::from_static(METADATA_VERSION), bootstrap.metadata_version.level()));
     for (name, level) in bootstrap.features.iter().filter(|(name, level)| *level != 0 && *name != METADATA_VERSION) {
         draft.push(feature_record(name, *level));
@@ -77,11 +80,13 @@ fn write_bootstrap(draft: &mut Draft<'_>, bootstrap: Bootstrap) {
     for record in bootstrap.records {
         draft.push(record);
     }
+
     let is_restored = draft.image().config(&ConfigResource::cluster(), MIN_IN_SYNC_REPLICAS).is_some();
     if draft.image().feature_level(ELIGIBLE_LEADER_REPLICAS_VERSION) > 0 && !is_restored {
         let value = Str::from(draft.options().min_in_sync_replicas.to_string());
         draft.push_config(&ConfigResource::cluster(), &Str::from_static(MIN_IN_SYNC_REPLICAS), Some(value));
     }
+
     if transactional {
         draft.push(MetadataRecord::EndTransaction(EndTransactionRecord::default()));
     }

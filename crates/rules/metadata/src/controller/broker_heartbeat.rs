@@ -73,6 +73,7 @@ pub(super) fn heartbeat(
     let lowest_active_offset = soft.lowest_active_offset(draft.image());
     soft.hints.on_heartbeat(&broker, now);
     let session = soft.session(&broker, now);
+
     let is_caught_up =
         command.current_metadata_offset >= session.registration_offset(draft.image(), command.next_offset);
     let present = present_state(&broker, session);
@@ -123,7 +124,7 @@ fn next_state(
     is_caught_up: bool,
     lowest_active_offset: Offset,
 ) -> State {
-    let leads = || !draft.partitions_where(|partition| partition.leader == command.broker_id).is_empty();
+    let leads_any = || !draft.partitions_where(|partition| partition.leader == command.broker_id).is_empty();
     match present {
         State::Fenced if command.want_shut_down => State::ShutDown,
         State::Fenced if !command.want_fence && is_caught_up => State::Unfenced,
@@ -131,14 +132,14 @@ fn next_state(
         State::Unfenced if command.want_fence && command.want_shut_down => State::ShutDown,
         State::Unfenced if command.want_fence => State::Fenced,
         State::Unfenced if command.want_shut_down => {
-            if leads() {
+            if leads_any() {
                 State::Leaving
             } else {
                 State::ShutDown
             }
         }
         State::Unfenced => State::Unfenced,
-        State::Leaving if leads() => State::Leaving,
+        State::Leaving if leads_any() => State::Leaving,
         State::Leaving => match session.controlled_shutdown_offset {
             Some(offset) if offset > lowest_active_offset => State::Leaving,
             _ => State::ShutDown,
@@ -149,6 +150,7 @@ fn next_state(
 
 fn unfence(draft: &mut Draft<'_>, soft: &mut Soft, broker: &BrokerRegistration) {
     soft.hints.release(draft, broker.id);
+    // In this field, -1 unfences, 1 fences, and 0 changes nothing.
     let record = BrokerRegistrationChangeRecord { fenced: -1, ..change_of(broker) };
     draft.push(MetadataRecord::BrokerRegistrationChange(record));
     elect_for_leaderless_partitions(draft);
@@ -172,10 +174,12 @@ fn take_directories_offline(draft: &mut Draft<'_>, command: &BrokerHeartbeat) {
     if lost.is_empty() {
         return;
     }
+
     let concerned = draft.partitions_where(|partition| {
         partition.isr.contains(&broker.id) && partition.directory_of(broker.id).is_some_and(|dir| lost.contains(&dir))
     });
     remove_from_partitions(draft, broker.id, Departure::Clean, &concerned);
+
     // An empty list would mean no change. A broker without any directory is about to stop anyway.
     if !online.is_empty() {
         let record = BrokerRegistrationChangeRecord { log_dirs: online, ..change_of(&broker) };

@@ -52,15 +52,18 @@ pub struct AlteredQuotas {
 
 pub(super) fn alter(draft: &mut Draft<'_>, command: AlterClientQuotas) -> Vec<AlteredQuotas> {
     let before = draft.mark();
-    let asked: usize = command.entries.iter().map(|entry| entry.changes.len()).sum();
+    let change_count: usize = command.entries.iter().map(|entry| entry.changes.len()).sum();
+
+    // An entity that appears more than once has `None` in place of its changes.
     let mut entities: BTreeMap<QuotaEntity, Option<Vec<_>>> = BTreeMap::new();
     for QuotaChanges { entity, changes } in command.entries {
         entities.entry(entity).and_modify(|earlier| *earlier = None).or_insert(Some(changes));
     }
+
     let mut results = Vec::with_capacity(entities.len());
     for (entity, changes) in entities {
         let result = match changes {
-            _ if asked > MAX_QUOTA_CHANGES_PER_REQUEST => {
+            _ if change_count > MAX_QUOTA_CHANGES_PER_REQUEST => {
                 let message = "Unable to perform excessively large batch operation.";
                 Err(Refusal::new(ErrorCode::PolicyViolation, message))
             }
@@ -69,6 +72,7 @@ pub(super) fn alter(draft: &mut Draft<'_>, command: AlterClientQuotas) -> Vec<Al
         };
         results.push(AlteredQuotas { entity, result });
     }
+
     if command.validate_only {
         draft.roll_back(before);
     }
@@ -84,6 +88,7 @@ fn alter_one(draft: &mut Draft<'_>, entity: &QuotaEntity, changes: Vec<(Str, Opt
     if !draft.image().client_quotas().contains_key(entity) || changes.iter().any(|(_, value)| value.is_some()) {
         check_entity(entity)?;
     }
+
     let mut seen = BTreeSet::new();
     for (key, value) in &changes {
         if !seen.insert(key) {
@@ -93,6 +98,7 @@ fn alter_one(draft: &mut Draft<'_>, entity: &QuotaEntity, changes: Vec<(Str, Opt
             check_value(entity, key, *value)?;
         }
     }
+
     for (key, value) in changes {
         let present = draft.image().client_quotas().get(entity).and_then(|quotas| quotas.get(&key)).copied();
         if present != value {
@@ -134,12 +140,13 @@ fn check_value(entity: &QuotaEntity, name: &str, value: f64) -> Result<(), Refus
     if value.is_nan() || value <= 0.0 {
         return invalid(format!("Quota {name} must be greater than 0"));
     }
-    let (most, kind) = match key {
+
+    let (maximum, kind) = match key {
         QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate => (i64::MAX as f64, "a LONG"),
         QuotaKey::ConnectionCreationRate => (f64::from(i32::MAX), "an INT"),
         QuotaKey::RequestPercentage | QuotaKey::ControllerMutationRate => return Ok(()),
     };
-    if value > most {
+    if value > maximum {
         return invalid(format!("Proposed value for {name} is too large for {kind}."));
     }
     if value % 1.0 > ROUNDING {

@@ -153,58 +153,74 @@ pub enum Answer {
 
 pub(super) fn execute(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, command: Command) -> Answer {
     match command {
-        Command::Activate(it) => Answer::Activate(Ok(bootstrap::activate(draft, soft, now, it))),
-        Command::RegisterBroker(it) => {
-            Answer::RegisterBroker(register_broker::register(draft, soft, now, it, Departure::Unclean))
+        Command::Activate(request) => Answer::Activate(Ok(bootstrap::activate(draft, soft, now, request))),
+        Command::RegisterBroker(request) => {
+            Answer::RegisterBroker(register_broker::register(draft, soft, now, request, Departure::Unclean))
         }
-        Command::ReplaceBroker(it, known_epoch) => {
-            Answer::RegisterBroker(register_broker::replace(draft, soft, now, it, known_epoch, Departure::Unclean))
+        Command::ReplaceBroker(request, known_epoch) => {
+            Answer::RegisterBroker(register_broker::replace(draft, soft, now, request, known_epoch, Departure::Unclean))
         }
-        Command::ReplaceIntactBroker(it, known_epoch) => {
-            Answer::RegisterBroker(register_broker::replace(draft, soft, now, it, known_epoch, Departure::Intact))
+        Command::ReplaceIntactBroker(request, known_epoch) => {
+            Answer::RegisterBroker(register_broker::replace(draft, soft, now, request, known_epoch, Departure::Intact))
         }
-        Command::HeartbeatWithLogs(it, report) => {
-            best_log::receive(draft, soft, it.broker_id, it.broker_epoch, report);
-            execute(draft, soft, now, Command::BrokerHeartbeat(it))
+        Command::HeartbeatWithLogs(request, report) => {
+            best_log::receive(draft, soft, request.broker_id, request.broker_epoch, report);
+            execute(draft, soft, now, Command::BrokerHeartbeat(request))
         }
-        Command::BrokerHeartbeat(it) => Answer::BrokerHeartbeat(broker_heartbeat::heartbeat(draft, soft, now, it)),
-        Command::FenceBroker(it) => Answer::FenceBroker(Ok(hints::fence_on_hint(draft, soft, now, it))),
-        Command::SetBrokenLinks(it) => {
-            reachability::update(draft, soft, it);
+        Command::BrokerHeartbeat(request) => {
+            Answer::BrokerHeartbeat(broker_heartbeat::heartbeat(draft, soft, now, request))
+        }
+        Command::FenceBroker(request) => Answer::FenceBroker(Ok(hints::fence_on_hint(draft, soft, now, request))),
+        Command::SetBrokenLinks(request) => {
+            reachability::update(draft, soft, request);
             Answer::NoOp(Ok(()))
         }
-        Command::SetFitness(it) => {
-            fitness::update(draft, soft, now, it);
+        Command::SetFitness(request) => {
+            fitness::update(draft, soft, now, request);
             Answer::NoOp(Ok(()))
         }
         Command::UnregisterBroker(id) => Answer::UnregisterBroker(unregister_broker::unregister(draft, soft, id)),
         Command::UnregisterController(id) => Answer::UnregisterController(unregister_controller::unregister(draft, id)),
-        Command::RegisterController(it) => Answer::RegisterController(register_controller::register(draft, it)),
-        Command::CreateTopics(it) => Answer::CreateTopics(create_topics::create(draft, it)),
-        Command::DeleteTopics(it) => Answer::DeleteTopics(delete_topics::delete(draft, it)),
-        Command::CreatePartitions(it) => Answer::CreatePartitions(create_partitions::create(draft, it)),
-        Command::AlterConfigs(it) => Answer::AlterConfigs(alter_configs::alter(draft, it)),
-        Command::IncrementalAlterConfigs(it) => {
-            Answer::IncrementalAlterConfigs(incremental_alter_configs::alter(draft, it))
+        Command::RegisterController(request) => {
+            Answer::RegisterController(register_controller::register(draft, request))
         }
-        Command::ElectLeaders(it) => Answer::ElectLeaders(elect_leaders::elect(draft, it)),
-        Command::AlterPartition(it) => Answer::AlterPartition(alter_partition::alter(draft, it)),
-        Command::AlterPartitionReassignments(it) => {
-            Answer::AlterPartitionReassignments(alter_partition_reassignments::alter(draft, it))
+        Command::CreateTopics(request) => Answer::CreateTopics(create_topics::create(draft, request)),
+        Command::DeleteTopics(request) => Answer::DeleteTopics(delete_topics::delete(draft, request)),
+        Command::CreatePartitions(request) => Answer::CreatePartitions(create_partitions::create(draft, request)),
+        Command::AlterConfigs(request) => Answer::AlterConfigs(alter_configs::alter(draft, request)),
+        Command::IncrementalAlterConfigs(request) => {
+            Answer::IncrementalAlterConfigs(incremental_alter_configs::alter(draft, request))
         }
-        Command::Balance(it) => Answer::Balance(balance::balance(draft, it)),
-        Command::AssignReplicasToDirs(it) => Answer::AssignReplicasToDirs(assign_replicas_to_dirs::assign(draft, it)),
-        Command::AllocateProducerIds(it) => Answer::AllocateProducerIds(allocate_producer_ids::allocate(draft, it)),
-        Command::UpdateFeatures(it) => Answer::UpdateFeatures(update_features::update(draft, it)),
-        Command::CreateAcls(it) => Answer::CreateAcls(acls::create(draft, it)),
-        Command::DeleteAcls(it) => Answer::DeleteAcls(acls::delete(draft, &it)),
-        Command::AlterScramCredentials(it) => Answer::AlterScramCredentials(scram_credentials::alter(draft, now, it)),
-        Command::AlterClientQuotas(it) => Answer::AlterClientQuotas(client_quotas::alter(draft, it)),
-        Command::CreateDelegationToken(it) => Answer::CreateDelegationToken(delegation_tokens::create(draft, now, it)),
-        Command::RenewDelegationToken(it) => Answer::RenewDelegationToken(delegation_tokens::renew(draft, now, &it)),
-        Command::ExpireDelegationToken(it) => Answer::ExpireDelegationToken(delegation_tokens::expire(draft, now, &it)),
-        Command::UpdateMirror(it) => Answer::NoOp(mirrors::update(draft, &it)),
-        Command::RememberStore(it) => Answer::NoOp(store_claim::remember(draft, &it)),
+        Command::ElectLeaders(request) => Answer::ElectLeaders(elect_leaders::elect(draft, request)),
+        Command::AlterPartition(request) => Answer::AlterPartition(alter_partition::alter(draft, request)),
+        Command::AlterPartitionReassignments(request) => {
+            Answer::AlterPartitionReassignments(alter_partition_reassignments::alter(draft, request))
+        }
+        Command::Balance(request) => Answer::Balance(balance::balance(draft, request)),
+        Command::AssignReplicasToDirs(request) => {
+            Answer::AssignReplicasToDirs(assign_replicas_to_dirs::assign(draft, request))
+        }
+        Command::AllocateProducerIds(request) => {
+            Answer::AllocateProducerIds(allocate_producer_ids::allocate(draft, request))
+        }
+        Command::UpdateFeatures(request) => Answer::UpdateFeatures(update_features::update(draft, request)),
+        Command::CreateAcls(request) => Answer::CreateAcls(acls::create(draft, request)),
+        Command::DeleteAcls(request) => Answer::DeleteAcls(acls::delete(draft, &request)),
+        Command::AlterScramCredentials(request) => {
+            Answer::AlterScramCredentials(scram_credentials::alter(draft, now, request))
+        }
+        Command::AlterClientQuotas(request) => Answer::AlterClientQuotas(client_quotas::alter(draft, request)),
+        Command::CreateDelegationToken(request) => {
+            Answer::CreateDelegationToken(delegation_tokens::create(draft, now, request))
+        }
+        Command::RenewDelegationToken(request) => {
+            Answer::RenewDelegationToken(delegation_tokens::renew(draft, now, &request))
+        }
+        Command::ExpireDelegationToken(request) => {
+            Answer::ExpireDelegationToken(delegation_tokens::expire(draft, now, &request))
+        }
+        Command::UpdateMirror(request) => Answer::NoOp(mirrors::update(draft, &request)),
+        Command::RememberStore(request) => Answer::NoOp(store_claim::remember(draft, &request)),
         Command::NoOp => {
             no_op::write(draft);
             Answer::NoOp(Ok(()))
@@ -217,47 +233,61 @@ impl Answer {
     /// fail with this one.
     pub(super) fn refused(self, why: &Refusal) -> Answer {
         match self {
-            Answer::Activate(it) => Answer::Activate(refuse(it, why)),
-            Answer::RegisterBroker(it) => Answer::RegisterBroker(refuse(it, why)),
-            Answer::BrokerHeartbeat(it) => Answer::BrokerHeartbeat(refuse(it, why)),
-            Answer::FenceBroker(it) => Answer::FenceBroker(refuse(it, why)),
-            Answer::UnregisterBroker(it) => Answer::UnregisterBroker(refuse(it, why)),
-            Answer::UnregisterController(it) => Answer::UnregisterController(refuse(it, why)),
-            Answer::RegisterController(it) => Answer::RegisterController(refuse(it, why)),
-            Answer::CreateTopics(it) => Answer::CreateTopics(refuse_each(it, why, |entry| &mut entry.result)),
-            Answer::DeleteTopics(it) => Answer::DeleteTopics(refuse_each(it, why, |entry| &mut entry.result)),
-            Answer::CreatePartitions(it) => Answer::CreatePartitions(refuse_each(it, why, |entry| &mut entry.result)),
-            Answer::AlterConfigs(it) => Answer::AlterConfigs(refuse_each(it, why, |entry| &mut entry.result)),
-            Answer::IncrementalAlterConfigs(it) => {
-                Answer::IncrementalAlterConfigs(refuse_each(it, why, |entry| &mut entry.result))
+            Answer::Activate(response) => Answer::Activate(refuse(response, why)),
+            Answer::RegisterBroker(response) => Answer::RegisterBroker(refuse(response, why)),
+            Answer::BrokerHeartbeat(response) => Answer::BrokerHeartbeat(refuse(response, why)),
+            Answer::FenceBroker(response) => Answer::FenceBroker(refuse(response, why)),
+            Answer::UnregisterBroker(response) => Answer::UnregisterBroker(refuse(response, why)),
+            Answer::UnregisterController(response) => Answer::UnregisterController(refuse(response, why)),
+            Answer::RegisterController(response) => Answer::RegisterController(refuse(response, why)),
+            Answer::CreateTopics(response) => {
+                Answer::CreateTopics(refuse_each(response, why, |entry| &mut entry.result))
+            }
+            Answer::DeleteTopics(response) => {
+                Answer::DeleteTopics(refuse_each(response, why, |entry| &mut entry.result))
+            }
+            Answer::CreatePartitions(response) => {
+                Answer::CreatePartitions(refuse_each(response, why, |entry| &mut entry.result))
+            }
+            Answer::AlterConfigs(response) => {
+                Answer::AlterConfigs(refuse_each(response, why, |entry| &mut entry.result))
+            }
+            Answer::IncrementalAlterConfigs(response) => {
+                Answer::IncrementalAlterConfigs(refuse_each(response, why, |entry| &mut entry.result))
             }
             Answer::ElectLeaders(mut topics) => {
                 for topic in &mut topics {
-                    topic.partitions.iter_mut().for_each(|partition| refuse_in_place(&mut partition.result, why));
+                    for partition in &mut topic.partitions {
+                        refuse_in_place(&mut partition.result, why);
+                    }
                 }
                 Answer::ElectLeaders(topics)
             }
-            Answer::AlterPartition(it) => Answer::AlterPartition(refuse(it, why)),
+            Answer::AlterPartition(response) => Answer::AlterPartition(refuse(response, why)),
             Answer::AlterPartitionReassignments(mut topics) => {
                 for topic in &mut topics {
-                    topic.partitions.iter_mut().for_each(|partition| refuse_in_place(&mut partition.result, why));
+                    for partition in &mut topic.partitions {
+                        refuse_in_place(&mut partition.result, why);
+                    }
                 }
                 Answer::AlterPartitionReassignments(topics)
             }
-            Answer::Balance(it) => Answer::Balance(refuse_each(it, why, |entry| entry)),
-            Answer::AssignReplicasToDirs(it) => Answer::AssignReplicasToDirs(refuse(it, why)),
-            Answer::AllocateProducerIds(it) => Answer::AllocateProducerIds(refuse(it, why)),
-            Answer::UpdateFeatures(it) => Answer::UpdateFeatures(refuse(it, why)),
-            Answer::CreateAcls(it) => Answer::CreateAcls(refuse_each(it, why, |entry| entry)),
-            Answer::DeleteAcls(it) => Answer::DeleteAcls(refuse_each(it, why, |entry| entry)),
-            Answer::AlterScramCredentials(it) => {
-                Answer::AlterScramCredentials(refuse_each(it, why, |entry| &mut entry.result))
+            Answer::Balance(response) => Answer::Balance(refuse_each(response, why, |entry| entry)),
+            Answer::AssignReplicasToDirs(response) => Answer::AssignReplicasToDirs(refuse(response, why)),
+            Answer::AllocateProducerIds(response) => Answer::AllocateProducerIds(refuse(response, why)),
+            Answer::UpdateFeatures(response) => Answer::UpdateFeatures(refuse(response, why)),
+            Answer::CreateAcls(response) => Answer::CreateAcls(refuse_each(response, why, |entry| entry)),
+            Answer::DeleteAcls(response) => Answer::DeleteAcls(refuse_each(response, why, |entry| entry)),
+            Answer::AlterScramCredentials(response) => {
+                Answer::AlterScramCredentials(refuse_each(response, why, |entry| &mut entry.result))
             }
-            Answer::AlterClientQuotas(it) => Answer::AlterClientQuotas(refuse_each(it, why, |entry| &mut entry.result)),
-            Answer::CreateDelegationToken(it) => Answer::CreateDelegationToken(refuse(it, why)),
-            Answer::RenewDelegationToken(it) => Answer::RenewDelegationToken(refuse(it, why)),
-            Answer::ExpireDelegationToken(it) => Answer::ExpireDelegationToken(refuse(it, why)),
-            Answer::NoOp(it) => Answer::NoOp(refuse(it, why)),
+            Answer::AlterClientQuotas(response) => {
+                Answer::AlterClientQuotas(refuse_each(response, why, |entry| &mut entry.result))
+            }
+            Answer::CreateDelegationToken(response) => Answer::CreateDelegationToken(refuse(response, why)),
+            Answer::RenewDelegationToken(response) => Answer::RenewDelegationToken(refuse(response, why)),
+            Answer::ExpireDelegationToken(response) => Answer::ExpireDelegationToken(refuse(response, why)),
+            Answer::NoOp(response) => Answer::NoOp(refuse(response, why)),
         }
     }
 }
@@ -273,6 +303,8 @@ fn refuse_in_place<T>(result: &mut Result<T, Refusal>, why: &Refusal) {
 }
 
 fn refuse_each<E, T>(mut entries: Vec<E>, why: &Refusal, result: impl Fn(&mut E) -> &mut Result<T, Refusal>) -> Vec<E> {
-    entries.iter_mut().for_each(|entry| refuse_in_place(result(entry), why));
+    for entry in &mut entries {
+        refuse_in_place(result(entry), why);
+    }
     entries
 }

@@ -45,18 +45,20 @@ pub struct CreatePartitionsResult {
 pub(super) fn create(draft: &mut Draft<'_>, command: CreatePartitions) -> Vec<CreatePartitionsResult> {
     let before = draft.mark();
     let mut random = Random::new(command.seed);
-    let mut left = MAX_PARTITIONS_PER_REQUEST;
-    let twice = duplicate_names(command.topics.iter().map(|topic| &topic.name));
+    let mut partitions_left = MAX_PARTITIONS_PER_REQUEST;
+    let duplicates = duplicate_names(command.topics.iter().map(|topic| &topic.name));
+
     let mut results = Vec::with_capacity(command.topics.len());
     for topic in command.topics {
-        let result = if twice.contains(&topic.name) {
+        let result = if duplicates.contains(&topic.name) {
             Err(Refusal::new(ErrorCode::InvalidRequest, "The topic appears more than once in the request."))
         } else {
             super::mirrors::check_not_mirrored(draft, &topic.name, "add the partitions at the source")
-                .and_then(|()| extend(draft, &topic, &mut left, &mut random))
+                .and_then(|()| extend(draft, &topic, &mut partitions_left, &mut random))
         };
         results.push(CreatePartitionsResult { name: topic.name, result });
     }
+
     if command.validate_only {
         draft.roll_back(before);
     }
@@ -66,12 +68,13 @@ pub(super) fn create(draft: &mut Draft<'_>, command: CreatePartitions) -> Vec<Cr
 pub(super) fn extend(
     draft: &mut Draft<'_>,
     more: &MorePartitions,
-    left: &mut usize,
+    partitions_left: &mut usize,
     random: &mut Random,
 ) -> Result<(), Refusal> {
     let Some(topic) = draft.image().topic(&more.name).cloned() else {
         return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, "The topic does not exist."));
     };
+
     let present = topic.partitions.len();
     let wanted = usize::try_from(more.count).unwrap_or(0);
     if wanted <= present {
@@ -83,14 +86,15 @@ pub(super) fn extend(
             ),
         ));
     }
+
     let additional = wanted - present;
-    check_capacity(draft, &topic.name, additional, *left)?;
+    check_capacity(draft, &topic.name, additional, *partitions_left)?;
     let factor = topic.replication_factor();
     let partitions = match &more.assignments {
         None => place_partitions(draft, additional, factor, random)?,
         Some(assignments) => chosen_partitions(draft, assignments, additional, factor)?,
     };
-    *left -= additional;
+    *partitions_left -= additional;
     push_partitions(draft, topic.id, present as i32, partitions);
     Ok(())
 }

@@ -80,17 +80,19 @@ pub struct CreatedTopic {
 pub(super) fn create(draft: &mut Draft<'_>, command: CreateTopics) -> Vec<CreateTopicsResult> {
     let before = draft.mark();
     let mut random = Random::new(command.seed);
-    let mut left = MAX_PARTITIONS_PER_REQUEST;
-    let twice = duplicate_names(command.topics.iter().map(|topic| &topic.name));
+    let mut partitions_left = MAX_PARTITIONS_PER_REQUEST;
+    let duplicates = duplicate_names(command.topics.iter().map(|topic| &topic.name));
+
     let mut results = Vec::with_capacity(command.topics.len());
     for topic in command.topics {
-        let result = if twice.contains(&topic.name) {
+        let result = if duplicates.contains(&topic.name) {
             Err(Refusal::new(ErrorCode::InvalidRequest, "The topic appears more than once in the request."))
         } else {
-            create_topic(draft, &topic, &mut left, &mut random)
+            create_topic(draft, &topic, &mut partitions_left, &mut random)
         };
         results.push(CreateTopicsResult { name: topic.name, result });
     }
+
     if command.validate_only {
         draft.roll_back(before);
     }
@@ -106,17 +108,18 @@ pub(super) fn duplicate_names<'n>(names: impl Iterator<Item = &'n Str>) -> BTree
 pub(super) fn create_topic(
     draft: &mut Draft<'_>,
     topic: &NewTopic,
-    left: &mut usize,
+    partitions_left: &mut usize,
     random: &mut Random,
 ) -> Result<CreatedTopic, Refusal> {
     check_name(draft, &topic.name)?;
     let configs = check_configs(draft, topic)?;
     let partitions = if topic.assignments.is_empty() {
-        spread_partitions(draft, topic, *left, random)?
+        spread_partitions(draft, topic, *partitions_left, random)?
     } else {
-        chosen_partitions(draft, topic, *left)?
+        chosen_partitions(draft, topic, *partitions_left)?
     };
-    *left -= partitions.len();
+    *partitions_left -= partitions.len();
+
     let mut topic_id = random.uuid();
     while draft.image().topic_by_id(topic_id).is_some() {
         topic_id = random.uuid();
@@ -127,6 +130,7 @@ pub(super) fn create_topic(
         replication_factor: partitions.first().map_or(0, |partition| partition.replicas.len() as i16),
         configs: draft.options().configs.effective_topic_configs(&configs, draft.image()),
     };
+
     draft.push(MetadataRecord::Topic(TopicRecord { name: topic.name.clone(), topic_id, ..Default::default() }));
     for (name, value) in configs {
         draft.push_config(&ConfigResource::topic(&topic.name), &name, Some(value));
@@ -225,15 +229,21 @@ fn configs_to_store(draft: &Draft<'_>, resource: &ConfigResource, mut configs: C
     Ok(configs)
 }
 
-fn chosen_partitions(draft: &Draft<'_>, topic: &NewTopic, left: usize) -> Result<Vec<PartitionRegistration>, Refusal> {
+fn chosen_partitions(
+    draft: &Draft<'_>,
+    topic: &NewTopic,
+    partitions_left: usize,
+) -> Result<Vec<PartitionRegistration>, Refusal> {
     if topic.num_partitions != -1 || topic.replication_factor != -1 {
         return Err(Refusal::new(
             ErrorCode::InvalidRequest,
             "With a manual replica assignment, the number of partitions and the replication factor must be -1.",
         ));
     }
+
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidReplicaAssignment, message);
-    check_capacity(draft, &topic.name, topic.assignments.len(), left)?;
+    check_capacity(draft, &topic.name, topic.assignments.len(), partitions_left)?;
+
     let mut assignments: Vec<&ReplicaAssignment> = topic.assignments.iter().collect();
     assignments.sort_by_key(|assignment| assignment.partition);
     let factor = topic.assignments.first().map(|assignment| assignment.broker_ids.len());
@@ -255,7 +265,7 @@ fn chosen_partitions(draft: &Draft<'_>, topic: &NewTopic, left: usize) -> Result
 fn spread_partitions(
     draft: &Draft<'_>,
     topic: &NewTopic,
-    left: usize,
+    partitions_left: usize,
     random: &mut Random,
 ) -> Result<Vec<PartitionRegistration>, Refusal> {
     let factor = match topic.replication_factor {
@@ -268,6 +278,7 @@ fn spread_partitions(
             "The replication factor must be above 0, or -1 for the default.",
         )
     })?;
+
     let count = match topic.num_partitions {
         -1 => draft.options().default_partitions,
         count => count,
@@ -275,7 +286,8 @@ fn spread_partitions(
     let count = usize::try_from(count).ok().filter(|count| *count > 0).ok_or_else(|| {
         Refusal::new(ErrorCode::InvalidPartitions, "The number of partitions must be above 0, or -1 for the default.")
     })?;
-    check_capacity(draft, &topic.name, count, left)?;
+
+    check_capacity(draft, &topic.name, count, partitions_left)?;
     place_partitions(draft, count, factor, random)
 }
 
@@ -303,18 +315,24 @@ pub(super) fn place_partitions(
 const INTERNAL_PARTITIONS: usize = 1_000;
 
 /// Checks that `count` partitions may be added to this topic.
-pub(super) fn check_capacity(draft: &Draft<'_>, topic: &str, count: usize, left: usize) -> Result<(), Refusal> {
-    if count > left {
+pub(super) fn check_capacity(
+    draft: &Draft<'_>,
+    topic: &str,
+    count: usize,
+    partitions_left: usize,
+) -> Result<(), Refusal> {
+    if count > partitions_left {
         return Err(Refusal::new(
             ErrorCode::PolicyViolation,
             format!("One request may create at most {MAX_PARTITIONS_PER_REQUEST} partitions."),
         ));
     }
-    let most = draft.options().max_partitions;
-    let is_needed = types::is_internal(topic) && count <= INTERNAL_PARTITIONS && draft.image().topic(topic).is_none();
-    if draft.image().partition_count().saturating_add(count) > most && !is_needed {
+
+    let limit = draft.options().max_partitions;
+    let is_exempt = types::is_internal(topic) && count <= INTERNAL_PARTITIONS && draft.image().topic(topic).is_none();
+    if draft.image().partition_count().saturating_add(count) > limit && !is_exempt {
         let message =
-            format!("The cluster may have at most {most} partitions (vltava.max.partitions, vltava.memory.bytes).");
+            format!("The cluster may have at most {limit} partitions (vltava.max.partitions, vltava.memory.bytes).");
         return Err(Refusal::new(ErrorCode::PolicyViolation, message));
     }
     Ok(())

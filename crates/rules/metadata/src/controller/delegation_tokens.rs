@@ -77,11 +77,13 @@ pub(super) fn create(draft: &mut Draft<'_>, now: Now, command: CreateDelegationT
             format!("A token can have at most {MAX_RENEWERS} renewers."),
         ));
     }
+
     let options = draft.options();
     let longest = options.token_max_lifetime_ms;
     let lifetime = if command.max_lifetime_ms > 0 { longest.min(command.max_lifetime_ms) } else { longest };
     let last_ms = now.wall_ms.saturating_add(lifetime);
     let expires_ms = last_ms.min(now.wall_ms.saturating_add(options.token_expiry_ms));
+
     let record = DelegationTokenRecord {
         owner: command.owner.detached(),
         requester: command.requester.detached(),
@@ -169,11 +171,14 @@ pub(super) fn remove_expired(draft: &mut Draft<'_>, soft: &mut Soft, now: Now) {
     if draft.image().delegation_tokens().is_empty() || !soft.tokens_due(now, draft.options().token_check_interval_ms) {
         return;
     }
+
     let tokens = draft.image().delegation_tokens().values();
     let expired = tokens.filter(|token| token.0.expiration_timestamp < now.wall_ms);
     let expired: Vec<Str> = expired.take(REMOVED_AT_ONCE).map(|token| token.0.token_id.clone()).collect();
     if expired.len() == REMOVED_AT_ONCE {
         soft.reschedule_token_check(now);
     }
-    expired.into_iter().for_each(|token_id| remove(draft, token_id));
+    for token_id in expired {
+        remove(draft, token_id);
+    }
 }

@@ -44,29 +44,39 @@ pub struct DeleteTopicsResult {
 
 pub(super) fn delete(draft: &mut Draft<'_>, command: DeleteTopics) -> Vec<DeleteTopicsResult> {
     let resolved: Vec<_> = command.topics.into_iter().map(|selector| resolve(draft, selector)).collect();
-    let mut times: BTreeMap<Uuid, usize> = BTreeMap::new();
+    let mut occurrences: BTreeMap<Uuid, usize> = BTreeMap::new();
     for topic in resolved.iter().filter(|topic| topic.result.is_ok()) {
-        *times.entry(topic.topic_id).or_default() += 1;
+        *occurrences.entry(topic.topic_id).or_default() += 1;
     }
+
     let mut results = Vec::with_capacity(resolved.len());
     for mut topic in resolved {
         if topic.result.is_ok() {
-            topic.result = if times.get(&topic.topic_id).is_some_and(|times| *times > 1) {
+            topic.result = if occurrences.get(&topic.topic_id).is_some_and(|count| *count > 1) {
                 Err(Refusal::new(ErrorCode::InvalidRequest, "The topic appears more than once in the request."))
-            } else if let Some(name) = topic.name.as_ref().filter(|name| is_protected(draft, name)) {
-                let remedy = format!("vltava configs alter --topic {name} --delete {PROTECTION}");
-                let message = format!("Topic {name} is protected from deletion. To delete it, first run `{remedy}`.");
-                Err(Refusal::new(ErrorCode::PolicyViolation, message))
             } else {
-                let record = RemoveTopicRecord { topic_id: topic.topic_id, ..Default::default() };
-                draft.push(MetadataRecord::RemoveTopic(record));
-                topic.name.iter().for_each(|name| super::mirrors::forget_topic(draft, name));
-                Ok(())
+                delete_one(draft, topic.name.as_ref(), topic.topic_id)
             };
         }
         results.push(topic);
     }
     results
+}
+
+fn delete_one(draft: &mut Draft<'_>, name: Option<&Str>, topic_id: Uuid) -> Result<(), Refusal> {
+    if let Some(name) = name
+        && is_protected(draft, name)
+    {
+        let remedy = format!("vltava configs alter --topic {name} --delete {PROTECTION}");
+        let message = format!("Topic {name} is protected from deletion. To delete it, first run `{remedy}`.");
+        return Err(Refusal::new(ErrorCode::PolicyViolation, message));
+    }
+
+    draft.push(MetadataRecord::RemoveTopic(RemoveTopicRecord { topic_id, ..Default::default() }));
+    if let Some(name) = name {
+        super::mirrors::forget_topic(draft, name);
+    }
+    Ok(())
 }
 
 fn is_protected(draft: &Draft<'_>, name: &Str) -> bool {

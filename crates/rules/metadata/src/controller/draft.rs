@@ -109,7 +109,8 @@ impl<'c> Draft<'c> {
 
     /// Fails if the pushed records grow the entries beyond their memory limit. Records that add no memory always pass.
     pub fn check_growth(&self, before: &ClusterImage) -> Result<(), Refusal> {
-        let (bytes, limit) = (self.image.entry_bytes(), self.options.max_entry_bytes);
+        let bytes = self.image.entry_bytes();
+        let limit = self.options.max_entry_bytes;
         if bytes <= limit.max(before.entry_bytes()) {
             return Ok(());
         }
@@ -177,6 +178,7 @@ impl<'c> Draft<'c> {
         PartitionChange::new(self, topic, number, partition)
     }
 
+    /// Pushes the record, if there is one. Returns whether there was.
     pub fn push_partition_change(&mut self, change: Option<PartitionChangeRecord>) -> bool {
         let changed = change.is_some();
         if let Some(record) = change {
@@ -187,10 +189,15 @@ impl<'c> Draft<'c> {
 
     /// The partitions for which `wanted` holds, as topic id and number.
     pub fn partitions_where(&self, wanted: impl Fn(&PartitionRegistration) -> bool) -> Vec<(Uuid, i32)> {
-        let topics = self.image.topics();
-        let partitions =
-            topics.flat_map(|topic| topic.partitions.iter().map(move |(number, it)| (topic.id, *number, it)));
-        partitions.filter(|(_, _, partition)| wanted(partition)).map(|(id, number, _)| (id, number)).collect()
+        let mut found = Vec::new();
+        for topic in self.image.topics() {
+            for (number, partition) in topic.partitions.iter() {
+                if wanted(partition) {
+                    found.push((topic.id, *number));
+                }
+            }
+        }
+        found
     }
 
     pub fn push_config(&mut self, resource: &ConfigResource, name: &Str, value: Option<Str>) {

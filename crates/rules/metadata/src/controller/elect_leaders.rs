@@ -101,6 +101,7 @@ fn elect_one(draft: &mut Draft<'_>, election_type: ElectionType, name: &str, num
     let Some((topic, partition)) = found else {
         return Err(Refusal::no_partition(name, number));
     };
+
     let not_needed = match election_type {
         ElectionType::Preferred => Some(partition.leader) == partition.preferred_leader(),
         ElectionType::Unclean => partition.has_leader(),
@@ -108,19 +109,21 @@ fn elect_one(draft: &mut Draft<'_>, election_type: ElectionType, name: &str, num
     if not_needed {
         return Err(Refusal::new(ErrorCode::ElectionNotNeeded, "The partition does not need a leader election."));
     }
+
     let mut change = draft.change(topic, number, partition);
     change.election = match election_type {
         ElectionType::Preferred => Election::Preferred,
         ElectionType::Unclean => Election::Forced,
     };
     // A record can also change only the holders or the ELR.
-    let mut record = change.into_record().filter(|it| it.leader >= 0);
+    let mut record = change.into_record().filter(|record| record.leader >= 0);
     if election_type == ElectionType::Unclean && record.is_none() {
         record = super::rebuilt::elect_on_new_disk(draft, topic, number, partition);
     }
     if draft.push_partition_change(record) {
         return Ok(());
     }
+
     Err(match election_type {
         ElectionType::Preferred => Refusal::new(
             ErrorCode::PreferredLeaderNotAvailable,

@@ -47,9 +47,11 @@ pub(super) struct Candidates<'e> {
     pub image: &'e ClusterImage,
     pub partition: &'e PartitionRegistration,
     pub replicas: &'e [NodeId],
+    /// Replicas that are the last clean choice.
     pub unreachable: &'e [NodeId],
     pub isr: &'e [NodeId],
     pub eligible: &'e [NodeId],
+    /// Brokers that depart in this change. They must not be elected, although they may still be registered as active.
     pub never: [Option<NodeId>; 2],
     pub may_elect_last_known_leader: bool,
 }
@@ -62,6 +64,7 @@ pub(super) struct Elected {
 }
 
 impl Candidates<'_> {
+    /// Whether the replica *can* lead, as the module's documentation defines it.
     pub fn can(&self, replica: NodeId) -> bool {
         if self.never.contains(&Some(replica)) {
             return false;
@@ -98,13 +101,15 @@ pub(super) fn elect(election: Election, candidates: &Candidates<'_>) -> Elected 
     };
     let clean = preferred.into_iter().chain(std::iter::once(&candidates.partition.leader)).chain(candidates.replicas);
     let clean = clean.copied().filter(|replica| candidates.is_electable(replica));
+    // Of equal entries `min_by_key` returns the first, so this is the first reachable one, or else the first.
     if let Some(leader) = clean.min_by_key(|replica| candidates.unreachable.contains(replica)) {
         return Elected { leader, unclean: false };
     }
-    let last_resort = || candidates.replicas.iter().copied().find(|replica| candidates.can(*replica));
-    let unclean = candidates
-        .last_known_leader()
-        .or_else(|| matches!(election, Election::Unclean | Election::Forced).then(last_resort).flatten());
+
+    let mut unclean = candidates.last_known_leader();
+    if unclean.is_none() && matches!(election, Election::Unclean | Election::Forced) {
+        unclean = candidates.replicas.iter().copied().find(|replica| candidates.can(*replica));
+    }
     match unclean {
         Some(leader) => Elected { leader, unclean: true },
         None => Elected { leader: NO_NODE, unclean: false },
@@ -145,14 +150,23 @@ pub(super) fn remove_from_partitions(
         let mut change = draft.change(&topic, *number, partition);
         change.isr.retain(|replica| *replica != broker);
         change.never = Some(broker);
+
         let is_compared = || are_compared(draft.image(), &partition.replicas);
-        let is_trusted = departure == Departure::Clean || departure == Departure::Intact && is_compared();
-        change.unclean_shutdown = (!is_trusted).then_some(broker);
+        let is_trusted = match departure {
+            Departure::Clean => true,
+            Departure::Intact => is_compared(),
+            Departure::Unclean => false,
+        };
+        if !is_trusted {
+            change.unclean_shutdown = Some(broker);
+        }
+
         // If the brokers failed together, all of them are complete. A smaller ISR would leave only the last eligible.
         let are_silent = change.isr.iter().all(|id| draft.silent.contains(id));
         if are_silent && draft.keeps_eligible_replicas() && is_compared() {
             change.isr.clear();
         }
+
         let record = change.into_record();
         draft.push_partition_change(record);
     }
@@ -182,10 +196,12 @@ pub(super) fn run_periodic_elections(draft: &mut Draft<'_>, soft: &mut Soft, now
     if !soft.elections_due(now, interval) {
         return;
     }
+
     elect_for_leaderless_partitions(draft);
     if !draft.options().leader_rebalance {
         return;
     }
+
     let unbalanced = |partition: &PartitionRegistration| {
         partition.has_leader() && Some(partition.leader) != partition.preferred_leader()
     };
@@ -200,6 +216,8 @@ pub(super) fn run_periodic_elections(draft: &mut Draft<'_>, soft: &mut Soft, now
         let mut change = draft.change(&topic, number, partition);
         change.election = Election::Preferred;
         let record = change.into_record();
-        elected += usize::from(draft.push_partition_change(record));
+        if draft.push_partition_change(record) {
+            elected += 1;
+        }
     }
 }

@@ -35,30 +35,41 @@ impl FitnessReports {
 
     /// Whether another active broker is free of this node's worst problem.
     pub fn has_fit_peer(&self, image: &ClusterImage, node: NodeId) -> bool {
-        let Some(report) = self.0.get(&node).filter(|it| !it.problems.is_empty()) else { return false };
-        let is_decided = report.established().next().is_some();
-        let all = || report.problems.iter().filter(|it| it.is_established() == is_decided).map(|it| it.cause);
-        let is_stopped = all().any(Cause::stops_node);
-        let causes = || all().filter(|it| it.stops_node() == is_stopped);
-        let mut peers = image.brokers().values().filter(|it| it.id != node && it.is_active());
-        peers.any(|peer| causes().all(|cause| self.has_passed(image, peer.id, cause)))
+        let Some(report) = self.0.get(&node).filter(|report| !report.problems.is_empty()) else { return false };
+
+        // Established problems are worse than the others, and among those the ones that stop the node.
+        let has_established = report.established().next().is_some();
+        let causes = || {
+            let problems = report.problems.iter().filter(|problem| problem.is_established() == has_established);
+            problems.map(|problem| problem.cause)
+        };
+        let is_stopped = causes().any(Cause::stops_node);
+        let worst_causes = || causes().filter(|cause| cause.stops_node() == is_stopped);
+
+        let mut peers = image.brokers().values().filter(|peer| peer.id != node && peer.is_active());
+        peers.any(|peer| worst_causes().all(|cause| self.has_passed(image, peer.id, cause)))
     }
 
     /// The report of the broker's registered process.
     fn of(&self, image: &ClusterImage, broker: NodeId) -> Option<&Report> {
-        self.0.get(&broker).filter(|report| image.broker(broker).is_some_and(|it| it.epoch == report.broker_epoch))
+        self.0
+            .get(&broker)
+            .filter(|report| image.broker(broker).is_some_and(|registered| registered.epoch == report.broker_epoch))
     }
 
+    /// Whether the broker has passed its own test for this cause. One that sends no reports counts as fit.
     fn has_passed(&self, image: &ClusterImage, broker: NodeId, cause: Cause) -> bool {
-        let reports = image.broker(broker).is_none_or(|it| it.features.iter().any(|it| it.name == FEATURE));
-        !reports || self.of(image, broker).is_some_and(|it| it.passed.contains(&cause))
+        let sends_reports = image
+            .broker(broker)
+            .is_none_or(|registered| registered.features.iter().any(|feature| feature.name == FEATURE));
+        !sends_reports || self.of(image, broker).is_some_and(|report| report.passed.contains(&cause))
     }
 
     /// Does the broker's disk hang, while no other broker is known to have a disk that works?
     pub(super) fn shares_hang(&self, image: &ClusterImage, broker: NodeId) -> bool {
-        let hangs = |it: &Problem| it.cause == Cause::HungDisk && it.stage != Stage::Recovering;
-        let mut peers = image.brokers().values().filter(|it| it.id != broker && it.is_active());
-        self.of(image, broker).is_some_and(|it| it.problems.iter().any(hangs))
+        let hangs = |problem: &Problem| problem.cause == Cause::HungDisk && problem.stage != Stage::Recovering;
+        let mut peers = image.brokers().values().filter(|peer| peer.id != broker && peer.is_active());
+        self.of(image, broker).is_some_and(|report| report.problems.iter().any(hangs))
             && !peers.any(|peer| self.has_passed(image, peer.id, Cause::HungDisk))
     }
 }
@@ -84,20 +95,21 @@ impl<'d> Replicas<'d> {
 
     /// Would this replica hold up the ISR?
     pub fn is_stopped(&self, replica: NodeId) -> bool {
-        self.problems(replica).any(|it| it.is_established() && it.cause.stops_node())
+        self.problems(replica).any(|problem| problem.is_established() && problem.cause.stops_node())
     }
 
+    /// The problems of the replica's broker that affect this partition.
     fn problems(&self, replica: NodeId) -> impl Iterator<Item = &'d Problem> {
-        let all = self.reports.of(self.image, replica).into_iter().flat_map(|it| &it.problems);
-        all.filter(move |it| match it.cause {
+        let all = self.reports.of(self.image, replica).into_iter().flat_map(|report| &report.problems);
+        all.filter(move |problem| match problem.cause {
             Cause::HungDisk | Cause::StaleMetadata => true,
-            Cause::FullDisk => self.is_in_directory(replica, it),
+            Cause::FullDisk => self.is_in_directory(replica, problem),
             Cause::DeniedStore => self.uses_store(),
         })
     }
 
     fn confirmed(&self, replica: NodeId) -> impl Iterator<Item = &'d Problem> {
-        self.problems(replica).filter(|it| it.stage == Stage::Confirmed)
+        self.problems(replica).filter(|problem| problem.stage == Stage::Confirmed)
     }
 
     fn is_in_directory(&self, replica: NodeId, problem: &Problem) -> bool {
@@ -106,13 +118,15 @@ impl<'d> Replicas<'d> {
 
     fn uses_store(&self) -> bool {
         let resource = ConfigResource::topic(self.topic.name.clone());
-        let is_true = |key| self.image.config(&resource, key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+        let is_true =
+            |key| self.image.config(&resource, key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
         is_true("diskless.enable") || is_true("remote.storage.enable")
     }
 
     /// The members of the ISR that have none of these causes, and no established problem that `matters`.
     fn fitter(&self, causes: &[Cause], matters: impl Fn(Cause) -> bool) -> Vec<NodeId> {
-        let is_obstacle = |it: &Problem| causes.contains(&it.cause) || it.is_established() && matters(it.cause);
+        let is_obstacle =
+            |problem: &Problem| causes.contains(&problem.cause) || (problem.is_established() && matters(problem.cause));
         let is_fitter = |id: &NodeId| {
             self.image.is_active(*id)
                 && causes.iter().all(|&cause| self.reports.has_passed(self.image, *id, cause))
@@ -123,28 +137,33 @@ impl<'d> Replicas<'d> {
 
     /// The ISR without its stopped members, if enough fitter ones remain.
     fn smaller_isr(&self, min_in_sync: usize) -> Option<Vec<NodeId>> {
-        let stops = |id: NodeId| self.confirmed(id).map(|it| it.cause).filter(|it| it.stops_node());
-        let causes: Vec<Cause> = self.partition.isr.iter().flat_map(|&id| stops(id)).collect();
-        let has_enough = !causes.is_empty() && self.fitter(&causes, |it| it != Cause::DeniedStore).len() >= min_in_sync;
-        has_enough.then(|| self.partition.isr.iter().copied().filter(|&id| stops(id).next().is_none()).collect())
+        let stopping_causes =
+            |id: NodeId| self.confirmed(id).map(|problem| problem.cause).filter(|cause| cause.stops_node());
+        let causes: Vec<Cause> = self.partition.isr.iter().flat_map(|&id| stopping_causes(id)).collect();
+        if causes.is_empty() || self.fitter(&causes, |cause| cause != Cause::DeniedStore).len() < min_in_sync {
+            return None;
+        }
+        Some(self.partition.isr.iter().copied().filter(|&id| stopping_causes(id).next().is_none()).collect())
     }
 
     /// The replicas that should lead instead of the leader.
     fn successors(&self, can_shrink: bool) -> Vec<NodeId> {
         let leader = self.partition.leader;
         // A leader whose own log works may still serve. As a follower that the ISR needs, it would stop all writes.
-        let is_decisive = |it: &Problem| match it.cause {
-            Cause::HungDisk => can_shrink || self.is_in_directory(leader, it),
+        let is_decisive = |problem: &Problem| match problem.cause {
+            Cause::HungDisk => can_shrink || self.is_in_directory(leader, problem),
             Cause::StaleMetadata => can_shrink,
             Cause::FullDisk | Cause::DeniedStore => true,
         };
         if !self.confirmed(leader).any(is_decisive) {
             return Vec::new();
         }
+
         // A fault that the followers share with the leader must not keep them from replacing one that has stopped.
-        let is_stopped = self.confirmed(leader).any(|it| it.cause.stops_node());
+        let is_stopped = self.confirmed(leader).any(|problem| problem.cause.stops_node());
         let matters = |cause: Cause| cause.stops_node() || !is_stopped;
-        let causes: Vec<Cause> = self.confirmed(leader).map(|it| it.cause).filter(|it| matters(*it)).collect();
+        let causes: Vec<Cause> =
+            self.confirmed(leader).map(|problem| problem.cause).filter(|cause| matters(*cause)).collect();
         let without_problems = self.fitter(&causes, |_| true);
         if without_problems.is_empty() { self.fitter(&causes, matters) } else { without_problems }
     }
@@ -154,39 +173,52 @@ impl<'d> Replicas<'d> {
 pub(super) fn update(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, reports: FitnessReports) {
     soft.hints.fitness = reports.clone();
     draft.fitness = reports.clone();
+
     // A hung disk can block a broker's heartbeats. Fencing the broker is useless while all disks hang.
-    for broker in draft.image().brokers().values().filter(|it| !it.fenced) {
+    for broker in draft.image().brokers().values().filter(|broker| !broker.fenced) {
         if reports.shares_hang(draft.image(), broker.id) {
             soft.session(broker, now).last_heard = now.monotonic;
         }
     }
-    let is_confirmed = |report: &Report| report.problems.iter().any(|it| it.stage == Stage::Confirmed);
-    let unfit: Vec<NodeId> = reports.0.iter().filter(|(_, it)| is_confirmed(it)).map(|(id, _)| *id).collect();
+
+    let is_confirmed = |report: &Report| report.problems.iter().any(|problem| problem.stage == Stage::Confirmed);
+    let unfit: Vec<NodeId> = reports.0.iter().filter(|(_, report)| is_confirmed(report)).map(|(id, _)| *id).collect();
     if unfit.is_empty() {
         return;
     }
-    let is_concerned = |it: &PartitionRegistration| it.has_leader() && it.isr.iter().any(|id| unfit.contains(id));
+
+    let is_concerned =
+        |partition: &PartitionRegistration| partition.has_leader() && partition.isr.iter().any(|id| unfit.contains(id));
     for (topic_id, number) in draft.partitions_where(is_concerned) {
         let Some(topic) = draft.image().topic_by_id(topic_id).cloned() else { continue };
         let Some(partition) = topic.partitions.get(&number) else { continue };
-        let replicas = Replicas::of(draft, &topic, partition);
-        let smaller_isr = replicas.smaller_isr(draft.min_in_sync_replicas(&topic, partition));
-        let mut successors = replicas.successors(smaller_isr.is_some());
-        let smaller_isr = smaller_isr.filter(|isr| !successors.is_empty() || isr.contains(&partition.leader));
-        if successors.is_empty() && smaller_isr.is_none() {
-            continue;
-        }
-        let mut change = draft.change(&topic, number, partition);
-        if successors.iter().any(|id| !change.unreachable.contains(id)) {
-            successors.retain(|id| !change.unreachable.contains(id));
-        }
-        if !successors.is_empty() {
-            change.unreachable = partition.isr.iter().copied().filter(|id| !successors.contains(id)).collect();
-        }
-        if let Some(isr) = smaller_isr {
-            change.isr = isr;
-        }
-        let record = change.into_record();
-        draft.push_partition_change(record);
+        relieve_unfit_replicas(draft, &topic, number, partition);
     }
+}
+
+/// Moves the leadership to a fitter replica and removes stopped members from the ISR, as far as each is possible.
+fn relieve_unfit_replicas(draft: &mut Draft<'_>, topic: &Topic, number: i32, partition: &PartitionRegistration) {
+    let replicas = Replicas::of(draft, topic, partition);
+    let smaller_isr = replicas.smaller_isr(draft.min_in_sync_replicas(topic, partition));
+    let mut successors = replicas.successors(smaller_isr.is_some());
+    // The leader leaves the ISR only if it has a successor.
+    let smaller_isr = smaller_isr.filter(|isr| !successors.is_empty() || isr.contains(&partition.leader));
+    if successors.is_empty() && smaller_isr.is_none() {
+        return;
+    }
+
+    let mut change = draft.change(topic, number, partition);
+    if successors.iter().any(|id| !change.unreachable.contains(id)) {
+        successors.retain(|id| !change.unreachable.contains(id));
+    }
+    if !successors.is_empty() {
+        // The election then prefers a successor to every other member, including the leader.
+        change.unreachable = partition.isr.iter().copied().filter(|id| !successors.contains(id)).collect();
+    }
+    if let Some(isr) = smaller_isr {
+        change.isr = isr;
+    }
+
+    let record = change.into_record();
+    draft.push_partition_change(record);
 }

@@ -58,7 +58,8 @@ impl Hints {
     /// The state of a controller that has just become active. Sessions that it grants expire at `session_end`.
     pub fn after_failover(image: &ClusterImage, session_end: Duration) -> Hints {
         let partitions = image.topics().flat_map(|topic| topic.partitions.values());
-        let awaited = partitions.filter(|partition| !partition.has_leader()).flat_map(|it| best_replicas(it));
+        let awaited =
+            partitions.filter(|partition| !partition.has_leader()).flat_map(|partition| best_replicas(partition));
         let fenced = awaited.filter(|id| image.broker(*id).is_some_and(|broker| broker.fenced));
         Hints { suspects: fenced.map(|id| (id, session_end)).collect(), ..Hints::default() }
     }
@@ -79,7 +80,9 @@ impl Hints {
 
     /// A broker sent a heartbeat. If a hint fenced this incarnation, the hint was false.
     pub fn on_heartbeat(&mut self, broker: &BrokerRegistration, now: Now) {
-        if let Some(hinted) = self.latest.get_mut(&broker.id).filter(|it| it.broker_epoch == broker.epoch && it.fenced)
+        if let Some(hinted) = self.latest.get_mut(&broker.id)
+            && hinted.broker_epoch == broker.epoch
+            && hinted.fenced
         {
             hinted.fenced = false;
             hinted.ignored_until = now.monotonic + FALSE_HINT_PENALTY;
@@ -94,9 +97,12 @@ impl Hints {
 
     /// Records a hint about an unfenced broker. Returns whether the broker is to be fenced.
     fn admit(&mut self, image: &ClusterImage, broker: &BrokerRegistration, now: Now) -> bool {
-        self.latest.retain(|id, hinted| image.broker(*id).is_some_and(|it| it.epoch == hinted.broker_epoch));
+        self.latest
+            .retain(|id, hinted| image.broker(*id).is_some_and(|registered| registered.epoch == hinted.broker_epoch));
+
         let ignored_until = self.latest.get(&broker.id).map_or(Duration::ZERO, |hinted| hinted.ignored_until);
         let hinted = Hinted { broker_epoch: broker.epoch, at: now.monotonic, fenced: false, ignored_until };
+        // This hint also counts towards a burst, so it is stored before that check.
         self.latest.insert(broker.id, hinted);
         let fenced = ignored_until <= now.monotonic && !self.is_burst(image, now);
         self.latest.insert(broker.id, Hinted { fenced, ..hinted });
@@ -105,7 +111,8 @@ impl Hints {
 
     /// Were most brokers hinted just now? Those that these hints have fenced still count as unfenced.
     fn is_burst(&self, image: &ClusterImage, now: Now) -> bool {
-        let is_recent = |id: NodeId| self.latest.get(&id).is_some_and(|it| now.monotonic < it.at + BURST_WINDOW);
+        let is_recent =
+            |id: NodeId| self.latest.get(&id).is_some_and(|hinted| now.monotonic < hinted.at + BURST_WINDOW);
         let brokers = || image.brokers().values();
         let hinted = brokers().filter(|broker| is_recent(broker.id)).count();
         let unfenced = brokers().filter(|broker| !broker.fenced || is_recent(broker.id)).count();
@@ -127,6 +134,7 @@ pub(super) fn fence_on_hint(draft: &mut Draft<'_>, soft: &mut Soft, now: Now, co
     if broker.fenced || !soft.hints.admit(draft.image(), broker, now) {
         return false;
     }
+
     let session_end = soft.session_end(broker, draft.options(), now);
     if !types::canary::planted("hint-elects-uncleanly") {
         soft.hints.suspects.insert(command.broker_id, session_end);

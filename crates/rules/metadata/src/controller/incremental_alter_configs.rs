@@ -72,12 +72,12 @@ impl ConfigOperation {
             ConfigOperation::Set => return Some(value.to_owned()),
             ConfigOperation::Delete => return None,
             ConfigOperation::Append => {
-                let mut there: BTreeSet<&str> = elements.iter().copied().collect();
-                elements.extend(value.split(',').filter(|element| there.insert(element)));
+                let mut listed: BTreeSet<&str> = elements.iter().copied().collect();
+                elements.extend(value.split(',').filter(|element| listed.insert(element)));
             }
             ConfigOperation::Subtract => {
-                let gone: BTreeSet<&str> = value.split(',').collect();
-                elements.retain(|element| !gone.contains(element));
+                let subtracted: BTreeSet<&str> = value.split(',').collect();
+                elements.retain(|element| !subtracted.contains(element));
             }
         }
         Some(elements.join(","))
@@ -88,8 +88,8 @@ pub(super) fn alter(draft: &mut Draft<'_>, command: IncrementalAlterConfigs) -> 
     let entries: Vec<_> = command.resources.into_iter().map(|entry| (entry.resource, entry.changes)).collect();
     alter_each(draft, entries, command.validate_only, |draft, resource, changes| {
         let mut seen = BTreeSet::new();
-        if let Some(again) = changes.iter().find(|change| !seen.insert(&change.name)) {
-            let message = format!("Configuration '{}' appears more than once in the request.", again.name);
+        if let Some(duplicate) = changes.iter().find(|change| !seen.insert(&change.name)) {
+            let message = format!("Configuration '{}' appears more than once in the request.", duplicate.name);
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
         changes.iter().map(|change| Ok((change.name.clone(), new_value(draft, resource, change)?))).collect()
@@ -107,12 +107,14 @@ fn new_value(draft: &Draft<'_>, resource: &ConfigResource, change: &ConfigChange
     if change.operation == ConfigOperation::Set {
         return Ok(Some(value.clone()));
     }
+
     let rules = &draft.options().configs;
     if !rules.is_list(resource.kind, &change.name) {
         let message =
             format!("Configuration '{}' is not a list, so it does not support APPEND or SUBTRACT.", change.name);
         return Err(Refusal::new(ErrorCode::InvalidConfig, message));
     }
+
     let present = draft.image().config(resource, &change.name).cloned();
     let present = present.or_else(|| rules.default_value(resource.kind, &change.name)).unwrap_or_default();
     Ok(change.operation.applied(&present, value).map(Str::from))

@@ -36,12 +36,14 @@ pub(super) fn follow_change(draft: &mut Draft<'_>, before: &Mark, resource: &Con
         ConfigResourceType::BROKER => draft.image().topics().cloned().collect(),
         _ => Vec::new(),
     };
+
     let has_kafka_controller = draft.image().controllers().values().any(|node| !has_balancer(&node.features));
     let mut has_changed_partitions = false;
     for topic in topics {
         if has_kafka_controller {
             has_changed_partitions |= limit_eligible_replicas(draft, &topic);
         }
+
         for (number, partition) in topic.partitions.iter().filter(|(_, partition)| partition.has_leader()) {
             let minimum = |image| smallest_committing_isr(image, &topic, &partition.replicas);
             let is_raised =
@@ -54,6 +56,7 @@ pub(super) fn follow_change(draft: &mut Draft<'_>, before: &Mark, resource: &Con
             }
         }
     }
+
     if has_changed_partitions {
         draft.make_atomic(before, "Change of min.insync.replicas or of the ELR feature");
     }

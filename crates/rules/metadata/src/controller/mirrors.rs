@@ -29,24 +29,30 @@ fn apply(draft: &mut Draft<'_>, update: &MirrorUpdate) -> Result<(), Refusal> {
     if draft.image().mirror_version(&update.mirror) != update.expected_version {
         return Err(outdated());
     }
-    let (resource, mut random) =
-        (settings_resource(&update.mirror), Random::new(u128::from_be_bytes(update.seed.to_bytes())));
+
+    let resource = settings_resource(&update.mirror);
     set(draft, &resource, key::VERSION, Some(update.new_version.to_string().into()))?;
     for setting in &update.settings {
         set(draft, &resource, &setting.name, setting.value.clone())?;
     }
-    let mut left = MAX_PARTITIONS_PER_REQUEST;
+
+    let mut random = Random::new(u128::from_be_bytes(update.seed.to_bytes()));
+    let mut partitions_left = MAX_PARTITIONS_PER_REQUEST;
     for topic in &update.topics {
-        update_topic(draft, topic, &mut left, &mut random)
+        update_topic(draft, topic, &mut partitions_left, &mut random)
             .map_err(|error| Refusal::new(error.code, format!("topic {}: {}", topic.name, error.message)))?;
     }
     for group in &update.groups {
         update_group(draft, &update.mirror, group)?;
     }
     update_acls(draft, update, &mut random)?;
+
+    // Version 0 removes the mirror.
     if update.new_version == 0 {
         let groups: Vec<Str> = draft.image().mirrored_groups(&update.mirror).map(|(id, _)| id.into()).collect();
-        groups.iter().for_each(|id| clear(draft, &group_resource(&update.mirror, id)));
+        for id in &groups {
+            clear(draft, &group_resource(&update.mirror, id));
+        }
         clear(draft, &acls_resource(&update.mirror));
         clear(draft, &resource);
         // Apache Kafka may start on this cluster's nodes from now on.
@@ -59,13 +65,20 @@ fn outdated() -> Refusal {
     Refusal::new(ErrorCode::InvalidUpdateVersion, "the mirror was changed at the same time; try again")
 }
 
-fn update_topic(draft: &mut Draft<'_>, topic: &Topic, left: &mut usize, random: &mut Random) -> Result<(), Refusal> {
-    let (name, resource) = (&topic.name, topic_resource(&topic.name));
-    let mirror = topic.entries.iter().find(|it| it.name == key::MIRROR).and_then(|it| it.value.as_ref());
+fn update_topic(
+    draft: &mut Draft<'_>,
+    topic: &Topic,
+    partitions_left: &mut usize,
+    random: &mut Random,
+) -> Result<(), Refusal> {
+    let name = &topic.name;
+    let resource = topic_resource(name);
+    let mirror = topic.entries.iter().find(|entry| entry.name == key::MIRROR).and_then(|entry| entry.value.as_ref());
     let is_taken = mirror.is_some() && draft.image().read_only_topic(name).is_some();
     if is_taken || draft.image().topic_id(name).unwrap_or(Uuid::ZERO) != topic.topic_id {
         return Err(outdated());
     }
+
     if mirror.is_some() {
         clear(draft, &resource);
     }
@@ -73,27 +86,35 @@ fn update_topic(draft: &mut Draft<'_>, topic: &Topic, left: &mut usize, random: 
     for entry in &topic.entries {
         set(draft, &resource, &entry.name, entry.value.clone())?;
     }
-    let configs: Vec<_> = topic.configs.iter().map(|it| (it.name.clone(), it.value.clone())).collect();
-    if let Some(present) = draft.image().topic(name).map(|it| it.partitions.len() as i32) {
+
+    let configs: Vec<_> = topic.configs.iter().map(|config| (config.name.clone(), config.value.clone())).collect();
+    if let Some(present_count) = draft.image().topic(name).map(|local| local.partitions.len() as i32) {
         if !configs.is_empty() {
             alter_configs::change(draft, &ConfigResource::topic(name), configs)?;
         }
-        if topic.partition_count > present {
+        if topic.partition_count > present_count {
             let more = MorePartitions { name: name.clone(), count: topic.partition_count, assignments: None };
-            create_partitions::extend(draft, &more, left, random)?;
+            create_partitions::extend(draft, &more, partitions_left, random)?;
         }
     } else {
-        let (num_partitions, replication_factor) = (topic.partition_count, topic.replication_factor);
-        let new = NewTopic { name: name.clone(), num_partitions, replication_factor, assignments: Vec::new(), configs };
-        create_topics::create_topic(draft, &new, left, random)?;
+        let new = NewTopic {
+            name: name.clone(),
+            num_partitions: topic.partition_count,
+            replication_factor: topic.replication_factor,
+            assignments: Vec::new(),
+            configs,
+        };
+        create_topics::create_topic(draft, &new, partitions_left, random)?;
     }
-    let Some((local, state)) = draft.image().topic(name).cloned().zip(draft.image().read_only_topic(name)) else {
-        return Ok(());
-    };
+
+    let Some(local) = draft.image().topic(name).cloned() else { return Ok(()) };
+    let Some(state) = draft.image().read_only_topic(name) else { return Ok(()) };
     set(draft, &resource, key::TOPIC_ID, Some(local.id.to_string().into()))?;
+
     // A PartitionChangeRecord can only add 1 to the leader epoch.
-    let (leader_epoch, version) = (state.first_local_epoch(), draft.image().metadata_version());
-    for (number, partition) in local.partitions.iter().filter(|(_, it)| it.leader_epoch < leader_epoch) {
+    let leader_epoch = state.first_local_epoch();
+    let version = draft.image().metadata_version();
+    for (number, partition) in local.partitions.iter().filter(|(_, partition)| partition.leader_epoch < leader_epoch) {
         let partition_epoch = partition.partition_epoch.wrapping_add(1);
         let raised = PartitionRegistration { leader_epoch, partition_epoch, ..PartitionRegistration::clone(partition) };
         draft.push(MetadataRecord::Partition(raised.to_record(local.id, *number, version)));
@@ -103,14 +124,14 @@ fn update_topic(draft: &mut Draft<'_>, topic: &Topic, left: &mut usize, random: 
 
 /// Changes a group's configs, and what the mirror stores about the group.
 fn update_group(draft: &mut Draft<'_>, mirror: &str, group: &wire::mirror_update::Group) -> Result<(), Refusal> {
-    let (configs, entries): (Vec<_>, Vec<_>) = group.changes.iter().partition(|it| it.is_config);
+    let (configs, entries): (Vec<_>, Vec<_>) = group.changes.iter().partition(|change| change.is_config);
     for entry in entries {
         set(draft, &group_resource(mirror, &group.group_id), &entry.name, entry.value.clone())?;
     }
     if configs.is_empty() {
         return Ok(());
     }
-    let changes = configs.iter().map(|it| (it.name.clone(), it.value.clone())).collect();
+    let changes = configs.iter().map(|config| (config.name.clone(), config.value.clone())).collect();
     alter_configs::change(draft, &ConfigResource::group(group.group_id.clone()), changes)
 }
 
@@ -140,6 +161,7 @@ fn update_acls(draft: &mut Draft<'_>, update: &MirrorUpdate, random: &mut Random
         set(draft, &resource, &record.id.to_string(), Some(Str::EMPTY))?;
         draft.push(MetadataRecord::AccessControlEntry(record));
     }
+
     for &id in &update.removed_acl_ids {
         if draft.image().config(&resource, &id.to_string()).is_some() && draft.image().acls().contains_key(&id) {
             let record = RemoveAccessControlEntryRecord { id, ..Default::default() };
@@ -171,9 +193,7 @@ pub(super) fn forget_topic(draft: &mut Draft<'_>, name: &str) {
 
 /// Rejects a change of a topic that is being mirrored.
 pub(super) fn check_not_mirrored(draft: &Draft<'_>, topic: &str, remedy: &str) -> Result<(), Refusal> {
-    draft.image().read_only_topic(topic).map_or(Ok(()), |state| {
-        let message =
-            format!("Topic '{topic}' is a read-only copy that mirror '{}' maintains: {remedy}.", state.mirror());
-        Err(Refusal::new(ErrorCode::PolicyViolation, message))
-    })
+    let Some(state) = draft.image().read_only_topic(topic) else { return Ok(()) };
+    let message = format!("Topic '{topic}' is a read-only copy that mirror '{}' maintains: {remedy}.", state.mirror());
+    Err(Refusal::new(ErrorCode::PolicyViolation, message))
 }

@@ -148,6 +148,15 @@ impl Controller {
     pub fn fault(&self) -> Option<&InvalidRecord> {
         self.fault.as_ref()
     }
+
+    /// Starts a decision on the current image, with what the controller knows only in memory.
+    fn draft(&self, soft: &Soft) -> Draft<'_> {
+        let mut draft = Draft::new(&self.image, &self.options, soft.hints.suspects());
+        draft.reports = soft.reports.clone();
+        draft.broken_links = soft.hints.broken_links.clone();
+        draft.fitness = soft.hints.fitness.clone();
+        draft
+    }
 }
 
 impl Ledger for Controller {
@@ -157,11 +166,9 @@ impl Ledger for Controller {
     type Soft = Soft;
 
     fn decide(&self, soft: &mut Soft, now: Now, ticket: Ticket, command: Command) -> Decision<MetadataRecord, Answer> {
-        let mut draft = Draft::new(&self.image, &self.options, soft.hints.suspects());
-        draft.reports = soft.reports.clone();
-        draft.broken_links = soft.hints.broken_links.clone();
-        draft.fitness = soft.hints.fitness.clone();
+        let mut draft = self.draft(soft);
         let answer = command::execute(&mut draft, soft, now, command);
+
         // The bootstrap records are exempt from the memory limit.
         if !matches!(answer, Answer::Activate(_))
             && let Err(refusal) = draft.check_growth(&self.image)
@@ -182,10 +189,7 @@ impl Ledger for Controller {
     }
 
     fn expire(&self, soft: &mut Soft, now: Now) -> Decision<MetadataRecord, Answer> {
-        let mut draft = Draft::new(&self.image, &self.options, soft.hints.suspects());
-        draft.reports = soft.reports.clone();
-        draft.broken_links = soft.hints.broken_links.clone();
-        draft.fitness = soft.hints.fitness.clone();
+        let mut draft = self.draft(soft);
         hints::release_expired_suspects(&mut draft, soft, now);
         fencing::fence_one_stale_broker(&mut draft, soft, now);
         elections::run_periodic_elections(&mut draft, soft, now);

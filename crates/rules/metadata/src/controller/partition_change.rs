@@ -106,6 +106,7 @@ impl<'d> PartitionChange<'d> {
             leader_recovery_state: -1,
             ..Default::default()
         };
+
         let mut record = unchanged.clone();
         self.complete_reassignment();
         self.follow_isr();
@@ -144,20 +145,21 @@ impl<'d> PartitionChange<'d> {
         if !self.keeps_eligible_replicas {
             // Eligible replicas from before the feature was disabled still count for a partition that has had no leader
             // since. The last of them always stays eligible, just as the last member stays in an ISR.
-            let (leaderless, lost) = (self.partition.isr.is_empty(), self.unclean_shutdown);
+            let is_leaderless = self.partition.isr.is_empty();
             let is_last = self.eligible.len() == 1;
-            self.eligible.retain(|id| leaderless && (is_last || Some(*id) != lost));
+            self.eligible.retain(|id| is_leaderless && (is_last || Some(*id) != self.unclean_shutdown));
             return;
         }
         if self.isr.len() >= self.min_in_sync_replicas {
             self.eligible.clear();
             return;
         }
+
         self.eligible.extend(&self.partition.isr);
         self.eligible.sort_unstable();
         self.eligible.dedup();
-        let (isr, replicas, lost) = (&self.isr, &self.replicas, self.unclean_shutdown);
-        self.eligible.retain(|id| !isr.contains(id) && Some(*id) != lost && replicas.contains(id));
+        self.eligible
+            .retain(|id| !self.isr.contains(id) && Some(*id) != self.unclean_shutdown && self.replicas.contains(id));
     }
 
     /// Returns whether the election was unclean.
@@ -173,6 +175,7 @@ impl<'d> PartitionChange<'d> {
             may_elect_last_known_leader: self.keeps_eligible_replicas
                 && (!self.awaits_suspect || self.election == Election::Forced),
         };
+
         let has_live_isr = self.partition.has_leader() && !self.isr.is_empty();
         let elected = if !has_live_isr && are_compared(self.image, &self.replicas) {
             let comparison = Comparison::new(
@@ -187,6 +190,7 @@ impl<'d> PartitionChange<'d> {
                 crate::image::clean_elections::mark_complete(record);
             }
             self.incomplete_leader = Some(elected.leader).filter(|id| comparison.is_incomplete(*id));
+
             let behind = comparison.behind(elected.leader);
             self.eligible.retain(|id| !behind.contains(id));
             self.holders.retain(|id| !behind.contains(id));
@@ -197,6 +201,7 @@ impl<'d> PartitionChange<'d> {
         if elected.leader == self.partition.leader {
             return false;
         }
+
         record.leader = elected.leader;
         if elected.unclean {
             self.isr = vec![elected.leader];
@@ -256,6 +261,7 @@ impl<'d> PartitionChange<'d> {
         self.holders = holders;
     }
 
+    /// A record that names a leader increases the leader epoch, even if the leader stays the same.
     fn bump_leader_epoch_if_replicas_left(&self, record: &mut PartitionChangeRecord) {
         let all_stay = self.partition.replicas.iter().all(|id| self.replicas.contains(id));
         if record.leader == NO_LEADER_CHANGE && !all_stay {
@@ -297,12 +303,15 @@ impl<'d> PartitionChange<'d> {
             [last] if self.isr.is_empty() && !self.partition.has_leader() => Some(last),
             _ => None,
         };
+
         if !self.keeps_eligible_replicas {
             // An outage that began with the feature still needs to know its last leader.
             if !self.partition.last_known_elr.is_empty() && self.has_leader_after(record) {
                 record.last_known_elr = Some(Vec::new());
             }
-        } else if let (Some(last), true) = (last_in_sync, self.partition.last_known_elr.is_empty()) {
+        } else if let Some(last) = last_in_sync
+            && self.partition.last_known_elr.is_empty()
+        {
             record.last_known_elr = Some(vec![last]);
         } else if record.leader == NO_NODE && self.partition.last_known_elr.is_empty() && self.partition.has_leader() {
             record.last_known_elr = Some(vec![self.partition.leader]);
@@ -325,6 +334,7 @@ impl<'d> PartitionChange<'d> {
                 record.directories = Some(directories);
             }
         }
+
         if self.replicas != self.partition.replicas {
             record.replicas = Some(self.replicas.clone());
         }

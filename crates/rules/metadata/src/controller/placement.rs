@@ -65,7 +65,8 @@ impl Ring {
 
 impl<'r> Placer<'r> {
     pub fn new(draft: &Draft<'_>, random: &'r mut Random) -> Placer<'r> {
-        let (image, draining) = (draft.image(), super::balance::draining(draft));
+        let image = draft.image();
+        let draining = super::balance::draining(draft);
         let mut racks: BTreeMap<Option<&Str>, Rack> = BTreeMap::new();
         let usable =
             image.brokers().values().filter(|broker| !broker.in_controlled_shutdown && broker.takes_new_replicas());
@@ -74,11 +75,13 @@ impl<'r> Placer<'r> {
             let ring = if broker.fenced { &mut rack.fenced } else { &mut rack.unfenced };
             ring.brokers.push(broker.id);
         }
+
         let mut racks: Vec<Rack> = racks.into_values().collect();
         for rack in &mut racks {
             rack.unfenced.start = random.below(rack.unfenced.brokers.len());
             rack.fenced.start = random.below(rack.fenced.brokers.len());
         }
+
         let unfenced = racks.iter().map(|rack| rack.unfenced.brokers.len()).sum();
         let fenced: usize = racks.iter().map(|rack| rack.fenced.brokers.len()).sum();
         let start = random.below(racks.len());
@@ -96,6 +99,7 @@ impl<'r> Placer<'r> {
             let reason = format!("only {} broker(s) are registered and not cordoned{or_drained}", self.brokers);
             return Err(impossible(replication_factor, &reason));
         }
+
         if self.since_shuffle == self.unfenced {
             self.shuffle();
         }
@@ -107,18 +111,26 @@ impl<'r> Placer<'r> {
     }
 
     fn next_replicas(&mut self, replication_factor: usize) -> Vec<NodeId> {
-        let (round, racks) = (self.round, self.racks.len());
+        let round = self.round;
+        let rack_count = self.racks.len();
         let mut replicas = Vec::with_capacity(replication_factor);
-        let mut place = self.start;
+        let mut rack_index = self.start;
+
+        // The preferred leader comes from the first rack that has an unfenced broker.
         while replicas.is_empty() {
-            replicas.extend(self.racks[place].unfenced.next(round));
-            place = (place + 1) % racks;
+            if let Some(leader) = self.racks[rack_index].unfenced.next(round) {
+                replicas.push(leader);
+            }
+            rack_index = (rack_index + 1) % rack_count;
         }
+
         // The other replicas come from the following racks. The loop ends because there are enough brokers.
         while replicas.len() < replication_factor {
-            let rack = &mut self.racks[place];
-            replicas.extend(rack.unfenced.next(round).or_else(|| rack.fenced.next(round)));
-            place = (place + 1) % racks;
+            let rack = &mut self.racks[rack_index];
+            if let Some(follower) = rack.unfenced.next(round).or_else(|| rack.fenced.next(round)) {
+                replicas.push(follower);
+            }
+            rack_index = (rack_index + 1) % rack_count;
         }
         replicas
     }
@@ -151,6 +163,7 @@ pub(super) fn check_chosen_replicas(
     if replicas.is_empty() {
         return invalid("The assignment has no replicas.".to_owned());
     }
+
     let mut sorted = replicas.to_vec();
     sorted.sort_unstable();
     for pair in sorted.windows(2) {
@@ -158,6 +171,7 @@ pub(super) fn check_chosen_replicas(
             return invalid(format!("The assignment includes broker {} more than once.", pair[0]));
         }
     }
+
     for id in &sorted {
         match image.broker(*id) {
             None => return invalid(format!("The assignment includes broker {id}, which is not registered.")),
@@ -169,6 +183,7 @@ pub(super) fn check_chosen_replicas(
             Some(_) => {}
         }
     }
+
     match others {
         Some(others) if others != replicas.len() => invalid(format!(
             "The assignment has {} replica(s), but the topic's other partitions have {others}.",

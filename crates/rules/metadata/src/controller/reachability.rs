@@ -40,21 +40,29 @@ impl BrokenLinks {
 pub(super) fn update(draft: &mut Draft<'_>, soft: &mut Soft, links: BrokenLinks) {
     soft.hints.broken_links = links.clone();
     draft.broken_links = links.clone();
-    for (topic_id, number) in draft.partitions_where(|it| it.isr.iter().any(|&id| links.has_lost_leader(id, it))) {
+
+    let has_cut_off_member =
+        |partition: &PartitionRegistration| partition.isr.iter().any(|&id| links.has_lost_leader(id, partition));
+    for (topic_id, number) in draft.partitions_where(has_cut_off_member) {
         let Some(topic) = draft.image().topic_by_id(topic_id).cloned() else { continue };
         let Some(partition) = topic.partitions.get(&number) else { continue };
         // Its threads wait for the disk, and so would those of a successor.
         if draft.fitness.shares_hang(draft.image(), partition.leader) {
             continue;
         }
+
         let required = draft.min_in_sync_replicas(&topic, partition).max(2);
         let mut change = draft.change(&topic, number, partition);
         change.unreachable = partition.isr.clone();
         change.unreachable.retain(|&id| links.isr_under(id, partition) < required);
+
         // Until such a follower has left, the leader acknowledges nothing, not even with `acks=1`.
-        if !change.unreachable.contains(&partition.leader) || change.unreachable.len() == partition.isr.len() {
+        let leader_keeps_enough = !change.unreachable.contains(&partition.leader);
+        let no_member_keeps_enough = change.unreachable.len() == partition.isr.len();
+        if leader_keeps_enough || no_member_keeps_enough {
             change.isr.retain(|&id| !links.has_lost_leader(id, partition));
         }
+
         let record = change.into_record();
         draft.push_partition_change(record);
     }

@@ -38,10 +38,12 @@ pub(super) fn completed(
     if adding.is_empty() && removing.is_empty() {
         return None;
     }
+
     let staying = |ids: &[NodeId]| -> Vec<NodeId> { ids.iter().copied().filter(|id| !removing.contains(id)).collect() };
-    let (replicas, isr) = (staying(replicas), staying(isr));
-    let complete = !replicas.is_empty() && replicas.iter().all(|id| isr.contains(id));
-    complete.then_some((replicas, isr))
+    let replicas = staying(replicas);
+    let isr = staying(isr);
+    let is_complete = !replicas.is_empty() && replicas.iter().all(|id| isr.contains(id));
+    is_complete.then_some((replicas, isr))
 }
 
 /// The replicas and the ISR after a cancellation, and whether it could lose committed records.
@@ -49,11 +51,15 @@ pub(super) fn reverted(partition: &PartitionRegistration) -> (Vec<NodeId>, Vec<N
     let staying = |ids: &[NodeId]| -> Vec<NodeId> {
         ids.iter().copied().filter(|id| !partition.adding_replicas.contains(id)).collect()
     };
-    let (replicas, mut isr) = (staying(&partition.replicas), staying(&partition.isr));
+    let replicas = staying(&partition.replicas);
+    let mut isr = staying(&partition.isr);
+
+    // Only added replicas are in sync.
     let unclean = isr.is_empty() && !partition.isr.is_empty();
-    if unclean {
-        isr.extend(replicas.first());
+    if unclean && let Some(&first) = replicas.first() {
+        isr.push(first);
     }
+
     // Without a leader, it is unknown what is left on the other disks, so a new replica may have the only copy.
     let strands_records = !partition.has_leader() && partition.holders().any(|id| !replicas.contains(&id));
     (replicas, isr, unclean || strands_records)
@@ -94,17 +100,20 @@ pub fn list_partition_reassignments(image: &ClusterImage, of: Option<&[TopicPart
             removing_replicas: partition.removing_replicas.clone(),
         })
     };
+
     let mut found = Vec::new();
     match of {
         None => {
             for topic in image.topics() {
-                found.extend(topic.partitions.iter().filter_map(|(number, it)| ongoing(topic, *number, it)));
+                found.extend(
+                    topic.partitions.iter().filter_map(|(number, partition)| ongoing(topic, *number, partition)),
+                );
             }
         }
         Some(named) => {
-            for asked in named {
-                let Some(topic) = image.topic(&asked.name) else { continue };
-                let numbers = asked.partitions.iter();
+            for requested in named {
+                let Some(topic) = image.topic(&requested.name) else { continue };
+                let numbers = requested.partitions.iter();
                 found.extend(numbers.filter_map(|number| ongoing(topic, *number, topic.partitions.get(number)?)));
             }
         }

@@ -32,9 +32,10 @@ pub(super) fn elect_preferred(
     if !(draft.options().leader_rebalance && has_first_leader(partition)) {
         return false;
     }
+
     let mut change = draft.change(topic, number, partition);
     change.election = Election::Preferred;
-    let record = change.into_record().filter(|it| it.leader >= 0);
+    let record = change.into_record().filter(|record| record.leader >= 0);
     draft.push_partition_change(record)
 }
 
@@ -45,11 +46,14 @@ pub(super) fn elect_on_new_disk(
     number: i32,
     partition: &PartitionRegistration,
 ) -> Option<PartitionChangeRecord> {
-    let is_on = |key| draft.topic_config(&topic.name, key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+    let is_on =
+        |key| draft.topic_config(&topic.name, key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
     // Leaders add the segments in the store to an empty catalog again.
     if !(is_on("remote.storage.enable") || is_on("diskless.enable") || topic.name.as_str() == "__remote_log_metadata") {
         return None;
     }
+
+    // The index of each replica whose directory is gone, with another directory of its broker.
     let mut replaced = Vec::new();
     for (index, (id, directory)) in partition.replicas.iter().zip(&partition.directories).enumerate() {
         let Some(broker) = draft.image().broker(*id) else { continue };
@@ -57,15 +61,21 @@ pub(super) fn elect_on_new_disk(
         if broker.has_online_directory(*directory) {
             return None;
         }
-        let new = broker.log_dirs.iter().min_by_key(|it| broker.cordoned_log_dirs.contains(it));
-        replaced.extend(new.filter(|_| *directory != Uuid::DIRECTORY_LOST).map(|new| (index, *new)));
+        // `false` sorts first, so this prefers a directory that is not cordoned.
+        let new_directory = broker.log_dirs.iter().min_by_key(|candidate| broker.cordoned_log_dirs.contains(candidate));
+        if let Some(&new_directory) = new_directory
+            && *directory != Uuid::DIRECTORY_LOST
+        {
+            replaced.push((index, new_directory));
+        }
     }
+
     replaced.into_iter().find_map(|(index, directory)| {
         let mut moved = partition.clone();
         moved.directories[index] = directory;
         let mut change = draft.change(topic, number, &moved);
         change.election = Election::Forced;
-        let mut record = change.into_record().filter(|it| it.leader >= 0)?;
+        let mut record = change.into_record().filter(|record| record.leader >= 0)?;
         record.directories.get_or_insert(moved.directories);
         Some(record)
     })

@@ -59,8 +59,11 @@ pub(super) fn replace(
     departure: Departure,
 ) -> Result<i64, Refusal> {
     check_cluster(draft, &command)?;
-    let other = draft.image().broker(command.broker_id).filter(|it| it.incarnation_id != command.incarnation_id);
-    if let Some(epoch) = other.map(|it| it.epoch).filter(|&epoch| epoch != known_epoch) {
+    if let Some(registered) = draft.image().broker(command.broker_id)
+        && registered.incarnation_id != command.incarnation_id
+        && registered.epoch != known_epoch
+    {
+        let epoch = registered.epoch;
         let message =
             format!("Broker {} has epoch {epoch}, but the request replaces epoch {known_epoch}.", command.broker_id);
         return Err(Refusal::new(ErrorCode::StaleBrokerEpoch, message));
@@ -78,26 +81,15 @@ pub(super) fn register(
 ) -> Result<i64, Refusal> {
     check_cluster(draft, &command)?;
     let earlier = draft.image().broker(command.broker_id).cloned();
-    let same_incarnation = earlier.as_ref().filter(|earlier| earlier.incarnation_id == command.incarnation_id);
-    if let (Some(earlier), None) = (&earlier, same_incarnation) {
-        // This controller's own broker runs in the same process, so the earlier incarnation has ended, whatever its
-        // directories were.
-        let options = draft.options();
-        let is_own = command.broker_id == options.node_id && options.own_incarnation_id == Some(command.incarnation_id);
-        let restarted = is_own || earlier.log_dirs.iter().any(|dir| command.log_dirs.contains(dir));
-        if !restarted && soft.is_alive(earlier, draft.options(), now) {
-            return Err(Refusal::new(
-                ErrorCode::DuplicateBrokerRegistration,
-                format!(
-                    "Another process is registered as broker {}. If that process has just stopped, its session will \
-                     expire soon.",
-                    command.broker_id
-                ),
-            ));
-        }
+    if let Some(earlier) = &earlier
+        && earlier.incarnation_id != command.incarnation_id
+    {
+        check_takeover(draft, soft, now, &command, earlier)?;
     }
     check_directories(draft, &command)?;
     check_features(draft, &command)?;
+
+    let same_incarnation = earlier.as_ref().filter(|earlier| earlier.incarnation_id == command.incarnation_id);
     let mut broker = registration(draft, &command);
     match same_incarnation {
         Some(earlier) => {
@@ -114,11 +106,39 @@ pub(super) fn register(
             remove_from_isrs(draft, command.broker_id, departure);
         }
     }
+
     let record = broker.to_record(draft.image().metadata_version());
     draft.push(MetadataRecord::RegisterBroker(record));
     forget_replaced_holders(draft, &broker);
     soft.registered(&broker, draft.last_offset(command.next_offset), now);
     Ok(broker.epoch)
+}
+
+/// Checks that a new process may take the broker id from the earlier one.
+fn check_takeover(
+    draft: &Draft<'_>,
+    soft: &mut Soft,
+    now: Now,
+    command: &RegisterBroker,
+    earlier: &BrokerRegistration,
+) -> Result<(), Refusal> {
+    // This controller's own broker runs in the same process, so the earlier incarnation has ended, whatever its
+    // directories were.
+    let options = draft.options();
+    let is_own = command.broker_id == options.node_id && options.own_incarnation_id == Some(command.incarnation_id);
+    let restarted = is_own || earlier.log_dirs.iter().any(|dir| command.log_dirs.contains(dir));
+    if restarted || !soft.is_alive(earlier, options, now) {
+        return Ok(());
+    }
+
+    Err(Refusal::new(
+        ErrorCode::DuplicateBrokerRegistration,
+        format!(
+            "Another process is registered as broker {}. If that process has just stopped, its session will \
+             expire soon.",
+            command.broker_id
+        ),
+    ))
 }
 
 /// A replica on a new disk is about to fetch from its leader. Its partial log must not pass for that of a holder.
@@ -177,11 +197,12 @@ fn check_directories(draft: &Draft<'_>, command: &RegisterBroker) -> Result<(), 
     if command.log_dirs.is_empty() {
         return Err(invalid("The registration lists no log directory."));
     }
-    for (place, dir) in command.log_dirs.iter().enumerate() {
+
+    for (index, dir) in command.log_dirs.iter().enumerate() {
         if dir.is_reserved() {
             return Err(invalid(format!("Directory id {dir} is reserved.")));
         }
-        if command.log_dirs[..place].contains(dir) {
+        if command.log_dirs[..index].contains(dir) {
             return Err(invalid(format!("Directory id {dir} is listed twice.")));
         }
         let mut others = draft.image().brokers().values().filter(|other| other.id != command.broker_id);
@@ -197,6 +218,7 @@ fn check_features(draft: &Draft<'_>, command: &RegisterBroker) -> Result<(), Ref
     if !command.features.iter().any(|range| range.name == METADATA_VERSION) {
         return Err(invalid(format!("The registration does not list the supported levels of {METADATA_VERSION}.")));
     }
+
     let finalized = |name: &Str| match &**name {
         METADATA_VERSION => draft.image().metadata_version().level(),
         other => draft.image().feature_level(other),

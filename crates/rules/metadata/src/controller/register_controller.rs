@@ -40,6 +40,7 @@ pub(super) fn register(draft: &mut Draft<'_>, command: RegisterController) -> Re
             format!("The limit of {MAX_CONTROLLERS} registered controllers is reached."),
         ));
     }
+
     let controller = ControllerNode {
         id: command.controller_id,
         incarnation_id: command.incarnation_id,

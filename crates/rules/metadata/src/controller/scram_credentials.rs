@@ -84,6 +84,7 @@ pub(super) fn alter(draft: &mut Draft<'_>, now: Now, command: AlterScramCredenti
             }
         }
     }
+
     let mut results = Vec::with_capacity(users.len());
     for (user, change) in users {
         let result = change.and_then(|change| write(draft, now.wall_ms, change));
@@ -114,7 +115,9 @@ fn check(draft: &Draft<'_>, change: &Change) -> Result<(), Refusal> {
         Change::Upsert(new) if new.iterations > MAX_ITERATIONS as i32 => {
             refuse(ErrorCode::UnacceptableCredential, "Too many iterations")
         }
-        Change::Upsert(new) if new.credential.as_ref().is_some_and(|it| it.salt.len() > MAX_SALT_BYTES) => {
+        Change::Upsert(new)
+            if new.credential.as_ref().is_some_and(|credential| credential.salt.len() > MAX_SALT_BYTES) =>
+        {
             refuse(ErrorCode::UnacceptableCredential, "The salt is too long")
         }
         Change::Delete(_) | Change::Upsert(_) => Ok(()),

@@ -102,7 +102,10 @@ impl Soft {
     /// The brokers that have sent this controller no heartbeat, or none for half a session.
     pub(super) fn silent_brokers(&self, options: &ControllerOptions, now: Now) -> Vec<NodeId> {
         let limit = Duration::from_millis(options.session_timeout_ms.max(0) as u64) / 2;
-        let silent = self.sessions.iter().filter(|(_, it)| !it.is_running || now.monotonic > it.last_heard + limit);
+        let silent = self
+            .sessions
+            .iter()
+            .filter(|(_, session)| !session.is_running || now.monotonic > session.last_heard + limit);
         silent.map(|(id, _)| *id).collect()
     }
 
@@ -173,25 +176,28 @@ impl Soft {
         if image.brokers().is_empty() {
             return None;
         }
-        let ends = unfenced(image).map(|broker| match self.sessions.get(&broker.id) {
+        let session_ends = unfenced(image).map(|broker| match self.sessions.get(&broker.id) {
             Some(session) if session.epoch == broker.epoch => expiry(session, options),
             _ => Duration::ZERO,
         });
-        let tokens = (!image.delegation_tokens().is_empty()).then(|| self.next_token_check.unwrap_or(Duration::ZERO));
-        let backup = backup_all::is_on(image, options).then_some(self.next_backup_check);
-        let periodic = [self.next_elections.unwrap_or(Duration::ZERO)].into_iter().chain(tokens).chain(backup);
-        ends.chain(periodic).chain(self.hints.deadline()).min()
+
+        let elections = self.next_elections.unwrap_or(Duration::ZERO);
+        let has_tokens = !image.delegation_tokens().is_empty();
+        let token_check = has_tokens.then(|| self.next_token_check.unwrap_or(Duration::ZERO));
+        let backup_check = backup_all::is_on(image, options).then_some(self.next_backup_check);
+        let timers = [Some(elections), token_check, backup_check, self.hints.deadline()];
+        session_ends.chain(timers.into_iter().flatten()).min()
     }
 }
 
 /// Returns whether a periodic task is due. Its first run is one interval away.
 fn is_due(next: &mut Option<Duration>, now: Now, interval_ms: i64) -> bool {
-    let is_due = match *next {
-        Some(at) if now.monotonic < at => return false,
-        at => at.is_some(),
-    };
+    if next.is_some_and(|due_at| now.monotonic < due_at) {
+        return false;
+    }
+    let was_scheduled = next.is_some();
     *next = Some(now.after_ms(interval_ms));
-    is_due
+    was_scheduled
 }
 
 fn unfenced(image: &ClusterImage) -> impl Iterator<Item = &BrokerRegistration> {

@@ -72,6 +72,7 @@ fn update_all(draft: &mut Draft<'_>, updates: &[FeatureUpdate]) -> Result<(), Re
     if wanted.len() != updates.len() {
         return Err(Refusal::new(ErrorCode::InvalidRequest, "A feature appears more than once in the request."));
     }
+
     let metadata_level = wanted.get(&Str::from_static(METADATA_VERSION)).copied();
     for update in updates {
         check_direction(draft, update)?;
@@ -82,6 +83,7 @@ fn update_all(draft: &mut Draft<'_>, updates: &[FeatureUpdate]) -> Result<(), Re
             check_needs(draft, update, metadata_level)?;
         }
     }
+
     let before = draft.mark();
     for update in updates {
         let switches_on = update.level > 0 && draft.image().feature_level(&update.feature) == 0;
@@ -135,13 +137,13 @@ fn check_support(draft: &Draft<'_>, update: &FeatureUpdate) -> Result<(), Refusa
         let (minimum, maximum) = range.map_or((0, 0), |range| (range.minimum, range.maximum));
         Err(refused(update, &format!("{who} supports levels {minimum} to {maximum}.")))
     };
-    let of = |ranges: &[FeatureRange]| ranges.iter().find(|range| range.name == update.feature).cloned();
+    let range_in = |ranges: &[FeatureRange]| ranges.iter().find(|range| range.name == update.feature).cloned();
     check("this controller".to_owned(), Some(&draft.options().supported(&update.feature)))?;
     for broker in draft.image().brokers().values() {
-        check(format!("broker {}", broker.id), of(&broker.features).as_ref())?;
+        check(format!("broker {}", broker.id), range_in(&broker.features).as_ref())?;
     }
     for controller in draft.image().controllers().values().filter(|other| other.id != draft.options().node_id) {
-        check(format!("controller {}", controller.id), of(&controller.features).as_ref())?;
+        check(format!("controller {}", controller.id), range_in(&controller.features).as_ref())?;
     }
     Ok(())
 }

@@ -77,16 +77,16 @@ impl Acls {
             principal: principal.clone().unwrap_or_default(),
             ..Default::default()
         };
-        let following = self.by_name.iter_from(&Sorted(Arc::new(first))).map(|(it, ())| &*it.0);
-        Box::new(following.take_while(move |it| {
-            it.resource_name == name && principal.as_ref().is_none_or(|principal| *principal == it.principal)
+        let following = self.by_name.iter_from(&Sorted(Arc::new(first))).map(|(Sorted(record), ())| &**record);
+        Box::new(following.take_while(move |record| {
+            record.resource_name == name && principal.as_ref().is_none_or(|principal| *principal == record.principal)
         }))
     }
 
     fn of_principal(&self, principal: Str) -> Records<'_> {
         let first = AccessControlEntryRecord { principal: principal.clone(), ..Default::default() };
-        let following = self.by_principal.iter_from(&Sorted(Arc::new(first))).map(|(it, ())| &*it.0);
-        Box::new(following.take_while(move |it| it.principal == principal))
+        let following = self.by_principal.iter_from(&Sorted(Arc::new(first))).map(|(Sorted(record), ())| &**record);
+        Box::new(following.take_while(move |record| record.principal == principal))
     }
 }
 
@@ -116,8 +116,8 @@ impl ClusterImage {
     /// The id of an ACL that equals this record in everything but the id.
     pub(crate) fn acl_id(&self, record: &AccessControlEntryRecord) -> Option<Uuid> {
         let first = Arc::new(AccessControlEntryRecord { id: Uuid::ZERO, ..record.clone() });
-        let (found, ()) = self.acls.by_name.iter_from(&Sorted(first)).next()?;
-        (content(&found.0) == content(record)).then_some(found.0.id)
+        let (Sorted(found), ()) = self.acls.by_name.iter_from(&Sorted(first)).next()?;
+        (content(found) == content(record)).then_some(found.id)
     }
 }
 

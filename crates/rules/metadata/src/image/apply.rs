@@ -118,8 +118,8 @@ impl ClusterImage {
     }
 
     /// Updates the memory total with the sizes of an added entry, a removed one, or both.
-    fn count_entry(&mut self, came: Option<usize>, went: Option<usize>) {
-        self.entry_bytes = self.entry_bytes + came.unwrap_or(0) - went.unwrap_or(0);
+    fn count_entry(&mut self, added: Option<usize>, removed: Option<usize>) {
+        self.entry_bytes = self.entry_bytes + added.unwrap_or(0) - removed.unwrap_or(0);
     }
 
     fn begin_transaction(&mut self) -> Result<(), InvalidRecord> {
@@ -160,6 +160,7 @@ impl ClusterImage {
         if self.topic_ids.contains_key(&record.name) || self.topics.contains_key(&record.topic_id) {
             return Err(InvalidRecord::DuplicateTopic(record.name.clone()));
         }
+
         let name = record.name.detached();
         if let Some(unified) = unified_name(&name) {
             self.collision_names.insert((unified, name.clone()), ());
@@ -176,10 +177,12 @@ impl ClusterImage {
         if let Some(unified) = unified_name(&topic.name) {
             self.collision_names.remove(&(unified, topic.name.clone()));
         }
+
         self.partition_count -= topic.partitions.len();
         for &number in topic.partitions.keys() {
             self.unclean_elections.remove(&(id, number));
         }
+
         let resource = ConfigResource::topic(&topic.name);
         let gone = self.configs.remove(&resource);
         self.count_entry(None, gone.map(|configs| size::of_configs(&resource, &configs)));
@@ -221,6 +224,7 @@ impl ClusterImage {
                 || !partition.last_known_elr.is_empty()
                 || !partition.ineligible_holders.is_empty()
         };
+
         for id in ids {
             let Some(topic) = self.topics.get(&id) else { continue };
             let numbers: Vec<i32> = topic
@@ -232,6 +236,8 @@ impl ClusterImage {
             if numbers.is_empty() {
                 continue;
             }
+
+            // Only a topic that changes is copied.
             let Some(topic) = self.topics.get_mut(&id) else { continue };
             let topic = Arc::make_mut(topic);
             for number in numbers {
@@ -248,6 +254,8 @@ impl ClusterImage {
     fn apply_config(&mut self, record: &ConfigRecord) {
         let resource =
             ConfigResource { kind: ConfigResourceType(record.resource_type), name: record.resource_name.detached() };
+
+        // The resource's entry leaves the image and the total, and returns below if it has configs left.
         let present = self.configs.remove(&resource);
         self.count_entry(None, present.as_ref().map(|_| size::ENTRY));
         let mut configs = present.unwrap_or_default();
@@ -255,8 +263,9 @@ impl ClusterImage {
             Some(value) => Arc::make_mut(&mut configs).insert(record.name.detached(), value.detached()),
             None => Arc::make_mut(&mut configs).remove(&record.name),
         };
-        let came = record.value.as_ref().map(|value| size::of_config(&resource, &record.name, value));
-        self.count_entry(came, replaced.map(|value| size::of_config(&resource, &record.name, &value)));
+        let added = record.value.as_ref().map(|value| size::of_config(&resource, &record.name, value));
+        self.count_entry(added, replaced.map(|value| size::of_config(&resource, &record.name, &value)));
+
         if !configs.is_empty() {
             self.count_entry(Some(size::ENTRY), None);
             self.configs.insert(resource, configs);
@@ -268,6 +277,8 @@ impl ClusterImage {
         let entity = QuotaEntity(
             parts.map(|part| (part.entity_type.detached(), part.entity_name.as_ref().map(Str::detached))).collect(),
         );
+
+        // The entity's entry leaves the image and the total, and returns below if it has quotas left.
         let present = self.client_quotas.remove(&entity);
         self.count_entry(None, present.as_ref().map(|_| size::ENTRY));
         let mut quotas = present.unwrap_or_default();
@@ -278,6 +289,7 @@ impl ClusterImage {
         };
         let bytes = size::of_quota(&entity, &record.key);
         self.count_entry((!record.remove).then_some(bytes), replaced.map(|_| bytes));
+
         if !quotas.is_empty() {
             self.count_entry(Some(size::ENTRY), None);
             self.client_quotas.insert(entity, quotas);

@@ -56,7 +56,7 @@ impl Failovers {
 
     /// The last one that concerns a topic. `stored` is its state if it is or was mirrored.
     fn concerning(self, stored: Option<&MirroredTopic>) -> i64 {
-        match stored.map(|it| it.number(FAILED_OVER_MS)) {
+        match stored.map(|topic| topic.number(FAILED_OVER_MS)) {
             // A promoted topic is complete, so it may be ahead of any topic that fails over, also later.
             Some(..0) => self.any_ms,
             Some(own_ms) => own_ms.max(self.returned_ms),
@@ -72,12 +72,15 @@ impl Lineage {
         if has_loss_id(image, topic) {
             let failovers = *self.failovers.get_or_init(|| Failovers::of(image));
             let stored = image.mirrored_topic(topic);
-            let inherited = stored.as_ref().map_or("", |it| it.text(LOSS_ID));
+            let inherited = stored.as_ref().map_or("", |stored| stored.text(LOSS_ID));
+
             // Any topic's failover counts, because this topic may have been too new for the mirror.
             let any = loss_id(image, cluster_id, inherited, failovers.any_ms);
             let own = loss_id(image, cluster_id, inherited, failovers.concerning(stored.as_ref()));
             if !any.is_empty() {
-                entries.extend([(LOSS_ID, any), (OWN_LOSS_ID, if own.is_empty() { NO_LOSS.to_owned() } else { own })]);
+                let own = if own.is_empty() { NO_LOSS.to_owned() } else { own };
+                entries.push((LOSS_ID, any));
+                entries.push((OWN_LOSS_ID, own));
             }
         }
         entries.retain(|(_, value)| !value.is_empty());
@@ -99,8 +102,8 @@ fn former_ids(image: &ClusterImage, topic: &str) -> String {
 
 fn has_loss_id(image: &ClusterImage, topic: &str) -> bool {
     let policy = image.config(&ConfigResource::topic(topic), "cleanup.policy");
-    let may_hold_schemas = image.topic(topic).is_some_and(|it| it.partitions.len() == 1)
-        && policy.is_some_and(|it| it.contains("compact"));
+    let has_one_partition = image.topic(topic).is_some_and(|topic| topic.partitions.len() == 1);
+    let may_hold_schemas = has_one_partition && policy.is_some_and(|policy| policy.contains("compact"));
     may_hold_schemas || super::StateTopic::named(topic).is_some_and(super::StateTopic::is_of_streams)
 }
 

@@ -272,9 +272,13 @@ pub fn manual() -> String {
         Kept(text) => text.to_owned(),
         Lost(effect) => format!("**not carried:** {effect}"),
     };
-    let rows = KINDS.iter().map(|it| {
-        let StateKind { name, backup, failback, topic_deletion, .. } = it;
-        format!("| {name} | {backup} | {} | {} | {failback} | {topic_deletion} |\n", cell(it.restore), cell(it.mirror))
+    let rows = KINDS.iter().map(|kind| {
+        let StateKind { name, backup, failback, topic_deletion, .. } = kind;
+        format!(
+            "| {name} | {backup} | {} | {} | {failback} | {topic_deletion} |\n",
+            cell(kind.restore),
+            cell(kind.mirror)
+        )
     });
     let header =
         "| State | Backup | Restore | Mirror | The way back | Deletion of a topic |\n|---|---|---|---|---|---|\n";

@@ -50,7 +50,7 @@ impl StateTopic {
         if is_true(configs, "errors.deadletterqueue.group.enable") {
             return Some(StateTopic::DeadLetters);
         }
-        let is_compacted = configs.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
+        let is_compacted = configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
         StateTopic::named(name).filter(|kind| is_compacted || *kind == StateTopic::Repartition)
     }
 
@@ -58,7 +58,7 @@ impl StateTopic {
     pub fn all(image: &ClusterImage) -> impl Iterator<Item = (&Str, StateTopic, &Configs)> {
         static NONE: Configs = Configs::new();
         image.topic_names().filter_map(|name| {
-            let configs = image.configs_of(&ConfigResource::topic(name)).map_or(&NONE, |it| &**it);
+            let configs = image.configs_of(&ConfigResource::topic(name)).map_or(&NONE, |configs| &**configs);
             Some((name, StateTopic::of(name, configs)?, configs))
         })
     }
@@ -103,12 +103,20 @@ impl StateTopic {
         if !is_due || STORAGE_KEYS.iter().any(|key| configs.contains_key(*key)) {
             return Vec::new();
         }
+
         // Neither writes nor reads wait for the store.
-        let mut added = vec![(DISKLESS, "true"), ("vltava.diskless.direct", "always")];
-        added.extend(["local.retention.ms", "local.retention.bytes"].map(|key| (key, "-2")));
-        if kind != StateTopic::DeadLetters && configs.get("cleanup.policy").is_some_and(|it| !it.contains("delete")) {
+        let mut added = vec![
+            (DISKLESS, "true"),
+            ("vltava.diskless.direct", "always"),
+            ("local.retention.ms", "-2"),
+            ("local.retention.bytes", "-2"),
+        ];
+        if kind != StateTopic::DeadLetters
+            && configs.get("cleanup.policy").is_some_and(|policy| !policy.contains("delete"))
+        {
             added.push(("retention.ms", "-1"));
         }
+
         added.retain(|(key, _)| !configs.contains_key(*key));
         added.into_iter().map(|(key, value)| (Str::from_static(key), Str::from_static(value))).collect()
     }
