@@ -39,14 +39,20 @@ impl Batches {
     /// Returns true if the batches follow `end_offset` without a gap, and their epochs never decrease and lie between
     /// `last_epoch` and `epoch`.
     pub(crate) fn continue_log(&self, end_offset: Offset, last_epoch: LeaderEpoch, epoch: LeaderEpoch) -> bool {
-        let mut next = (end_offset, last_epoch);
-        self.batches.iter().all(|batch| {
-            let follows = batch.base_offset == next.0 && batch.last_offset >= batch.base_offset;
-            let in_order = next.1 <= batch.epoch && batch.epoch <= epoch;
-            let Some(after) = batch.last_offset.checked_add(1) else { return false };
-            next = (after, batch.epoch);
-            follows && in_order
-        })
+        let mut next_offset = end_offset;
+        let mut previous_epoch = last_epoch;
+        for batch in &self.batches {
+            let follows = batch.base_offset == next_offset && batch.last_offset >= batch.base_offset;
+            let in_order = previous_epoch <= batch.epoch && batch.epoch <= epoch;
+            if !follows || !in_order {
+                return false;
+            }
+
+            let Some(batch_end) = batch.last_offset.checked_add(1) else { return false };
+            next_offset = batch_end;
+            previous_epoch = batch.epoch;
+        }
+        true
     }
 
     /// The offset after the last batch.

@@ -65,16 +65,20 @@ pub(crate) struct Eligibility {
     pub(crate) sender_voters: Option<Vec<NodeId>>,
     /// The log ends that peers have reported. They are recorded only while this replica's log is not complete.
     ends: BTreeMap<NodeId, EpochEnd>,
-    /// The latest committed position that a peer has reported, and that peer.
-    committed: (EpochEnd, NodeId),
+    /// The latest committed position that a peer has reported.
+    committed: EpochEnd,
+    /// The peer that has reported `committed`.
+    committed_by: NodeId,
 }
 
 impl Eligibility {
     pub(crate) fn new(options: &QuorumOptions, log: &RecoveredLog) -> Eligibility {
-        let has_lost_records = options.has_lost_log || log.committed.iter().any(|it| it.end_offset > log.end_offset);
+        let has_lost_records =
+            options.has_lost_log || log.committed.iter().any(|committed| committed.end_offset > log.end_offset);
         let completeness = match log.identity {
             _ if !options.can_become_voter => Completeness::Complete,
             _ if has_lost_records => Completeness::CatchingUp,
+            // Only a log with a committed batch has an origin, so this one has lost its records.
             Some(stored) if stored.origin.is_some() && log.end_offset == 0 => Completeness::CatchingUp,
             Some(stored) if !types::canary::planted("catching-up-forgotten") => stored.completeness,
             _ if log.end_offset == 0 => Completeness::New,
@@ -87,7 +91,8 @@ impl Eligibility {
             caught_up_at: None,
             sender_voters: None,
             ends: BTreeMap::new(),
-            committed: Default::default(),
+            committed: EpochEnd::default(),
+            committed_by: 0,
         }
     }
 
@@ -122,17 +127,22 @@ impl Quorum {
     pub(crate) fn supports(&mut self, request: &VoteRequest) -> bool {
         let end = EpochEnd { epoch: request.last_epoch, end_offset: request.end_offset };
         self.eligibility.record_log_end(request.candidate.id, end);
-        end.end_offset >= self.history.committed.end_offset
-            && self.rejection_reason(end, self.eligibility.sender_voters.as_deref().unwrap_or_default()).is_none()
+
+        // Without the candidate's summary there are no voters to wait for, which turns rule 2 off.
+        let voters = self.eligibility.sender_voters.as_deref().unwrap_or_default();
+        end.end_offset >= self.history.committed.end_offset && self.rejection_reason(end, voters).is_none()
     }
 
     /// Returns the reason to reject a candidate, if any, given its log end and its voter set.
     fn rejection_reason(&self, candidate: EpochEnd, voters: &[NodeId]) -> Option<Abstention> {
-        let Eligibility { completeness, ref ends, committed: (end, node_id), .. } = self.eligibility;
-        if candidate.epoch < end.epoch || candidate.end_offset < end.end_offset {
-            return Some(Abstention::Behind { node_id, end });
+        let Eligibility { completeness, ref ends, committed, committed_by, .. } = self.eligibility;
+
+        // Rule 1.
+        if candidate.epoch < committed.epoch || candidate.end_offset < committed.end_offset {
+            return Some(Abstention::Behind { node_id: committed_by, end: committed });
         }
 
+        // A complete log needs no further rule, and an empty candidate is allowed only by rule 3.
         match (completeness, candidate.end_offset) {
             (Completeness::Complete, _) | (Completeness::New, 0) => return None,
             (_, 0) => return Some(Abstention::Empty),
@@ -140,6 +150,7 @@ impl Quorum {
             _ => {}
         }
 
+        // Rule 2.
         let mut unreported = Vec::new();
         for &node_id in voters.iter().filter(|&&id| id != self.options.local.id) {
             match ends.get(&node_id) {
@@ -148,7 +159,7 @@ impl Quorum {
                 None => unreported.push(node_id),
             }
         }
-        (!unreported.is_empty()).then_some(Abstention::AwaitingVoters(unreported))
+        if unreported.is_empty() { None } else { Some(Abstention::AwaitingVoters(unreported)) }
     }
 
     /// Records the log end and committed position of a peer. The caller has checked that the logs are related.
@@ -158,13 +169,17 @@ impl Quorum {
             eligibility.completeness = Completeness::CatchingUp;
         }
         eligibility.record_log_end(peer.node_id, peer.end);
-        if peer.committed > eligibility.committed.0 {
-            eligibility.committed = (peer.committed, peer.node_id);
+        if peer.committed > eligibility.committed {
+            eligibility.committed = peer.committed;
+            eligibility.committed_by = peer.node_id;
         }
     }
 
     pub(crate) fn complete_if_caught_up(&mut self) {
-        if self.eligibility.caught_up_at.take_if(|end| *end <= self.log.synced_end_offset()).is_some() {
+        if let Some(caught_up_at) = self.eligibility.caught_up_at
+            && caught_up_at <= self.log.synced_end_offset()
+        {
+            self.eligibility.caught_up_at = None;
             self.eligibility.completeness = Completeness::Complete;
         }
     }

@@ -131,7 +131,9 @@ impl Quorum {
 
     /// Ends a failover from an earlier epoch once the leader of `epoch` is known.
     pub(crate) fn end_failover_before(&mut self, epoch: LeaderEpoch) {
-        self.failover.take_if(|failover| failover.epoch < epoch);
+        if self.failover.is_some_and(|failover| failover.epoch < epoch) {
+            self.failover = None;
+        }
     }
 
     /// Returns true while the short failover timers apply.

@@ -123,7 +123,8 @@ impl Quorum {
         }
 
         let reachable = endpoints.of(&self.options.listener).is_some();
-        if same_epoch && known.is_some() && !(reachable && endpoints.len() > self.leader_endpoints.len()) {
+        let adds_endpoints = reachable && endpoints.len() > self.leader_endpoints.len();
+        if same_epoch && known.is_some() && !adds_endpoints {
             return LeaderReport::Known;
         }
         if reachable {

@@ -149,7 +149,8 @@ impl LogView {
     /// Pairs `end_offset` with the epoch of the preceding record, taken from the log or the latest snapshot.
     pub(crate) fn position_at(&self, end_offset: Offset) -> Option<EpochEnd> {
         let snapshot = self.latest_snapshot().filter(|id| id.end_offset == end_offset);
-        Some(EpochEnd { epoch: self.epoch_before(end_offset).or(snapshot.map(|id| id.epoch))?, end_offset })
+        let epoch = self.epoch_before(end_offset).or(snapshot.map(|id| id.epoch))?;
+        Some(EpochEnd { epoch, end_offset })
     }
 
     /// The end of the largest epoch not above `epoch`.
@@ -158,9 +159,11 @@ impl LogView {
         let Some(next) = self.epochs.get(above) else {
             return EpochEnd { epoch: self.last_epoch(), end_offset: self.end_offset };
         };
+
         let end_offset = next.start_offset;
         match above.checked_sub(1).and_then(|index| self.epochs.get(index)) {
             Some(entry) => EpochEnd { epoch: entry.epoch, end_offset },
+            // The log has no such epoch, but the snapshot before it may end with one.
             None => match self.earliest_snapshot() {
                 Some(id) if id.end_offset == end_offset => EpochEnd { epoch: id.epoch, end_offset },
                 _ => EpochEnd { epoch, end_offset },
@@ -176,9 +179,9 @@ impl LogView {
         }
         if let (Some(earliest), Some(latest)) = (self.earliest_snapshot(), self.latest_snapshot()) {
             let before_start = offset < self.start_offset;
-            let other_start = self.start_offset > 0 && offset == self.start_offset && epoch != earliest.epoch;
-            let older = self.start_offset > 0 && epoch < earliest.epoch;
-            if before_start || other_start || older {
+            let differs_at_start = self.start_offset > 0 && offset == self.start_offset && epoch != earliest.epoch;
+            let predates_snapshot = self.start_offset > 0 && epoch < earliest.epoch;
+            if before_start || differs_at_start || predates_snapshot {
                 return Position::Snapshot(latest);
             }
         }

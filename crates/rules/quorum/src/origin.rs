@@ -51,10 +51,11 @@ pub(crate) struct History {
 
 impl History {
     pub(crate) fn new(recovered: &RecoveredLog, log: &LogView) -> History {
+        // A stored position counts only if the log still has it, with the same epoch.
         let stored = recovered.committed.iter().copied().filter(|end| log.position_at(end.end_offset) == Some(*end));
         let snapshot = log.latest_snapshot().map(|id| EpochEnd { epoch: id.epoch, end_offset: id.end_offset });
         History {
-            origin: recovered.identity.and_then(|it| it.origin).filter(|_| log.end_offset() > 0),
+            origin: recovered.identity.and_then(|identity| identity.origin).filter(|_| log.end_offset() > 0),
             committed: stored.chain(snapshot).max().unwrap_or_default(),
             checksums: BTreeMap::new(),
             rejected_epoch: None,
@@ -107,7 +108,8 @@ impl Quorum {
             history.origin = read(0);
         }
 
-        for start in self.log.epochs().iter().rev().filter(|it| it.start_offset < committed).take(MAX_CHECKSUMS) {
+        let newest_first = self.log.epochs().iter().rev().filter(|start| start.start_offset < committed);
+        for start in newest_first.take(MAX_CHECKSUMS) {
             if history.checksums.contains_key(&start.epoch) {
                 break;
             }
@@ -121,9 +123,12 @@ impl Quorum {
 
     /// Like `step`, for a request or a response that may have come with its sender's summary.
     pub fn step_from(&mut self, now: Now, sender: Option<&LogSummary>, input: Input, out: &mut Vec<Output>) {
-        let is_this_cluster =
-            !matches!(&input, Input::Request { request, .. } if !self.is_this_cluster(request.cluster_id()));
+        let is_this_cluster = match &input {
+            Input::Request { request, .. } => self.is_this_cluster(request.cluster_id()),
+            _ => true,
+        };
         let Some(sender) = sender.filter(|_| is_this_cluster) else { return self.step(now, input, out) };
+
         if self.is_unrelated(sender) || matches!(input, Input::Response { result: Err(UNRELATED), .. }) {
             let input = self.reject(sender, input, out);
             return self.step(now, input, out);
@@ -153,21 +158,28 @@ impl Quorum {
         let earlier = own.min(other);
         let later = own.max(other);
 
-        let is_unrelated = differ(self.history.origin, peer.origin)
-            || differ(self.history.checksum(other.epoch), peer.epoch_checksum)
-            || (earlier != later && earlier.end_offset >= later.end_offset)
+        let origins_differ = differ(self.history.origin, peer.origin);
+        let first_batches_differ = differ(self.history.checksum(other.epoch), peer.epoch_checksum);
+        // In one log, the later of two positions has the higher offset.
+        let positions_conflict = earlier != later && earlier.end_offset >= later.end_offset;
+        let is_unrelated = origins_differ
+            || first_batches_differ
+            || positions_conflict
+            // This log has another epoch at the peer's committed offset.
             || (other < own && self.log.position_at(other.end_offset).is_some_and(|here| here != other));
         is_unrelated && !types::canary::planted("other-origin-followed")
     }
 
     /// Rejects a message from a peer with an unrelated log. Returns the input to handle in its place.
     fn reject(&mut self, sender: &LogSummary, input: Input, out: &mut Vec<Output>) -> Input {
-        out.push(Output::Alarm(match &input {
+        let alarm = match &input {
             Input::Request { request: Request::BeginQuorumEpoch(begin), .. } if self.has_committed_alone() => {
                 Alarm::ForeignLeader { leader_id: begin.leader_id, epoch: begin.epoch }
             }
             _ => Alarm::UnrelatedLog { node_id: sender.node_id, theirs: sender.committed, own: self.history.committed },
-        }));
+        };
+        out.push(Output::Alarm(alarm));
+
         match input {
             Input::Request { ticket, .. } => {
                 out.push(Output::Respond { ticket, response: Err(UNRELATED) });

@@ -56,13 +56,14 @@ impl Quorum {
 
     /// Requests an fsync, at most once per log end offset and epoch.
     pub(crate) fn request_sync(&mut self, out: &mut Vec<Output>) {
-        let wanted = (self.log.end_offset(), self.election.epoch);
-        let done = self.log.synced_end_offset() >= wanted.0;
-        if done || !self.must_sync() || self.sync_requested == Some(wanted) {
+        let end_offset = self.log.end_offset();
+        let epoch = self.election.epoch;
+        let is_durable = self.log.synced_end_offset() >= end_offset;
+        if is_durable || !self.must_sync() || self.sync_requested == Some((end_offset, epoch)) {
             return;
         }
-        self.sync_requested = Some(wanted);
-        out.push(Output::Sync { end_offset: wanted.0, epoch: wanted.1 });
+        self.sync_requested = Some((end_offset, epoch));
+        out.push(Output::Sync { end_offset, epoch });
     }
 
     pub(crate) fn on_log_synced(&mut self, end_offset: Offset, epoch: LeaderEpoch, out: &mut Vec<Output>) {
@@ -80,8 +81,9 @@ impl Quorum {
         assert!(high_watermark <= self.log.end_offset(), "the high watermark must not exceed the log end offset");
         if self.committed.is_none_or(|committed| committed < high_watermark) {
             self.committed = Some(high_watermark);
-            self.history.committed =
-                self.history.committed.max(self.log.position_at(high_watermark).unwrap_or_default());
+            if let Some(position) = self.log.position_at(high_watermark) {
+                self.history.committed = self.history.committed.max(position);
+            }
             out.push(Output::Commit { high_watermark });
         }
     }

@@ -70,6 +70,7 @@ pub struct Quorum {
     /// The snapshot that is being installed. Meanwhile the replica neither fetches nor becomes a candidate.
     pub(crate) installing: Option<SnapshotId>,
     pub(crate) persisted: Option<QuorumState>,
+    /// The log end offset and the epoch of the last `Output::Sync`.
     pub(crate) sync_requested: Option<(Offset, LeaderEpoch)>,
     pub(crate) shutting_down: bool,
     /// Set from the loss of a leader until a live leader is found.
@@ -77,8 +78,10 @@ pub struct Quorum {
     pub(crate) write_times: WriteTimes,
     /// The number of role transitions. `poll` uses it to detect that the role has changed.
     pub(crate) transitions: u64,
+    /// The epoch and the leader of the last `Output::LeaderChanged`.
     announced: (LeaderEpoch, Option<NodeId>),
     pub(crate) polled_at: Duration,
+    /// The last poll stopped at `MAX_TRANSITIONS_PER_STEP`, so the next tick is due at once.
     needs_poll: bool,
 }
 
@@ -188,10 +191,11 @@ impl Quorum {
 
         self.polled_at = now.monotonic;
         self.request_sync(out);
-        let report = (self.election.epoch, self.election.leader_id);
-        if report != self.announced {
-            self.announced = report;
-            out.push(Output::LeaderChanged { epoch: report.0, leader_id: report.1 });
+
+        let Election { epoch, leader_id, .. } = self.election;
+        if (epoch, leader_id) != self.announced {
+            self.announced = (epoch, leader_id);
+            out.push(Output::LeaderChanged { epoch, leader_id });
         }
     }
 
@@ -301,7 +305,8 @@ impl Quorum {
     pub(crate) fn election_deadline(&mut self, now: Now) -> Duration {
         let timeout = self.options.election_timeout_ms.max(0);
         let configured_ms = timeout + self.random.below(timeout as u64) as i64;
-        now.after_ms(self.failover_round_ms(now).map_or(configured_ms, |short_ms| short_ms.min(configured_ms)))
+        let wait_ms = self.failover_round_ms(now).map_or(configured_ms, |short_ms| short_ms.min(configured_ms));
+        now.after_ms(wait_ms)
     }
 
     /// Returns true if this replica is a voter.
@@ -427,6 +432,7 @@ impl Machine for Quorum {
 
     /// The next timer deadline. Work that was due but blocked at the last step waits for an input.
     fn deadline(&self) -> Option<Duration> {
+        // The timers run on a clock that stops during blocking writes. Adding their total gives the driver's time.
         if self.needs_poll {
             return Some(self.polled_at + self.write_times.total);
         }

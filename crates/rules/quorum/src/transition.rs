@@ -126,14 +126,17 @@ impl Quorum {
         self.leader_endpoints = self.options.endpoints.clone();
         self.end_failover();
         self.eligibility.completeness = Completeness::Complete;
+
         let epoch_start_offset = self.log.end_offset();
         let leader = Leader::new(now, &self.options, &self.membership, self.election.epoch, epoch_start_offset);
         self.enter(Role::Leader(Box::new(leader)), out);
+
         let voters = self.membership.voters().ids().collect();
         let change = LeaderChange { leader_id: local, voters, granting_voters };
         let mut records = vec![ControlRecord::LeaderChange(change)];
         records.extend(self.voters_of_new_epoch());
         self.append_control(records, out);
+
         out.push(Output::BecameLeader { epoch: self.election.epoch, epoch_start_offset });
         self.leader_log_is_durable(out);
     }
@@ -168,10 +171,12 @@ impl Quorum {
 
     fn new_votes(&self) -> Votes {
         let votes = Votes::new(self.membership.voters(), self.options.local.id);
-        match self.log_end_offset() {
-            _ if self.abstention().is_some() => votes.unwinnable(),
-            0 if self.options.unanimous_bootstrap => votes.unanimous(),
-            _ => votes,
+        if self.abstention().is_some() {
+            votes.unwinnable()
+        } else if self.log_end_offset() == 0 && self.options.unanimous_bootstrap {
+            votes.unanimous()
+        } else {
+            votes
         }
     }
 

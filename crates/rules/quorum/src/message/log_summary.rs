@@ -60,11 +60,17 @@ impl LogSummary {
         }
         bytes.put_u64(self.epoch_checksum.unwrap_or(0));
         bytes.put_u16(self.voters.len() as u16);
-        self.voters.iter().for_each(|&id| bytes.put_i32(id));
+        for &id in &self.voters {
+            bytes.put_i32(id);
+        }
+
+        let to_ms = |duration: Duration| u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
         let (slow_node, slow_fsync) = self.slow_fsync.unwrap_or_default();
-        let durations_ms = [self.election_write, slow_fsync].map(|it| it.as_millis().try_into().unwrap_or(u32::MAX));
-        if durations_ms != [0, 0] {
-            durations_ms.into_iter().for_each(|ms| bytes.put_u32(ms));
+        let election_write_ms = to_ms(self.election_write);
+        let slow_fsync_ms = to_ms(slow_fsync);
+        if election_write_ms != 0 || slow_fsync_ms != 0 {
+            bytes.put_u32(election_write_ms);
+            bytes.put_u32(slow_fsync_ms);
             bytes.put_i32(slow_node);
         }
         bytes.into()
@@ -87,10 +93,13 @@ impl LogSummary {
         let epoch_checksum = checksum(bytes)?;
         let count = bytes.try_get_u16().ok().filter(|&count| usize::from(count) <= MAX_VOTERS)?;
         let voters = (0..count).map(|_| bytes.try_get_i32().ok()).collect::<Option<_>>()?;
+
+        // The sender leaves out the remaining fields if both durations are zero.
         let mut duration = || Duration::from_millis(bytes.try_get_u32().unwrap_or(0).into());
         let election_write = duration();
-        let took = duration();
-        let slow_fsync = bytes.try_get_i32().ok().filter(|_| !took.is_zero()).map(|node| (node, took));
+        let fsync_duration = duration();
+        let slow_fsync =
+            bytes.try_get_i32().ok().filter(|_| !fsync_duration.is_zero()).map(|node| (node, fsync_duration));
         Some(LogSummary { node_id, origin, end, committed, epoch_checksum, voters, election_write, slow_fsync })
     }
 }

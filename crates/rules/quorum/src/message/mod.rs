@@ -58,14 +58,14 @@ pub enum Request {
 impl Request {
     pub(crate) fn cluster_id(&self) -> &Option<Str> {
         match self {
-            Request::Vote(it) => &it.cluster_id,
-            Request::BeginQuorumEpoch(it) => &it.cluster_id,
-            Request::EndQuorumEpoch(it) => &it.cluster_id,
-            Request::Fetch(it) => &it.cluster_id,
-            Request::FetchSnapshot(it) => &it.cluster_id,
-            Request::AddVoter(it) => &it.cluster_id,
-            Request::RemoveVoter(it) => &it.cluster_id,
-            Request::UpdateVoter(it) => &it.cluster_id,
+            Request::Vote(request) => &request.cluster_id,
+            Request::BeginQuorumEpoch(request) => &request.cluster_id,
+            Request::EndQuorumEpoch(request) => &request.cluster_id,
+            Request::Fetch(request) => &request.cluster_id,
+            Request::FetchSnapshot(request) => &request.cluster_id,
+            Request::AddVoter(request) => &request.cluster_id,
+            Request::RemoveVoter(request) => &request.cluster_id,
+            Request::UpdateVoter(request) => &request.cluster_id,
             Request::DescribeQuorum | Request::ApiVersions => &None,
         }
     }

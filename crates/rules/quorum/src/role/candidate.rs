@@ -72,8 +72,8 @@ impl Quorum {
             return respond(self, ErrorCode::InvalidVoterKey, false);
         }
 
-        let own = (self.log.last_epoch(), self.log.end_offset());
-        let up_to_date = self.supports(request) && (request.last_epoch, request.end_offset) >= own;
+        let own_end = (self.log.last_epoch(), self.log.end_offset());
+        let up_to_date = self.supports(request) && (request.last_epoch, request.end_offset) >= own_end;
         let granted = self.role.grants(&self.election, &request.candidate, up_to_date, request.pre_vote);
         if granted && !request.pre_vote && self.election.voted.is_none() {
             self.vote_for(now, request.candidate, out);
@@ -96,7 +96,10 @@ impl Quorum {
         let deadline = self.election_deadline(now);
         match &mut self.role {
             Role::Unattached(unattached) => {
-                unattached.election_deadline = unattached.election_deadline.map(|_| deadline);
+                // An observer has no election timer.
+                if let Some(running) = &mut unattached.election_deadline {
+                    *running = deadline;
+                }
             }
             Role::Prospective(prospective) => prospective.election_deadline = deadline,
             Role::Candidate(_) | Role::Leader(_) | Role::Follower(_) | Role::Resigned(_) => {}

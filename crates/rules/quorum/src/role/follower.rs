@@ -450,9 +450,8 @@ impl Quorum {
         };
 
         let leader_id = Some(request.leader_id);
-        if self.on_leader_report(now, request.leader_id, leader_id, request.epoch, endpoints, out)
-            == LeaderReport::Conflict
-        {
+        let report = self.on_leader_report(now, request.leader_id, leader_id, request.epoch, endpoints, out);
+        if report == LeaderReport::Conflict {
             return Err(ErrorCode::InvalidRequest);
         }
 

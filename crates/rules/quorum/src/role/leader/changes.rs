@@ -70,27 +70,30 @@ const OTHER_CLUSTER: Rejection = (ErrorCode::InconsistentClusterId, "the request
 impl Quorum {
     pub(crate) fn on_add_voter(&mut self, now: Now, ticket: Ticket, request: AddVoterRequest, out: &mut Vec<Output>) {
         self.expire_change(now, out);
-        let rejected = |error, message| respond_add(ticket, error, message);
-        let validated = self.check_sender(&request.cluster_id).and_then(|()| {
-            check_voter_key(&request.voter)?;
-            let endpoint = request.endpoints.of(&self.options.listener).ok_or(NO_LISTENER)?;
-            self.check_change()?;
-            match self.membership.voters().get(request.voter.id) {
-                Some(_) => Err(DUPLICATE),
-                None => Ok(Destination::at(request.voter.id, endpoint)),
-            }
-        });
-        let to = match validated {
+        let to = match self.check_add_request(&request) {
             Ok(to) => to,
-            Err((error, message)) => return out.push(rejected(error, Some(message))),
+            Err((error, message)) => return out.push(respond_add(ticket, error, Some(message))),
         };
 
         if !self.send(now, to, |_| Request::ApiVersions, out) {
-            return out.push(rejected(UNREACHABLE.0, Some(UNREACHABLE.1)));
+            let (error, message) = UNREACHABLE;
+            return out.push(respond_add(ticket, error, Some(message)));
         }
 
         let AddVoterRequest { voter, endpoints, ack_when_committed, .. } = request;
         self.begin_change(now, ticket, ChangeKind::Add { voter, endpoints, ack_when_committed });
+    }
+
+    /// Validates an addition before the leader sends ApiVersions to the new voter.
+    fn check_add_request(&self, request: &AddVoterRequest) -> Result<Destination, Rejection> {
+        self.check_sender(&request.cluster_id)?;
+        check_voter_key(&request.voter)?;
+        let endpoint = request.endpoints.of(&self.options.listener).ok_or(NO_LISTENER)?;
+        self.check_change()?;
+        if self.membership.voters().get(request.voter.id).is_some() {
+            return Err(DUPLICATE);
+        }
+        Ok(Destination::at(request.voter.id, endpoint))
     }
 
     pub(crate) fn on_remove_voter(
@@ -127,7 +130,7 @@ impl Quorum {
         let voters = self.membership.voters();
         let id = voter.id;
         let Some(remaining) = voters.with_removed(voter) else {
-            let message = match voters.get(id).map(|it| it.key) {
+            let message = match voters.get(id).map(|known| known.key) {
                 None => format!("node {id} is not a voter; the voters are {:?}", voters.ids().collect::<Vec<_>>()),
                 Some(key) if key != *voter => format!("voter {id} has the directory id {}", key.directory_or_zero()),
                 Some(_) => format!("node {id} is the last voter; add another one first"),
@@ -136,10 +139,12 @@ impl Quorum {
         };
 
         let Role::Leader(leader) = &self.role else {
-            return Err((EPOCH_NOT_COMMITTED.0, EPOCH_NOT_COMMITTED.1.to_owned()));
+            let (error, message) = EPOCH_NOT_COMMITTED;
+            return Err((error, message.to_owned()));
         };
-        let has_fetched =
-            |id: &NodeId| leader.voters.get(id).is_some_and(|it| it.fetched_within(self.options.fetch_timeout_ms, now));
+        let has_fetched = |id: &NodeId| {
+            leader.voters.get(id).is_some_and(|progress| progress.fetched_within(self.options.fetch_timeout_ms, now))
+        };
         let inactive: Vec<NodeId> = remaining.ids().filter(|id| *id != leader.local.id && !has_fetched(id)).collect();
         if inactive.len() * 2 < remaining.len() {
             return Ok(remaining);
@@ -164,7 +169,8 @@ impl Quorum {
         let rejection = match self.check_update(&request) {
             Ok(to) => {
                 let sent = self.send(now, to, |_| Request::ApiVersions, out);
-                if sent { None } else { Some(UNREACHABLE.0) }
+                let (error, _) = UNREACHABLE;
+                if sent { None } else { Some(error) }
             }
             Err(error) => Some(error),
         };
@@ -260,7 +266,7 @@ impl Quorum {
         }
 
         let Ok(range) = result else {
-            self.finish_change(UNREACHABLE.0, Some(UNREACHABLE.1), out);
+            self.reject_change(UNREACHABLE, out);
             return false;
         };
 
@@ -273,13 +279,13 @@ impl Quorum {
                             self.acknowledge_change(out);
                         }
                     }
-                    Err((error, message)) => self.finish_change(error, Some(message), out),
+                    Err(rejection) => self.reject_change(rejection, out),
                 }
             }
             ChangeKind::Update { voter, endpoints, kraft_version, .. } if range == Some(kraft_version) => {
                 self.apply_update(now, Voter { key: voter, endpoints, kraft_version }, out);
             }
-            ChangeKind::Update { .. } => self.finish_change(BAD_VERSIONS.0, Some(BAD_VERSIONS.1), out),
+            ChangeKind::Update { .. } => self.reject_change(BAD_VERSIONS, out),
             ChangeKind::Remove => {}
         }
         true
@@ -311,16 +317,16 @@ impl Quorum {
         let current_level = self.membership.kraft_version();
         let Role::Leader(leader) = &mut self.role else { return };
         if !voter.kraft_version.contains(current_level) {
-            return self.finish_change(BAD_VERSIONS.0, Some(BAD_VERSIONS.1), out);
+            return self.reject_change(BAD_VERSIONS, out);
         }
 
         let key = voter.key;
         if current_level == 0 {
             let Some(reported) = &leader.reported_voters else {
-                return self.finish_change(UNCOMMITTED.0, Some(UNCOMMITTED.1), out);
+                return self.reject_change(UNCOMMITTED, out);
             };
             let Some(updated) = reported.replaced(voter) else {
-                return self.finish_change(UNKNOWN.0, Some(UNKNOWN.1), out);
+                return self.reject_change(UNKNOWN, out);
             };
             leader.reported_voters = Some(updated);
             leader.count_for_quorum(&key, now, check_quorum_ms);
@@ -329,11 +335,11 @@ impl Quorum {
 
         let committed = leader.high_watermark.unwrap_or(0);
         if self.membership.voters_offset().is_none_or(|offset| offset >= committed) {
-            return self.finish_change(UNCOMMITTED.0, Some(UNCOMMITTED.1), out);
+            return self.reject_change(UNCOMMITTED, out);
         }
 
         let Some(voters) = self.membership.voters().updated(voter) else {
-            return self.finish_change(UNKNOWN.0, Some(UNKNOWN.1), out);
+            return self.reject_change(UNKNOWN, out);
         };
 
         leader.count_for_quorum(&key, now, check_quorum_ms);
@@ -350,6 +356,10 @@ impl Quorum {
             let kind = change.kind.clone();
             out.push(self.change_response(&kind, ticket, ErrorCode::None, None));
         }
+    }
+
+    fn reject_change(&mut self, (error, message): Rejection, out: &mut Vec<Output>) {
+        self.finish_change(error, Some(message), out);
     }
 
     fn finish_change(&mut self, error: ErrorCode, message: Option<&'static str>, out: &mut Vec<Output>) {
@@ -403,10 +413,11 @@ impl Quorum {
         if offset.is_some_and(|offset| offset < high_watermark) {
             self.finish_change(ErrorCode::None, None, out);
         }
+
         let voters_committed = self.membership.voters_offset().is_none_or(|offset| offset < high_watermark);
         let removed = voters_committed && !self.is_voter();
-        if let Role::Leader(leader) = &mut self.role {
-            leader.resigning |= removed;
+        if removed && let Role::Leader(leader) = &mut self.role {
+            leader.resigning = true;
         }
     }
 
@@ -427,13 +438,16 @@ impl Quorum {
             return Ok(Response::KRaftVersionUpgraded);
         }
 
-        let reported = leader.reported_voters.as_ref().filter(|_| level == 1 && current_level == 0);
-        let ready = reported.filter(|voters| {
+        if level != 1 || current_level != 0 {
+            return Err(ErrorCode::InvalidUpdateVersion);
+        }
+        let ready = leader.reported_voters.as_ref().filter(|voters| {
             voters.supports(level)
                 && voters.iter().all(|voter| voter.key.directory_id.is_some())
                 && voters.ids().eq(self.membership.voters().ids())
         });
         let Some(voters) = ready.cloned() else { return Err(ErrorCode::InvalidUpdateVersion) };
+
         if !validate_only {
             leader.reported_voters = None;
             self.append_control(vec![ControlRecord::KRaftVersion(level), ControlRecord::Voters(voters)], out);

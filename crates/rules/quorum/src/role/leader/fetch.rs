@@ -43,15 +43,17 @@ impl Quorum {
 
         let deadline = now.after_ms(i64::from(request.max_wait_ms));
         let fetch = WaitingFetch { ticket, listener, request, deadline };
-        let has_local_id = fetch.request.replica.id == self.options.local.id;
-        let rejection = self.leader_request_error(fetch.request.epoch);
-        if let Some(error) = rejection.or(has_local_id.then_some(ErrorCode::UnknownServerError)) {
+        if let Some(error) = self.leader_request_error(fetch.request.epoch) {
             self.fail_fetch(fetch, error, out);
             return;
         }
+        if fetch.request.replica.id == self.options.local.id {
+            self.fail_fetch(fetch, ErrorCode::UnknownServerError, out);
+            return;
+        }
 
-        let position = (fetch.request.fetch_offset, fetch.request.last_fetched_epoch);
-        if self.log.position_of(position.0, position.1) == Position::Valid {
+        // The fetch offset acknowledges records only if the replica's log equals the leader's up to there.
+        if self.log.position_of(fetch.request.fetch_offset, fetch.request.last_fetched_epoch) == Position::Valid {
             self.count_fetch(now, &fetch.request, out);
         }
 

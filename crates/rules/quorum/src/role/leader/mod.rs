@@ -113,15 +113,12 @@ impl Leader {
 
     /// The largest offset that is durable on a majority; `None` until a majority has reported an offset.
     fn majority_offset(&self) -> Option<Offset> {
-        let mut ends: Vec<Option<Offset>> = self
-            .voters
-            .values()
-            .map(
-                |progress| {
-                    if progress.key.matches(&self.local) { Some(self.durable_offset) } else { progress.end_offset }
-                },
-            )
-            .collect();
+        let durable_end = |progress: &Progress| {
+            if progress.key.matches(&self.local) { Some(self.durable_offset) } else { progress.end_offset }
+        };
+        let mut ends: Vec<Option<Offset>> = self.voters.values().map(durable_end).collect();
+
+        // In descending order, the middle entry and those before it form a majority. `None` sorts last.
         ends.sort_unstable_by(|left, right| right.cmp(left));
         ends.get(ends.len() / 2).copied().flatten()
     }
@@ -132,6 +129,7 @@ impl Leader {
         if is_other && self.voters.get(&replica.id).is_some_and(|progress| progress.key.matches(replica)) {
             self.fetched.insert(replica.id);
         }
+
         let majority = self.voters.len() / 2 + 1;
         let others_needed = if self.is_local_voter() { majority - 1 } else { majority };
         if self.fetched.len() >= others_needed {
@@ -152,6 +150,7 @@ impl Leader {
             progress.key = voter.key;
             self.voters.insert(id, progress);
         }
+
         let removed = before.into_values().filter(|progress| progress.key.id != self.local.id);
         self.observers.extend(removed.map(|progress| (progress.key, progress)));
         let voters = &self.voters;

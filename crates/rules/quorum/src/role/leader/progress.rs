@@ -60,7 +60,9 @@ impl Progress {
 /// Converts a monotonic instant to a timestamp by subtracting its age from the current wall-clock time. Clients compare
 /// the result with the leader's own timestamp, so a clock step must not change the difference.
 fn timestamp(instant: Option<Duration>, now: Now) -> TimestampMs {
-    instant.map_or(NO_TIMESTAMP, |it| now.wall_ms.saturating_sub(now.monotonic.saturating_sub(it).as_millis() as i64))
+    let Some(instant) = instant else { return NO_TIMESTAMP };
+    let age = now.monotonic.saturating_sub(instant);
+    now.wall_ms.saturating_sub(age.as_millis() as i64)
 }
 
 #[cfg(test)]
