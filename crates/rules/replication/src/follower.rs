@@ -58,8 +58,14 @@ pub struct FetchSession<K> {
 
 impl<K> Default for FetchSession<K> {
     fn default() -> Self {
-        let (changed, forgotten) = (Vec::new(), BTreeSet::new());
-        FetchSession { id: 0, epoch: 0, partitions: HashMap::default(), changed, forgotten, delayed: BTreeMap::new() }
+        FetchSession {
+            id: 0,
+            epoch: 0,
+            partitions: HashMap::default(),
+            changed: Vec::new(),
+            forgotten: BTreeSet::new(),
+            delayed: BTreeMap::new(),
+        }
     }
 }
 
@@ -67,7 +73,8 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
     /// Adds a partition, or records that it was fetched successfully and now stands at `position`.
     pub fn set(&mut self, key: K, position: Position) {
         let previous = self.partitions.insert(key.clone(), Entry { position, errors: 0 });
-        if self.delayed.remove(&key).is_some() || previous.is_none_or(|entry| entry.position != position) {
+        let was_delayed = self.delayed.remove(&key).is_some();
+        if was_delayed || previous.is_none_or(|entry| entry.position != position) {
             self.forgotten.remove(&key);
             self.changed.push(key);
         }
@@ -109,6 +116,7 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
             self.forgotten.remove(&key);
             self.changed.push(key);
         }
+
         if self.partitions.len() == self.delayed.len() {
             self.changed.clear();
             return None;
@@ -116,6 +124,7 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
 
         let mut forgotten = Vec::from_iter(std::mem::take(&mut self.forgotten));
         if self.epoch == 0 {
+            // A full fetch names every partition, and replaces the session.
             self.changed.extend(self.partitions.keys().cloned());
             forgotten.clear();
         }
@@ -124,7 +133,9 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
 
         let mut partitions = Vec::with_capacity(self.changed.len());
         for key in self.changed.drain(..) {
-            if let Some(entry) = self.partitions.get(&key).filter(|_| !self.delayed.contains_key(&key)) {
+            if let Some(entry) = self.partitions.get(&key)
+                && !self.delayed.contains_key(&key)
+            {
                 partitions.push((key, entry.position));
             }
         }
@@ -134,6 +145,7 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
     /// The leader responded under this session id. With 0 it keeps no session, so the next fetch is a full one.
     pub fn accepted(&mut self, session_id: i32) {
         self.id = session_id;
+        // Epoch 0 means a full fetch, so the epoch wraps around to 1.
         self.epoch = if session_id == 0 { 0 } else { self.epoch.checked_add(1).unwrap_or(1) };
     }
 

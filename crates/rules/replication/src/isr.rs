@@ -94,7 +94,10 @@ impl Leader {
     /// A follower closed this connection. That counts only if the follower has not fetched on another one since.
     /// Returns the high watermark if it moved.
     pub fn disconnected(&mut self, node: NodeId, connection: u64) -> Option<Offset> {
-        let follower = self.followers.iter_mut().find(|it| it.node == node && it.connection == Some(connection))?;
+        let follower = self
+            .followers
+            .iter_mut()
+            .find(|follower| follower.node == node && follower.connection == Some(connection))?;
         follower.standing = Standing::Disconnected;
         self.reconsider()
     }
@@ -103,21 +106,26 @@ impl Leader {
     /// not fetched again. Returns the high watermark if it moved.
     pub fn withdrew(&mut self, node: NodeId, since: Duration) -> Option<Offset> {
         let local_end = self.local_end;
-        let follower = self.followers.iter_mut().find(|it| it.node == node && it.log_end < local_end)?;
-        follower.last_fetch.filter(|&(_, at)| at <= since)?;
+        let follower =
+            self.followers.iter_mut().find(|follower| follower.node == node && follower.log_end < local_end)?;
+        let (_, fetched_at) = follower.last_fetch?;
+        if fetched_at > since {
+            return None;
+        }
+
         follower.standing = Standing::Withdrawn;
         self.reconsider()
     }
 
     /// Does the high watermark wait for this follower? Such a follower must not be throttled.
     pub fn awaits(&self, node: NodeId) -> bool {
-        self.followers.iter().any(|it| it.node == node && self.holds_high_watermark(it))
+        self.followers.iter().any(|follower| follower.node == node && self.holds_high_watermark(follower))
     }
 
     /// Can [`Leader::check_lag`] find anything before the next append, fetch or registration?
     pub fn needs_lag_check(&self) -> bool {
-        let is_joining = |it: &Follower| it.standing == Standing::KeepingUp && !it.is_in_isr;
-        self.followers.iter().any(|it| it.log_end < self.local_end || is_joining(it))
+        let is_joining = |follower: &Follower| follower.standing == Standing::KeepingUp && !follower.is_in_isr;
+        self.followers.iter().any(|follower| follower.log_end < self.local_end || is_joining(follower))
     }
 
     /// The controller committed this change under a new partition epoch. Returns the high watermark if it moved.
@@ -131,9 +139,16 @@ impl Leader {
 
     /// The controller rejected this change, and certainly has not applied it. Returns the high watermark if it moved.
     pub fn change_rejected(&mut self, change: &IsrChange) -> Option<Offset> {
-        self.pending.take_if(|pending| pending == change)?;
+        if self.pending.as_ref() != Some(change) {
+            return None;
+        }
+        self.pending = None;
+
+        // The follower is proposed again only after its next fetch.
         if let IsrReason::CaughtUp(node) = change.reason {
-            self.followers.iter_mut().filter(|it| it.node == node).for_each(|it| it.standing = Standing::Unknown);
+            for follower in self.followers.iter_mut().filter(|follower| follower.node == node) {
+                follower.standing = Standing::Unknown;
+            }
         }
         self.reconsider()
     }
@@ -142,7 +157,7 @@ impl Leader {
     /// which under load could otherwise never reach it.
     #[inline]
     pub(crate) fn holds_high_watermark(&self, follower: &Follower) -> bool {
-        let is_proposed = || self.pending.iter().flat_map(|it| &it.isr).any(|&(node, _)| node == follower.node);
+        let is_proposed = || self.pending.iter().flat_map(|change| &change.isr).any(|&(node, _)| node == follower.node);
         if types::canary::planted("proposed-follower-not-awaited") {
             return follower.is_in_isr;
         }
@@ -167,10 +182,13 @@ impl Leader {
             }
             IsrReason::Recovered => {}
         }
-        let epoch_of = |node| self.followers.iter().find(|it| it.node == node).map_or(-1, |it| it.broker_epoch);
+
+        let epoch_of = |node| {
+            self.followers.iter().find(|follower| follower.node == node).map_or(-1, |follower| follower.broker_epoch)
+        };
         let isr = members.into_iter().map(|node| (node, epoch_of(node))).collect();
-        let (leader_epoch, partition_epoch) = (self.view.epoch, self.view.partition_epoch);
-        self.pending = Some(IsrChange { leader_epoch, partition_epoch, isr, reason });
+        self.pending =
+            Some(IsrChange { leader_epoch: self.view.epoch, partition_epoch: self.view.partition_epoch, isr, reason });
         self.is_unsent = true;
     }
 
@@ -178,17 +196,19 @@ impl Leader {
         if self.view.is_recovering {
             return Some(IsrReason::Recovered);
         }
+
         // A closed connection is only a hint, so it never takes the ISR below `min.insync.replicas`.
         let can_spare_one = self.view.in_sync.len() > self.required_in_sync();
+        // Earlier leaders may have committed any record before this epoch's start, so a new member needs those too.
         let committed = self.high_watermark().max(self.start());
-        self.followers.iter().find_map(|it| match (it.is_in_isr, it.standing) {
-            (true, Standing::Lagging) => Some(IsrReason::Lagging(it.node)),
-            (true, Standing::Disconnected) if can_spare_one => Some(IsrReason::Disconnected(it.node)),
-            (true, Standing::Withdrawn) if can_spare_one => Some(IsrReason::Withdrawn(it.node)),
+        self.followers.iter().find_map(|follower| match (follower.is_in_isr, follower.standing) {
+            (true, Standing::Lagging) => Some(IsrReason::Lagging(follower.node)),
+            (true, Standing::Disconnected) if can_spare_one => Some(IsrReason::Disconnected(follower.node)),
+            (true, Standing::Withdrawn) if can_spare_one => Some(IsrReason::Withdrawn(follower.node)),
             (false, Standing::Fetching | Standing::KeepingUp)
-                if it.log_end >= committed || types::canary::planted("follower-joins-isr-early") =>
+                if follower.log_end >= committed || types::canary::planted("follower-joins-isr-early") =>
             {
-                Some(IsrReason::CaughtUp(it.node))
+                Some(IsrReason::CaughtUp(follower.node))
             }
             _ => None,
         })

@@ -165,7 +165,7 @@ impl Leader {
     /// of them (KIP-966).
     pub fn low_watermark(&self) -> Option<Offset> {
         let counts = |follower: &&Follower| self.holds_high_watermark(follower) || !self.has_enough_in_sync();
-        self.followers.iter().filter(counts).map(|it| it.log_start).min()
+        self.followers.iter().filter(counts).map(|follower| follower.log_start).min()
     }
 
     /// Until the high watermark reaches the start of this epoch, it may be lower than the previous leader's. The leader
@@ -188,11 +188,12 @@ impl Leader {
 
     /// The followers in the ISR that have all records, had them within `timeout`, or have fetched within it.
     pub fn responsive_followers(&self, timeout: Duration, now: Duration) -> usize {
-        let is_responsive = |it: &&Follower| {
-            let heard = it.last_fetch.map_or(it.caught_up, |(_, at)| at.max(it.caught_up));
-            it.log_end >= self.local_end || now.saturating_sub(heard) < timeout
+        let is_responsive = |follower: &&Follower| {
+            let last_heard =
+                follower.last_fetch.map_or(follower.caught_up, |(_, fetched_at)| fetched_at.max(follower.caught_up));
+            follower.log_end >= self.local_end || now.saturating_sub(last_heard) < timeout
         };
-        self.followers.iter().filter(|it| it.is_in_isr).filter(is_responsive).count()
+        self.followers.iter().filter(|follower| follower.is_in_isr).filter(is_responsive).count()
     }
 
     /// The first offset of this leader epoch.
@@ -212,12 +213,14 @@ impl Leader {
         if view.partition_epoch <= self.view.partition_epoch {
             return None;
         }
+
         self.followers.retain(|follower| view.replicas.contains(&follower.node));
         for &node in view.replicas.iter().filter(|&&node| node != view.node) {
             if !self.followers.iter().any(|follower| follower.node == node) {
                 self.followers.push(Follower::new(node, now));
             }
         }
+
         // The controller has applied the pending change by now, or will reject it for its partition epoch.
         self.pending = None;
         self.view = view;
@@ -231,11 +234,15 @@ impl Leader {
         if offset <= previous {
             return None;
         }
+
         // A follower does not name an idle partition in its fetches. It was caught up until this append.
         if self.followers.iter().any(|follower| follower.log_end >= previous) {
             let now = now();
-            self.followers.iter_mut().filter(|it| it.log_end >= previous).for_each(|it| it.caught_up = now);
+            for follower in self.followers.iter_mut().filter(|follower| follower.log_end >= previous) {
+                follower.caught_up = now;
+            }
         }
+
         self.local_end = offset;
         self.advance()
     }
@@ -248,16 +255,22 @@ impl Leader {
         if fetch.broker_epoch != -1 && fetch.broker_epoch < follower.broker_epoch {
             return None;
         }
+
         // Under load a follower never reaches the log end. It keeps up if it has what the leader had at its last fetch.
-        let caught_up = match follower.last_fetch.replace((local_end, now)) {
+        let previous_fetch = follower.last_fetch.replace((local_end, now));
+        let caught_up = match previous_fetch {
             _ if fetch.offset >= local_end => Some(now),
-            Some((end, at)) if fetch.offset >= end => Some(at),
+            Some((leader_end, fetched_at)) if fetch.offset >= leader_end => Some(fetched_at),
             _ => None,
         };
-        follower.caught_up = follower.caught_up.max(caught_up.unwrap_or_default());
+        if let Some(caught_up) = caught_up {
+            follower.caught_up = follower.caught_up.max(caught_up);
+        }
+
         follower.broker_epoch = fetch.broker_epoch;
         follower.connection = Some(fetch.connection);
-        (follower.log_end, follower.log_start) = (fetch.offset, fetch.log_start);
+        follower.log_end = fetch.offset;
+        follower.log_start = fetch.log_start;
         follower.standing = match caught_up {
             _ if !fetch.is_eligible => Standing::Unknown,
             Some(_) => Standing::KeepingUp,
@@ -272,6 +285,7 @@ impl Leader {
         self.advance()
     }
 
+    /// Moves the high watermark to the lowest log end offset that it waits for. Returns it if it moved.
     fn advance(&mut self) -> Option<Offset> {
         // A new leader can withhold records that its predecessor has committed, so `local_end` alone is no bound.
         debug_assert!(self.high_watermark <= self.local_end.max(self.start), "high watermark above the log end");
@@ -280,8 +294,9 @@ impl Leader {
         if !self.has_enough_in_sync() {
             return None;
         }
-        let ends = self.followers.iter().filter(|follower| self.holds_high_watermark(follower)).map(|it| it.log_end);
-        let committed = ends.fold(self.local_end, Offset::min);
+
+        let awaited = self.followers.iter().filter(|follower| self.holds_high_watermark(follower));
+        let committed = awaited.map(|follower| follower.log_end).fold(self.local_end, Offset::min);
         if committed <= self.high_watermark {
             return None;
         }
