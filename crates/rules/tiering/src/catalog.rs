@@ -44,7 +44,13 @@ pub struct PartitionCatalog {
     pub copied_ms: TimestampMs,
     /// The version that was applied with its last record.
     pub version: u64,
-    segments: BTreeMap<Uuid, (Arc<RemoteSegment>, State)>,
+    segments: BTreeMap<Uuid, Entry>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    segment: Arc<RemoteSegment>,
+    state: State,
 }
 
 impl Catalog {
@@ -56,6 +62,7 @@ impl Catalog {
             _ => return None,
         };
         partition.version = version;
+
         let key = partition.id.key();
         if partition.segments.is_empty() {
             self.partitions.remove(&key);
@@ -64,7 +71,8 @@ impl Catalog {
     }
 
     fn add(&mut self, record: &RemoteLogSegmentMetadataRecord) -> Option<&mut PartitionCatalog> {
-        let (segment, named) = (events::segment_of(record)?, &record.remote_log_segment_id.topic_id_partition);
+        let segment = events::segment_of(record)?;
+        let named = &record.remote_log_segment_id.topic_id_partition;
         let partition = self.partitions.entry((named.id, named.partition)).or_insert_with(|| PartitionCatalog {
             id: PartitionId::new(&named.name, named.id, named.partition),
             leader_epoch: NO_EPOCH,
@@ -73,20 +81,28 @@ impl Catalog {
             version: 0,
             segments: BTreeMap::new(),
         });
+
         partition.note_leader(record.writer_epoch());
         partition.leader_epoch = partition.leader_epoch.max(segment.last_epoch().unwrap_or(NO_EPOCH));
         partition.created_by = partition.created_by.max(record.metadata_offset());
         partition.copied_ms = partition.copied_ms.max(record.event_timestamp_ms);
-        partition.segments.entry(segment.id).or_insert_with(|| (Arc::new(segment), State::Copying));
+
+        // A repeated record must not move a known segment back to `Copying`.
+        partition
+            .segments
+            .entry(segment.id)
+            .or_insert_with(|| Entry { segment: Arc::new(segment), state: State::Copying });
         Some(partition)
     }
 
     fn update(&mut self, record: &RemoteLogSegmentMetadataUpdateRecord) -> Option<&mut PartitionCatalog> {
-        let (id, named) = (record.remote_log_segment_id.id, &record.remote_log_segment_id.topic_id_partition);
+        let id = record.remote_log_segment_id.id;
+        let named = &record.remote_log_segment_id.topic_id_partition;
         let partition = self.partitions.get_mut(&(named.id, named.partition))?;
         partition.note_leader(record.writer_epoch());
+
         let is_conditional = record.if_unfinished().is_some();
-        let (segment, state) = partition.segments.get_mut(&id)?;
+        let Entry { segment, state } = partition.segments.get_mut(&id)?;
         match (*state, record.remote_log_segment_state) {
             (State::Copying, COPY_FINISHED) => {
                 *state = State::Finished;
@@ -94,9 +110,12 @@ impl Catalog {
                     Arc::make_mut(segment).location = Some(location);
                 }
             }
+            // `Event::CopyAborted`, for a copy that has finished meanwhile.
             (State::Finished, DELETE_STARTED) if is_conditional => {}
             (_, DELETE_STARTED) => *state = State::Deleting,
-            (_, DELETE_FINISHED) => drop(partition.segments.remove(&id)),
+            (_, DELETE_FINISHED) => {
+                partition.segments.remove(&id);
+            }
             _ => {}
         }
         Some(partition)
@@ -121,17 +140,17 @@ impl PartitionCatalog {
 
     /// The state of a segment; `None` if it is unknown or deleted.
     pub fn state(&self, segment: Uuid) -> Option<State> {
-        self.segments.get(&segment).map(|entry| entry.1)
+        self.segments.get(&segment).map(|entry| entry.state)
     }
 
     /// The segments in all states.
     pub fn all(&self) -> impl ExactSizeIterator<Item = &Arc<RemoteSegment>> {
-        self.segments.values().map(|entry| &entry.0)
+        self.segments.values().map(|entry| &entry.segment)
     }
 
     /// The segments that can be read.
     pub fn finished(&self) -> impl Iterator<Item = Arc<RemoteSegment>> {
-        self.segments.values().filter(|entry| entry.1 == State::Finished).map(|entry| entry.0.clone())
+        self.segments.values().filter(|entry| entry.state == State::Finished).map(|entry| entry.segment.clone())
     }
 
     /// The segments that the leader with this chain deletes, oldest first, each with the event that starts it.
@@ -139,7 +158,7 @@ impl PartitionCatalog {
     /// Segments of a history that an unclean election has discarded stay until the log start passes them. Another
     /// unclean election can bring that history back.
     pub fn garbage(&self, chain: &Chain) -> Vec<(Arc<RemoteSegment>, Event)> {
-        let reason = |segment: &RemoteSegment, state: State| match state {
+        let deletion_event = |segment: &RemoteSegment, state: State| match state {
             _ if segment.end <= chain.log().start => Some(Event::DeleteStarted),
             State::Deleting => Some(Event::DeleteStarted),
             // If it finishes first, the segments that it shadows may be deleted.
@@ -148,9 +167,13 @@ impl PartitionCatalog {
             State::Copying => chain.covers(segment.start..segment.end, 0).then_some(Event::DeleteStarted),
             State::Finished => chain.shadows(segment).then_some(Event::DeleteStarted),
         };
-        let all = self.segments.values();
-        let mut garbage: Vec<_> =
-            all.filter_map(|(it, state)| reason(it, *state).map(|why| (it.clone(), why))).collect();
+
+        let mut garbage = Vec::new();
+        for Entry { segment, state } in self.segments.values() {
+            if let Some(event) = deletion_event(segment, *state) {
+                garbage.push((segment.clone(), event));
+            }
+        }
         garbage.sort_by_key(|(segment, _)| segment.start);
         garbage
     }
@@ -158,12 +181,17 @@ impl PartitionCatalog {
     /// The offset from which compaction must keep tombstones and markers. The store may still hold an older version of
     /// the records there, which a restore would fall back on if the newer one were lost.
     pub fn keeps_tombstones_from(&self, chain: &Chain) -> Offset {
-        let is_used =
-            |segment: &RemoteSegment, offset| chain.from(offset).first().is_some_and(|it| it.segment.id == segment.id);
-        let outdated = self.all().filter_map(|segment| {
+        let is_used = |segment: &RemoteSegment, offset| {
+            chain.from(offset).first().is_some_and(|piece| piece.segment.id == segment.id)
+        };
+        let outdated_starts = self.all().filter_map(|segment| {
             let offsets = chain.valid_part(segment);
             (!offsets.is_empty() && !is_used(segment, offsets.start)).then_some(offsets.start)
         });
-        outdated.min().filter(|_| !types::canary::planted("tombstone-gone-before-segment")).unwrap_or(Offset::MAX)
+
+        match outdated_starts.min() {
+            Some(start) if !types::canary::planted("tombstone-gone-before-segment") => start,
+            _ => Offset::MAX,
+        }
     }
 }

@@ -35,8 +35,9 @@ impl Piece {
     }
 
     fn size_below(&self, offset: Offset) -> u64 {
-        let offsets = (offset.clamp(self.start, self.end) - self.start) as u128;
-        (u128::from(self.segment.size) * offsets / (self.segment.end - self.segment.start) as u128) as u64
+        let offsets_below = (offset.clamp(self.start, self.end) - self.start) as u128;
+        let segment_offsets = (self.segment.end - self.segment.start) as u128;
+        (u128::from(self.segment.size) * offsets_below / segment_offsets) as u64
     }
 }
 
@@ -49,6 +50,7 @@ pub struct Chain {
     history: Vec<(LeaderEpoch, Offset)>,
     log: Range<Offset>,
     rewritten_end: Offset,
+    /// A segment ends after the log, so an append can make more of it valid.
     exceeds_log: bool,
 }
 
@@ -60,32 +62,46 @@ impl Chain {
         log: Range<Offset>,
     ) -> Chain {
         let mut chain = Chain { history: history.to_vec(), log, ..Chain::default() };
+
         let mut candidates = Vec::new();
         for segment in segments {
             let Range { start, end } = chain.valid_part(&segment);
             chain.exceeds_log |= segment.end > chain.log.end;
-            candidates.extend((start < end).then_some(Piece { segment, start, end }));
+            if start < end {
+                candidates.push(Piece { segment, start, end });
+            }
         }
         candidates.sort_by_key(|piece| (piece.start, Reverse(piece.end), piece.segment.id));
+
+        // `open` has the indexes of the candidates that start at or before `offset`, the highest generation first.
         // Within a generation the earliest segment wins, so that each is used up to its end.
-        let (mut open, mut next, mut offset) = (BinaryHeap::new(), 0, chain.log.start);
+        let mut open = BinaryHeap::new();
+        let mut next = 0;
+        let mut offset = chain.log.start;
         loop {
             while let Some(piece) = candidates.get(next).filter(|piece| piece.start <= offset) {
                 open.push((piece.segment.generation, Reverse(next)));
                 next += 1;
             }
+
             let next_start = candidates.get(next).map(|piece| piece.start);
-            match (open.peek().map(|&(_, Reverse(index))| &candidates[index]), next_start) {
-                (Some(best), _) if best.end <= offset => _ = open.pop(),
+            let best = open.peek().map(|&(_, Reverse(index))| &candidates[index]);
+            match (best, next_start) {
+                (Some(best), _) if best.end <= offset => {
+                    open.pop();
+                }
                 (Some(best), _) => {
+                    // The next candidate may have a higher generation, so the choice is made again where it starts.
                     let end = best.end.min(next_start.unwrap_or(Offset::MAX));
                     chain.push(Piece { segment: best.segment.clone(), start: offset, end });
                     offset = end;
                 }
+                // No segment has the offsets before `start`.
                 (None, Some(start)) => offset = start,
                 (None, None) => break,
             }
         }
+
         chain.pieces.shrink_to_fit();
         chain
     }
@@ -94,33 +110,47 @@ impl Chain {
         if piece.segment.cleaned_to > 0 {
             self.rewritten_end = piece.end;
         }
-        match self.covered.last_mut().filter(|last| last.end == piece.start) {
-            Some(last) => last.end = piece.end,
-            None => self.covered.push(piece.start..piece.end),
+
+        match self.covered.last_mut() {
+            Some(last) if last.end == piece.start => last.end = piece.end,
+            _ => self.covered.push(piece.start..piece.end),
         }
-        match self.pieces.last_mut().filter(|last| last.segment.id == piece.segment.id) {
-            Some(last) => last.end = piece.end,
-            None => self.pieces.push(piece),
+
+        match self.pieces.last_mut() {
+            Some(last) if last.segment.id == piece.segment.id => last.end = piece.end,
+            _ => self.pieces.push(piece),
         }
     }
 
     /// The offsets at which a segment has the log's records. Two logs with the same epoch at one offset are equal up
     /// to that offset.
     pub(crate) fn valid_part(&self, segment: &RemoteSegment) -> Range<Offset> {
-        let common_end = |(index, &(epoch, start)): (usize, &(LeaderEpoch, Offset))| {
-            let own = self.history.binary_search_by_key(&epoch, |entry| entry.0).ok()?;
-            let own_end = self.history.get(own + 1).map_or(Offset::MAX, |next| next.1);
-            let end = segment.epochs.get(index + 1).map_or(segment.end, |next| next.1).min(own_end).min(segment.end);
-            (start.max(self.history[own].1) < end).then_some(end)
-        };
         // The history starts late if its file was lost, or if the oldest batches have no epoch.
-        let precedes =
-            |&(epoch, start): &(LeaderEpoch, Offset)| segment.end <= start && segment.last_epoch() <= Some(epoch);
-        let end = match self.history.first().is_none_or(precedes) {
-            true => segment.end,
-            false => segment.epochs.iter().enumerate().rev().find_map(common_end).unwrap_or(segment.start),
+        let precedes_history = self
+            .history
+            .first()
+            .is_none_or(|&(epoch, start)| segment.end <= start && segment.last_epoch() <= Some(epoch));
+        let end = if precedes_history {
+            segment.end
+        } else {
+            let latest_common_end = (0..segment.epochs.len()).rev().find_map(|index| self.common_end(segment, index));
+            latest_common_end.unwrap_or(segment.start)
         };
         segment.start.max(self.log.start)..end.min(self.log.end)
+    }
+
+    /// The end of the offsets that have the epoch `segment.epochs[index]` both in the segment and in the log, if any do.
+    fn common_end(&self, segment: &RemoteSegment, index: usize) -> Option<Offset> {
+        let (epoch, start_in_segment) = segment.epochs[index];
+        let end_in_segment = segment.epochs.get(index + 1).map_or(segment.end, |&(_, next_start)| next_start);
+
+        let index_in_log = self.history.binary_search_by_key(&epoch, |&(epoch, _)| epoch).ok()?;
+        let (_, start_in_log) = self.history[index_in_log];
+        let end_in_log = self.history.get(index_in_log + 1).map_or(Offset::MAX, |&(_, next_start)| next_start);
+
+        let start = start_in_segment.max(start_in_log);
+        let end = end_in_segment.min(end_in_log).min(segment.end);
+        (start < end).then_some(end)
     }
 
     /// All pieces.
@@ -201,11 +231,14 @@ impl Chain {
     pub fn retained_from(&self, oldest_ms: TimestampMs, mut excess_bytes: u64, local_start: Offset) -> Offset {
         let mut start = self.log.start;
         for piece in &self.pieces {
+            let follows_gap = piece.start > start.max(local_start);
             let is_excess = excess_bytes > 0 && excess_bytes >= piece.size();
-            if piece.start > start.max(local_start) || !(is_excess || piece.segment.max_timestamp < oldest_ms) {
+            let is_expired = piece.segment.max_timestamp < oldest_ms;
+            if follows_gap || !(is_excess || is_expired) {
                 break;
             }
-            (start, excess_bytes) = (piece.end, excess_bytes.saturating_sub(piece.size()));
+            start = piece.end;
+            excess_bytes = excess_bytes.saturating_sub(piece.size());
         }
         start
     }
@@ -217,12 +250,23 @@ pub fn history_of(segments: &[Arc<RemoteSegment>]) -> Vec<(LeaderEpoch, Offset)>
     for &(epoch, start) in segments.iter().flat_map(|segment| segment.epochs.iter()) {
         starts.entry(epoch).and_modify(|known| *known = start.min(*known)).or_insert(start);
     }
-    // An epoch that a segment skips belongs to a discarded history, unless a still higher epoch continues it.
-    let pairs = segments.iter().flat_map(|segment| segment.epochs.windows(2));
-    let previous: BTreeMap<_, _> = pairs.map(|pair| (pair[1].0, pair[0].0)).collect();
+
+    // For an epoch, the one directly before it in a segment.
+    let mut predecessors = BTreeMap::new();
+    for pair in segments.iter().flat_map(|segment| segment.epochs.windows(2)) {
+        let (earlier_epoch, _) = pair[0];
+        let (later_epoch, _) = pair[1];
+        predecessors.insert(later_epoch, earlier_epoch);
+    }
+
     let mut history: Vec<(LeaderEpoch, Offset)> = Vec::new();
     for (epoch, start) in starts.into_iter().rev() {
-        if history.last().is_none_or(|next| start < next.1 && previous.get(&next.0).is_none_or(|&it| epoch <= it)) {
+        let is_in_history = history.last().is_none_or(|&(next_epoch, next_start)| {
+            // An epoch that a segment skips belongs to a discarded history, unless a still higher epoch continues it.
+            let is_skipped = predecessors.get(&next_epoch).is_some_and(|&predecessor| predecessor < epoch);
+            start < next_start && !is_skipped
+        });
+        if is_in_history {
             history.push((epoch, start));
         }
     }

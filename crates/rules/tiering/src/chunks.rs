@@ -34,12 +34,19 @@ impl Chunks {
     /// `table` is the manifest's `transformedChunks`.
     pub(crate) fn compressed(size: u32, chunk_bytes: u32, table: &str) -> Option<Chunks> {
         let table = base64::engine::general_purpose::STANDARD.decode(table).ok()?;
-        let mut ends = decode_sizes(&zstd::bulk::decompress(&table, MAX_TABLE_BYTES).ok()?)?;
+        let mut sizes = decode_sizes(&zstd::bulk::decompress(&table, MAX_TABLE_BYTES).ok()?)?;
         let is_valid = (1..=MAX_CHUNK_BYTES).contains(&chunk_bytes)
-            && ends.len() >= size.div_ceil(chunk_bytes) as usize
-            && ends.iter().all(|&size| size <= 2 * u64::from(chunk_bytes) + 1024);
-        (1..ends.len()).for_each(|index| ends[index] += ends[index - 1]);
-        is_valid.then_some(Chunks { size, chunk_bytes, compressed_ends: Some(ends), checksums: None })
+            && sizes.len() >= size.div_ceil(chunk_bytes) as usize
+            && sizes.iter().all(|&compressed_size| compressed_size <= 2 * u64::from(chunk_bytes) + 1024);
+        if !is_valid {
+            return None;
+        }
+
+        // The running totals of the sizes are the chunks' end positions.
+        for index in 1..sizes.len() {
+            sizes[index] += sizes[index - 1];
+        }
+        Some(Chunks { size, chunk_bytes, compressed_ends: Some(sizes), checksums: None })
     }
 
     /// The number of chunks.
@@ -79,8 +86,10 @@ impl Chunks {
             Some(_) => zstd::bulk::decompress(&stored, length).map_err(|error| corrupt(&error))?.into(),
             None => stored,
         };
-        let matches = |all: &Vec<u32>| all.get(chunk as usize) == Some(&crc_fast::crc32_iscsi(&bytes));
-        if bytes.len() != length || !self.checksums.as_ref().is_none_or(matches) {
+
+        let matches_checksum =
+            |checksums: &Vec<u32>| checksums.get(chunk as usize) == Some(&crc_fast::crc32_iscsi(&bytes));
+        if bytes.len() != length || !self.checksums.as_ref().is_none_or(matches_checksum) {
             return Err(corrupt(&"wrong length or checksum"));
         }
         Ok(bytes)
@@ -90,20 +99,23 @@ impl Chunks {
 /// `count: int32 | base: int32 | width: int8 | all sizes but the last, less the base | last size: int32`. With one
 /// size, there is no base and no width.
 fn decode_sizes(mut table: &[u8]) -> Option<Vec<u64>> {
-    let mut number = |width: usize| {
+    let mut read_number = |width: usize| {
         let (digits, rest) = table.split_at_checked(width)?;
         table = rest;
         Some(digits.iter().fold(0, |value, &digit| (value << 8) | u64::from(digit)))
     };
-    let (count, mut sizes) = (number(4)?, Vec::new());
+
+    let count = read_number(4)?;
+    let mut sizes = Vec::new();
     if count > 1 {
-        let (base, width) = (number(4)?, number(1).filter(|width| (1..=4).contains(width))?);
+        let base = read_number(4)?;
+        let width = read_number(1).filter(|width| (1..=4).contains(width))?;
         for _ in 1..count {
-            sizes.push(base + number(width as usize)?);
+            sizes.push(base + read_number(width as usize)?);
         }
     }
     if count > 0 {
-        sizes.push(number(4)?);
+        sizes.push(read_number(4)?);
     }
     Some(sizes)
 }
@@ -120,11 +132,21 @@ impl ChunkChecksums {
     /// Takes the next bytes of the segment.
     pub fn update(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let free = (u64::from(CHUNK_BYTES) - self.size % u64::from(CHUNK_BYTES)) as usize;
-            let (part, rest) = bytes.split_at(free.min(bytes.len()));
+            let left_in_chunk = (u64::from(CHUNK_BYTES) - self.size % u64::from(CHUNK_BYTES)) as usize;
+            let (part, rest) = bytes.split_at(left_in_chunk.min(bytes.len()));
             self.current.get_or_insert_with(|| Box::new(Digest::new(CrcAlgorithm::Crc32Iscsi))).update(part);
-            (bytes, self.size) = (rest, self.size + part.len() as u64);
-            self.finished.extend(self.current.take_if(|_| part.len() == free).map(|digest| digest.finalize() as u32));
+            self.size += part.len() as u64;
+            bytes = rest;
+
+            if part.len() == left_in_chunk {
+                self.finish_chunk();
+            }
+        }
+    }
+
+    fn finish_chunk(&mut self) {
+        if let Some(digest) = self.current.take() {
+            self.finished.push(digest.finalize() as u32);
         }
     }
 
@@ -134,7 +156,7 @@ impl ChunkChecksums {
     }
 
     pub(crate) fn finish(mut self) -> Vec<u32> {
-        self.finished.extend(self.current.map(|digest| digest.finalize() as u32));
+        self.finish_chunk();
         self.finished
     }
 }

@@ -34,19 +34,23 @@ impl Cut {
 
     /// Removes the truncated offsets from what earlier leaders have stored about the partition.
     pub fn apply(self, sections: &mut Vec<Section>, mark: &mut Mark, stored: Option<&mut StoredLog>) {
-        sections.retain(|it| it.leader_epoch >= self.leader_epoch || it.first < self.offset);
-        for it in sections {
-            self.lower(it.leader_epoch, [&mut it.next, &mut it.log_start, &mut it.high_watermark]);
+        sections.retain(|section| section.leader_epoch >= self.leader_epoch || section.first < self.offset);
+        for section in sections {
+            self.lower(section.leader_epoch, [&mut section.next, &mut section.log_start, &mut section.high_watermark]);
         }
+
         self.lower(mark.leader_epoch, [&mut mark.epoch_start, &mut mark.log_start, &mut mark.tiered_end]);
-        if let Some(it) = stored {
-            self.lower(it.leader_epoch, [&mut it.start, &mut it.end]);
+        if let Some(stored) = stored {
+            self.lower(stored.leader_epoch, [&mut stored.start, &mut stored.end]);
         }
     }
 
+    /// Lowers the offsets to the truncation offset if an earlier leader has stored them.
     fn lower<const N: usize>(self, leader_epoch: LeaderEpoch, offsets: [&mut Offset; N]) {
         if leader_epoch < self.leader_epoch {
-            offsets.into_iter().for_each(|it| *it = self.offset.min(*it));
+            for offset in offsets {
+                *offset = self.offset.min(*offset);
+            }
         }
     }
 }

@@ -51,6 +51,7 @@ impl Author {
             Event::CopyAborted | Event::DeleteStarted => DELETE_STARTED,
             Event::DeleteFinished => DELETE_FINISHED,
         };
+
         let mut record = RemoteLogSegmentMetadataUpdateRecord {
             broker_id: self.broker,
             event_timestamp_ms: self.now_ms,
@@ -59,9 +60,12 @@ impl Author {
         };
         record.set_writer_epoch(i64::from(self.leader_epoch));
         record.set_if_unfinished((event == Event::CopyAborted).then_some(1));
+
         record.remote_log_segment_id.id = segment.id;
         let named = &mut record.remote_log_segment_id.topic_id_partition;
-        (named.name, named.id, named.partition) = ((&*partition.topic).into(), partition.topic_id, partition.partition);
+        named.name = (&*partition.topic).into();
+        named.id = partition.topic_id;
+        named.partition = partition.partition;
         RemoteLogRecord::RemoteLogSegmentMetadataUpdate(record)
     }
 
@@ -80,6 +84,7 @@ impl Author {
             custom_metadata: segment.location.as_deref().and_then(custom_metadata_of),
             ..Default::default()
         };
+
         record.set_writer_epoch(i64::from(self.leader_epoch));
         if self.metadata_offset >= 0 {
             record.set_metadata_offset(self.metadata_offset);
@@ -88,17 +93,22 @@ impl Author {
             record.set_generation(segment.generation as i64);
             record.set_cleaned_to(segment.cleaned_to);
         }
+
         record.remote_log_segment_id.id = segment.id;
         let named = &mut record.remote_log_segment_id.topic_id_partition;
-        (named.name, named.id, named.partition) = ((&*partition.topic).into(), partition.topic_id, partition.partition);
+        named.name = (&*partition.topic).into();
+        named.id = partition.topic_id;
+        named.partition = partition.partition;
         RemoteLogRecord::RemoteLogSegmentMetadata(record)
     }
 }
 
 /// `None` if the record describes no possible segment.
 pub(crate) fn segment_of(record: &RemoteLogSegmentMetadataRecord) -> Option<RemoteSegment> {
-    let mut epochs: Box<[_]> = record.segment_leader_epochs.iter().map(|it| (it.leader_epoch, it.offset)).collect();
+    let mut epochs: Box<[_]> =
+        record.segment_leader_epochs.iter().map(|entry| (entry.leader_epoch, entry.offset)).collect();
     epochs.sort_unstable();
+
     let segment = RemoteSegment {
         id: record.remote_log_segment_id.id,
         start: record.start_offset,
@@ -116,11 +126,15 @@ pub(crate) fn segment_of(record: &RemoteLogSegmentMetadataRecord) -> Option<Remo
 
 /// Aiven's custom metadata is a section of tagged fields. Tag 1 has the key prefix and tag 2 the path.
 pub(crate) fn location_of(custom_metadata: &Bytes) -> Option<Box<[Option<String>; 2]>> {
-    let (mut reader, mut location) = (Reader::new(custom_metadata.clone()), [None, None]);
-    for _ in 0..reader.unsigned_varint().ok()? {
-        let (tag, length) = (reader.unsigned_varint().ok()?, reader.unsigned_varint().ok()?);
+    let mut reader = Reader::new(custom_metadata.clone());
+    let mut location = [None, None];
+    let field_count = reader.unsigned_varint().ok()?;
+    for _ in 0..field_count {
+        let tag = reader.unsigned_varint().ok()?;
+        let length = reader.unsigned_varint().ok()?;
         let mut field = Reader::new(reader.take(length as usize).ok()?);
         if matches!(tag, 1 | 2) {
+            // Skip the length of the compact string, which fills the rest of the field.
             field.unsigned_varint().ok()?;
             location[tag as usize - 1] = Some(String::from_utf8(field.rest().to_vec()).ok()?);
         }
@@ -128,16 +142,25 @@ pub(crate) fn location_of(custom_metadata: &Bytes) -> Option<Box<[Option<String>
     location.iter().any(Option::is_some).then(|| Box::new(location))
 }
 
+/// The inverse of [`location_of`].
 fn custom_metadata_of(location: &[Option<String>; 2]) -> Option<Bytes> {
     let varint = |value: usize| {
         let mut writer = Writer::with_capacity(5);
         writer.unsigned_varint(value as u32);
         writer.into_bytes().ok()
     };
-    let mut content = vec![location.iter().flatten().count() as u8];
-    for (tag, text) in (1_u8..).zip(location).filter_map(|(tag, text)| Some((tag, text.as_ref()?))) {
-        let length = varint(text.len() + 1)?;
-        content.extend([&[tag][..], &varint(length.len() + text.len())?, &length, text.as_bytes()].concat());
+
+    let field_count = location.iter().flatten().count();
+    let mut content = vec![field_count as u8];
+    for (tag, text) in (1_u8..).zip(location) {
+        let Some(text) = text else { continue };
+        // A compact string starts with its length plus one.
+        let string_length = varint(text.len() + 1)?;
+        let field_length = varint(string_length.len() + text.len())?;
+        content.push(tag);
+        content.extend_from_slice(&field_length);
+        content.extend_from_slice(&string_length);
+        content.extend_from_slice(text.as_bytes());
     }
     Some(content.into())
 }

@@ -50,7 +50,8 @@ impl Manifest {
         checksums: ChunkChecksums,
         sections: &Sections,
     ) -> (Bytes, Bytes) {
-        let (indexes, mut position) = (sections.concat(), 0);
+        let indexes = sections.concat();
+        let mut position = 0;
         let sections = list(SECTION_NAMES.iter().zip(sections).map(|(name, section)| {
             position += section.len();
             match (*name, section.len()) {
@@ -58,13 +59,19 @@ impl Manifest {
                 (_, size) => format!(r#""{name}":{{"position":{},"size":{size}}}"#, position - size),
             }
         }));
+
         let RemoteSegment { id, start, size, max_timestamp, generation, cleaned_to, .. } = segment;
-        let (last_offset, last_chunk) = (segment.end - 1, size.checked_sub(1).map_or(0, |last| last % CHUNK_BYTES + 1));
-        let (topic, topic_id, number) = (Value::from(&*partition.topic), partition.topic_id, partition.partition);
+        let last_offset = segment.end - 1;
+        let last_chunk = size.checked_sub(1).map_or(0, |last_position| last_position % CHUNK_BYTES + 1);
+        // A JSON value displays with its quotes and escapes.
+        let topic = Value::from(&*partition.topic);
+        let topic_id = partition.topic_id;
+        let number = partition.partition;
         let epochs = list(segment.epochs.iter().map(|(epoch, start)| format!(r#""{epoch}":{start}"#)));
-        let (chunk_crcs, indexes_crc) =
-            (list(checksums.finish().iter().map(u32::to_string)), crc_fast::crc32_iscsi(&indexes));
+        let chunk_crcs = list(checksums.finish().iter().map(u32::to_string));
+        let indexes_crc = crc_fast::crc32_iscsi(&indexes);
         let Author { broker, now_ms, .. } = author;
+
         let text = [
             format!(r#"{{"version":"1","chunkIndex":{{"type":"fixed","originalChunkSize":{CHUNK_BYTES},"#),
             format!(r#""originalFileSize":{size},"transformedChunkSize":{CHUNK_BYTES},"#),
@@ -81,13 +88,19 @@ impl Manifest {
             format!(r#""indexesCrc":{indexes_crc},"chunkCrcs":[{chunk_crcs}]"#),
         ]
         .concat();
-        (indexes.into(), format!("{text}{CRC_FIELD}{}}}}}}}", crc_fast::crc32_iscsi(text.as_bytes())).into())
+
+        // The three braces close `vltava`, `remoteLogSegmentMetadata` and the manifest.
+        let manifest_crc = crc_fast::crc32_iscsi(text.as_bytes());
+        let manifest = format!("{text}{CRC_FIELD}{manifest_crc}}}}}}}");
+        (indexes.into(), manifest.into())
     }
 
     /// Reads a manifest of Vltava or of Aiven's plug-in.
     pub fn decode(content: &[u8]) -> Result<Manifest, FormatError> {
         let text = std::str::from_utf8(content).map_err(|_| "it is not text")?;
         let json: Value = serde_json::from_str(text).map_err(|error| FormatError(error.to_string()))?;
+
+        // A manifest of Vltava has both its own field and the checksum. One of Aiven's plug-in has neither.
         let own = &json["remoteLogSegmentMetadata"]["vltava"];
         let crc = text.rsplit_once(CRC_FIELD).map(|(before, _)| crc_fast::crc32_iscsi(before.as_bytes()));
         if crc != number(&own["manifestCrc"]) || crc.is_none() != own.is_null() {
@@ -122,13 +135,18 @@ fn uuid(value: &Value) -> Option<Uuid> {
 }
 
 fn parse(json: &Value) -> Option<Manifest> {
-    let (index, metadata) = (&json["chunkIndex"], &json["remoteLogSegmentMetadata"]);
-    let (own, named) = (&metadata["vltava"], &metadata["remoteLogSegmentId"]["topicIdPartition"]);
+    let index = &json["chunkIndex"];
+    let metadata = &json["remoteLogSegmentMetadata"];
+    let own = &metadata["vltava"];
+
     let size = u32::try_from(number::<i32>(&index["originalFileSize"])?).ok()?;
-    let chunks = match json["compression"].as_bool()? {
-        true => Chunks::compressed(size, number(&index["originalChunkSize"])?, index["transformedChunks"].as_str()?)?,
-        false => Chunks::plain(size, own["chunkCrcs"].as_array().map(|all| all.iter().filter_map(number).collect())),
+    let chunks = if json["compression"].as_bool()? {
+        Chunks::compressed(size, number(&index["originalChunkSize"])?, index["transformedChunks"].as_str()?)?
+    } else {
+        let checksums = own["chunkCrcs"].as_array().map(|crcs| crcs.iter().filter_map(number).collect());
+        Chunks::plain(size, checksums)
     };
+
     let mut sections: [Range<usize>; 5] = Default::default();
     for (section, name) in sections.iter_mut().zip(SECTION_NAMES) {
         let entry = &json["segmentIndexes"][name];
@@ -137,10 +155,13 @@ fn parse(json: &Value) -> Option<Manifest> {
             *section = position..position.checked_add(number(&entry["size"])?)?;
         }
     }
+
     let epochs = metadata["segmentLeaderEpochs"].as_object()?.iter();
     let mut epochs: Box<[(i32, i64)]> =
         epochs.map(|(epoch, start)| epoch.parse().ok().zip(start.as_i64())).collect::<Option<_>>()?;
     epochs.sort_unstable();
+
+    let [.., transaction_index] = &sections;
     let segment = RemoteSegment {
         id: uuid(&metadata["remoteLogSegmentId"]["id"])?,
         start: metadata["startOffset"].as_i64()?,
@@ -148,20 +169,18 @@ fn parse(json: &Value) -> Option<Manifest> {
         size,
         max_timestamp: metadata["maxTimestampMs"].as_i64()?,
         epochs,
-        has_aborted: !sections[4].is_empty(),
+        has_aborted: !transaction_index.is_empty(),
         generation: number(&own["generation"]).unwrap_or(0),
         cleaned_to: number(&own["cleanedTo"]).unwrap_or(0),
         location: None,
     };
-    let (topic, partition) =
-        (named["topicPartition"]["topic"].as_str()?, number(&named["topicPartition"]["partition"])?);
-    let (partition, indexes_crc) =
-        (PartitionId::new(topic, uuid(&named["topicId"])?, partition), number(&own["indexesCrc"]));
-    (json["version"] == "1" && segment.is_valid()).then_some(Manifest {
-        partition,
-        segment,
-        chunks,
-        sections,
-        indexes_crc,
-    })
+    if json["version"] != "1" || !segment.is_valid() {
+        return None;
+    }
+
+    let named = &metadata["remoteLogSegmentId"]["topicIdPartition"];
+    let topic = named["topicPartition"]["topic"].as_str()?;
+    let partition_number = number(&named["topicPartition"]["partition"])?;
+    let partition = PartitionId::new(topic, uuid(&named["topicId"])?, partition_number);
+    Some(Manifest { partition, segment, chunks, sections, indexes_crc: number(&own["indexesCrc"]) })
 }

@@ -69,6 +69,7 @@ impl Lineage {
 
     /// Prefers the internal topics, which are seldom deleted.
     pub fn new<'t>(origin: Option<u64>, topics: impl Iterator<Item = (&'t str, Uuid)>) -> Lineage {
+        // `false` sorts first.
         let mut topics: Vec<_> = topics.map(|(name, id)| (!name.starts_with("__"), id)).collect();
         topics.sort_unstable();
         let topics = topics.into_iter().take(Lineage::MAX_TOPICS).map(|(_, id)| id).collect();
@@ -82,7 +83,7 @@ impl Lineage {
 
     /// Does it name a cluster other than this one?
     pub fn names_other_than(&self, cluster_id: &str) -> bool {
-        self.cluster_id.as_ref().is_some_and(|it| it != cluster_id)
+        self.cluster_id.as_ref().is_some_and(|named| named != cluster_id)
     }
 
     /// Can it describe a cluster with this origin and these topics? A newly formatted cluster knows its origin.
@@ -95,9 +96,17 @@ impl Lineage {
 
     /// The object's content.
     pub fn encode(&self) -> Bytes {
-        let origin = self.origin.iter().map(|origin| format!("origin={origin}\n"));
-        let cluster = self.cluster_id.iter().map(|id| format!("cluster.id={id}\n"));
-        seal(&origin.chain(cluster).chain(self.topics.iter().map(|id| format!("topic={id}\n"))).collect::<String>())
+        let mut lines = String::new();
+        if let Some(origin) = self.origin {
+            lines += &format!("origin={origin}\n");
+        }
+        if let Some(id) = &self.cluster_id {
+            lines += &format!("cluster.id={id}\n");
+        }
+        for id in &self.topics {
+            lines += &format!("topic={id}\n");
+        }
+        seal(&lines)
     }
 
     /// Reads the object.
@@ -116,11 +125,18 @@ fn seal(lines: &str) -> Bytes {
     format!("{lines}crc={:08x}\n", crc_fast::crc32_iscsi(lines.as_bytes())).into()
 }
 
+/// Returns the lines before the checksum, if it matches them.
 fn unseal(content: &[u8]) -> Result<&str, FormatError> {
-    let lines = std::str::from_utf8(content).ok().and_then(|text| text.rsplit_once("crc=")).map(|(lines, _)| lines);
-    lines.filter(|lines| seal(lines) == content).ok_or_else(|| "wrong checksum".into())
+    if let Ok(text) = std::str::from_utf8(content)
+        && let Some((lines, _)) = text.rsplit_once("crc=")
+        && seal(lines) == content
+    {
+        return Ok(lines);
+    }
+    Err("wrong checksum".into())
 }
 
+/// The values of the lines that start with `key`, without those that are not a valid `T`.
 fn values<T: std::str::FromStr>(lines: &str, key: &str) -> impl Iterator<Item = T> {
     lines.lines().filter_map(move |line| line.strip_prefix(key)?.parse().ok())
 }

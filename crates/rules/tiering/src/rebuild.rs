@@ -59,61 +59,88 @@ impl Plan {
             _ => return,
         };
         self.highest_epoch = self.highest_epoch.max(stored.leader_epoch);
+
         let missing = self.offsets.end.max(stored.start)..end;
-        match self.gaps.last_mut().filter(|last| last.start >= self.offsets.end) {
-            Some(last) => last.end = last.end.max(end),
-            None => self.gaps.extend(Some(missing).filter(|it| !it.is_empty())),
+        match self.gaps.last_mut() {
+            Some(last) if last.start >= self.offsets.end => last.end = last.end.max(end),
+            _ if missing.is_empty() => {}
+            _ => self.gaps.push(missing),
         }
     }
 }
 
 /// Finds the log in the segments and sections of one partition.
 pub fn plan(segments: &[Span], sections: &[Section], mark: Mark) -> Plan {
-    let latest = sections.iter().map(|it| (it.leader_epoch, it.log_start, it.high_watermark));
-    let (epoch, ..) = latest.clone().fold((mark.leader_epoch, 0, 0), Ord::max);
-    // An unclean election can lower both offsets, so only the latest leader's count.
-    let known = latest.chain([(mark.leader_epoch, mark.log_start, mark.tiered_end)]).filter(|it| it.0 == epoch);
-    let (log_start, committed) = known.fold((0, 0), |(start, end), it| (it.1.max(start), it.2.max(end)));
-    let is_abandoned = |segment: &Span| {
-        sections.iter().any(|it| {
-            let is_confirmed = mark.leader_epoch >= it.leader_epoch && segment.offsets.end <= mark.tiered_end;
-            it.batch_epoch > segment.last_epoch && it.first < segment.offsets.end && !is_confirmed
-        })
-    };
-    let mut order: Vec<usize> = (0..segments.len()).filter(|it| segments[*it].offsets.end >= log_start).collect();
-    order.shared_sort_by_key(|it| (segments[*it].last_epoch, segments[*it].offsets.end));
-    let last_segment = order.into_iter().rfind(|it| !is_abandoned(&segments[*it]));
+    // An unclean election can lower the log start offset and the high watermark, so only the latest leader's count.
+    let latest_epoch = sections.iter().map(|section| section.leader_epoch).fold(mark.leader_epoch, Ord::max);
+    let latest_sections = || sections.iter().filter(|section| section.leader_epoch == latest_epoch);
+    let mut log_start = latest_sections().map(|section| section.log_start).fold(0, Ord::max);
+    let mut committed = latest_sections().map(|section| section.high_watermark).fold(0, Ord::max);
+    if mark.leader_epoch == latest_epoch {
+        log_start = log_start.max(mark.log_start);
+        committed = committed.max(mark.tiered_end);
+    }
+
+    // The log ends with the segment of the highest epoch and end offset that no later leader has abandoned.
+    let mut candidates: Vec<usize> =
+        (0..segments.len()).filter(|&index| segments[index].offsets.end >= log_start).collect();
+    candidates.shared_sort_by_key(|&index| (segments[index].last_epoch, segments[index].offsets.end));
+    let last_segment = candidates.into_iter().rfind(|&index| !is_abandoned(&segments[index], sections, mark));
+    let last = last_segment.map(|index| &segments[index]);
+
     let mut gaps = Vec::new();
-    let (start, tail) = match last_segment.map(|it| &segments[it]) {
-        Some(last) => (tiered_start(segments, last, log_start, &mut gaps), (last.offsets.end, last.last_epoch)),
+    let start = match last {
+        Some(last) => tiered_start(segments, last, log_start, &mut gaps),
         None => {
-            let first = sections.iter().filter(|it| it.next > log_start).map(|it| it.first).min();
-            let start = first.filter(|first| *first <= committed).unwrap_or(committed).max(log_start);
-            (start, (start, NO_EPOCH))
+            let retained = sections.iter().filter(|section| section.next > log_start);
+            let first_uploaded = retained.map(|section| section.first).min();
+            first_uploaded.map_or(committed, |first| first.min(committed)).max(log_start)
         }
     };
+
     // A new leader's log start offset can be behind what its predecessor has deleted.
-    let deleted = sections.iter().map(|it| it.log_start).fold(mark.log_start, Ord::max);
-    if deleted < start {
-        gaps.insert(0, deleted..start);
+    let deleted_end = sections.iter().map(|section| section.log_start).fold(mark.log_start, Ord::max);
+    if deleted_end < start {
+        gaps.insert(0, deleted_end..start);
     }
-    let pieces = continuation(sections, tail);
-    let end = pieces.last().map_or(tail.0, |it| it.offsets.end);
-    let uploaded = sections.iter().filter(|it| it.leader_epoch == epoch).map(|it| it.next).fold(committed, Ord::max);
-    gaps.extend((end < committed).then_some(end..uploaded));
-    let highest_epoch = segments.iter().map(|it| it.last_epoch).fold(epoch, Ord::max);
-    Plan { offsets: start..end, last_segment, pieces, committed: committed.clamp(tail.0, end), gaps, highest_epoch }
+
+    let tiered_end = last.map_or(start, |last| last.offsets.end);
+    let tiered_epoch = last.map_or(NO_EPOCH, |last| last.last_epoch);
+    let pieces = continuation(sections, (tiered_end, tiered_epoch));
+    let end = pieces.last().map_or(tiered_end, |piece| piece.offsets.end);
+    if end < committed {
+        let uploaded_end = latest_sections().map(|section| section.next).fold(committed, Ord::max);
+        gaps.push(end..uploaded_end);
+    }
+
+    let highest_epoch = segments.iter().map(|segment| segment.last_epoch).fold(latest_epoch, Ord::max);
+    Plan { offsets: start..end, last_segment, pieces, committed: committed.clamp(tiered_end, end), gaps, highest_epoch }
 }
 
-/// Where the segments up to `last` start.
+/// Whether a section has records of a later epoch below the segment's end. That does not count if the section's leader,
+/// or a later one, has reported those offsets as tiered.
+fn is_abandoned(segment: &Span, sections: &[Section], mark: Mark) -> bool {
+    sections.iter().any(|section| {
+        let is_overwritten = section.batch_epoch > segment.last_epoch && section.first < segment.offsets.end;
+        let is_confirmed = mark.leader_epoch >= section.leader_epoch && segment.offsets.end <= mark.tiered_end;
+        is_overwritten && !is_confirmed
+    })
+}
+
+/// Returns where the segments up to `last` start, and adds the gaps between them to `gaps`.
 fn tiered_start(segments: &[Span], last: &Span, log_start: Offset, gaps: &mut Vec<Range<Offset>>) -> Offset {
-    let mut ranges: Vec<_> = segments.iter().map(|it| &it.offsets).filter(|it| it.start < last.offsets.end).collect();
-    ranges.shared_sort_by_key(|it| it.start);
-    let start = ranges.iter().find(|it| it.end > log_start).map_or(log_start, |it| it.start.max(log_start));
-    let mut covered = start;
+    let mut ranges: Vec<_> =
+        segments.iter().map(|segment| &segment.offsets).filter(|range| range.start < last.offsets.end).collect();
+    ranges.shared_sort_by_key(|range| range.start);
+    let first_retained = ranges.iter().find(|range| range.end > log_start);
+    let start = first_retained.map_or(log_start, |range| range.start.max(log_start));
+
+    let mut covered_end = start;
     for range in ranges {
-        gaps.extend((covered < range.start).then_some(covered..range.start));
-        covered = covered.max(range.end);
+        if covered_end < range.start {
+            gaps.push(covered_end..range.start);
+        }
+        covered_end = covered_end.max(range.end);
     }
     start
 }
@@ -121,24 +148,36 @@ fn tiered_start(segments: &[Span], last: &Span, log_start: Offset, gaps: &mut Ve
 /// The pieces that continue a log which ends at this offset with a record of this epoch.
 pub fn continuation(sections: &[Section], (mut end, mut epoch): (Offset, LeaderEpoch)) -> Vec<Piece> {
     let mut sorted: Vec<&Section> = sections.iter().collect();
-    sorted.shared_sort_by_key(|it| it.first);
-    let (mut later, mut open, mut pieces) = (&sorted[..], Vec::<&Section>::new(), Vec::new());
-    let continues = |section: &Section, end: Offset, epoch: LeaderEpoch| {
-        let before = if section.first < end { section.batch_epoch } else { section.previous_epoch };
-        section.batch_epoch >= epoch && (before == epoch || before == NO_EPOCH || epoch == NO_EPOCH)
-    };
+    sorted.shared_sort_by_key(|section| section.first);
+
+    // `open` has the sections that contain the offset `end`, and `later` those that start after it.
+    let mut open: Vec<&Section> = Vec::new();
+    let mut later = &sorted[..];
+    let mut pieces = Vec::new();
     loop {
-        let (reached, rest) = later.split_at(later.partition_point(|it| it.first <= end));
+        let (reached, rest) = later.split_at(later.partition_point(|section| section.first <= end));
         open.extend(reached);
-        open.retain(|it| it.next > end);
+        open.retain(|section| section.next > end);
         later = rest;
-        let best = open.iter().filter(|it| continues(it, end, epoch)).max_by_key(|it| (it.leader_epoch, it.next));
-        let Some(&&section) = best else { return pieces };
-        let mut inside = later.iter().take_while(|it| it.first < section.next);
-        let branch =
-            inside.find(|it| it.leader_epoch > section.leader_epoch && continues(it, it.first, section.batch_epoch));
-        let next = branch.map_or(section.next, |it| it.first);
-        pieces.push(Piece { section, offsets: end..next });
-        (end, epoch) = (next, section.batch_epoch);
+
+        let candidates = open.iter().copied().filter(|section| continues(section, end, epoch));
+        let Some(&best) = candidates.max_by_key(|section| (section.leader_epoch, section.next)) else { return pieces };
+
+        // The piece ends early where the section of a later leader branches off.
+        let mut starting_inside = later.iter().take_while(|section| section.first < best.next);
+        let branch = starting_inside.find(|section| {
+            section.leader_epoch > best.leader_epoch && continues(section, section.first, best.batch_epoch)
+        });
+        let piece_end = branch.map_or(best.next, |section| section.first);
+
+        pieces.push(Piece { section: best, offsets: end..piece_end });
+        end = piece_end;
+        epoch = best.batch_epoch;
     }
+}
+
+/// Whether the section can continue a log that ends at `end` with a record of `epoch`. An unknown epoch matches any.
+fn continues(section: &Section, end: Offset, epoch: LeaderEpoch) -> bool {
+    let epoch_before_end = if section.first < end { section.batch_epoch } else { section.previous_epoch };
+    section.batch_epoch >= epoch && (epoch_before_end == epoch || epoch_before_end == NO_EPOCH || epoch == NO_EPOCH)
 }

@@ -78,13 +78,16 @@ pub struct RemoteSegment {
 impl RemoteSegment {
     /// The name of its objects, without a prefix and an ending.
     pub fn path(&self, partition: &PartitionId) -> String {
-        let recorded = self.location.as_ref().and_then(|location| location[1].clone());
-        recorded.unwrap_or_else(|| format!("{}/{:020}-{}", partition.directory(), self.start, self.id))
+        match self.location.as_deref() {
+            Some([_, Some(path)]) => path.clone(),
+            _ => format!("{}/{:020}-{}", partition.directory(), self.start, self.id),
+        }
     }
 
     /// The key prefix under which it was written, if that was recorded.
     pub fn prefix(&self) -> Option<&str> {
-        self.location.as_ref()?[0].as_deref()
+        let [prefix, _] = self.location.as_deref()?;
+        prefix.as_deref()
     }
 
     /// The leader epoch of its last record.
@@ -94,14 +97,16 @@ impl RemoteSegment {
 
     pub(crate) fn is_valid(&self) -> bool {
         (0..self.end).contains(&self.start)
-            && self.epochs.is_sorted_by(|before, after| before.0 < after.0 && before.1 <= after.1)
+            && self
+                .epochs
+                .is_sorted_by(|(epoch, start), (next_epoch, next_start)| epoch < next_epoch && start <= next_start)
     }
 }
 
 /// The entries of a log's leader epochs for a segment with these offsets. Kafka requires at least one.
 pub fn epochs_within(history: &[(LeaderEpoch, Offset)], offsets: Range<Offset>) -> Box<[(LeaderEpoch, Offset)]> {
-    let first = history.partition_point(|entry| entry.1 <= offsets.start).saturating_sub(1);
-    let within = history[first..].iter().take_while(|entry| entry.1 < offsets.end);
+    let first = history.partition_point(|&(_, start)| start <= offsets.start).saturating_sub(1);
+    let within = history[first..].iter().take_while(|&&(_, start)| start < offsets.end);
     let epochs: Box<[_]> = within.map(|&(epoch, start)| (epoch, start.max(offsets.start))).collect();
     if epochs.is_empty() { Box::new([(0, offsets.start)]) } else { epochs }
 }

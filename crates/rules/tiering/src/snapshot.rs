@@ -18,16 +18,21 @@ impl Catalog {
     pub fn snapshot(&self, topic_id: Uuid, next_offset: Offset, last_epoch: LeaderEpoch) -> Option<Vec<u8>> {
         let mut content =
             [&[VERSION][..], &topic_id.to_bytes(), &next_offset.to_be_bytes(), &last_epoch.to_be_bytes()].concat();
+
         for partition in self.partitions() {
-            let (leader_epoch, metadata_offset) = (partition.leader_epoch, partition.created_by.unwrap_or(NO_OFFSET));
-            let author = Author { broker: NO_NODE, leader_epoch, metadata_offset, now_ms: partition.copied_ms };
+            let author = Author {
+                broker: NO_NODE,
+                leader_epoch: partition.leader_epoch,
+                metadata_offset: partition.created_by.unwrap_or(NO_OFFSET),
+                now_ms: partition.copied_ms,
+            };
             for segment in partition.all() {
-                let last = match partition.state(segment.id)? {
+                let last_event = match partition.state(segment.id)? {
                     State::Copying => None,
                     State::Finished => Some(Event::CopyFinished),
                     State::Deleting => Some(Event::DeleteStarted),
                 };
-                for event in [Event::CopyStarted].into_iter().chain(last) {
+                for event in [Event::CopyStarted].into_iter().chain(last_event) {
                     let record =
                         internal_records::remote_log::encode(&author.record(&partition.id, segment, event)).ok()?;
                     content.extend((record.len() as u32).to_be_bytes());
@@ -35,23 +40,30 @@ impl Catalog {
                 }
             }
         }
+
         content.extend(crc_fast::crc32_iscsi(&content).to_be_bytes());
         Some(content)
     }
 
     /// Reads a snapshot; `None` if it is corrupt or belongs to another topic.
     pub fn from_snapshot(content: &Bytes, topic_id: Uuid, version: u64) -> Option<(Catalog, Offset, LeaderEpoch)> {
-        let (body, _) =
-            content.split_last_chunk().filter(|(body, crc)| crc_fast::crc32_iscsi(body).to_be_bytes() == **crc)?;
-        let (mut reader, mut catalog) = (Reader::new(content.slice(..body.len())), Catalog::default());
+        let (body, crc) = content.split_last_chunk::<4>()?;
+        if crc_fast::crc32_iscsi(body).to_be_bytes() != *crc {
+            return None;
+        }
+
+        let mut reader = Reader::new(content.slice(..body.len()));
         if reader.fixed::<1>().ok()? != [VERSION] || Uuid::from_bytes(reader.fixed().ok()?) != topic_id {
             return None;
         }
-        let (next_offset, last_epoch) =
-            (i64::from_be_bytes(reader.fixed().ok()?), i32::from_be_bytes(reader.fixed().ok()?));
+        let next_offset = i64::from_be_bytes(reader.fixed().ok()?);
+        let last_epoch = i32::from_be_bytes(reader.fixed().ok()?);
+
+        let mut catalog = Catalog::default();
         while reader.remaining() > 0 {
             let length = u32::from_be_bytes(reader.fixed().ok()?);
-            catalog.apply(&internal_records::remote_log::decode(reader.take(length as usize).ok()?).ok()?, version);
+            let record = internal_records::remote_log::decode(reader.take(length as usize).ok()?).ok()?;
+            catalog.apply(&record, version);
         }
         Some((catalog, next_offset, last_epoch))
     }

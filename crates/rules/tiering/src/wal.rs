@@ -22,6 +22,10 @@ const VERSION: u16 = 0;
 const WAL_MAGIC: &[u8; 4] = b"VWAL";
 const MARKS_MAGIC: &[u8; 4] = b"VMRK";
 const RECEIPT_MAGIC: &[u8; 4] = b"VRCT";
+/// The metadata offset, whether there are marks, and the number of offsets backups.
+const RECEIPT_HEAD_BYTES: usize = 13;
+/// A partition of `__consumer_offsets` and a leader epoch.
+const OFFSETS_BACKUP_BYTES: usize = 8;
 const STORED_LOG_BYTES: usize = 40;
 /// The entry of a receipt that has its time in place of an end offset. Earlier releases take it for a deleted topic.
 const TIME_KEY: Key = (Uuid::ZERO, -1);
@@ -55,7 +59,9 @@ pub fn checksum(bytes: &[u8]) -> u32 {
 /// The CRC-32C of these buffers, one after the other.
 pub fn checksum_of_all(buffers: &[Bytes]) -> u32 {
     let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
-    buffers.iter().for_each(|it| digest.update(it));
+    for buffer in buffers {
+        digest.update(buffer);
+    }
     digest.finalize() as u32
 }
 
@@ -113,7 +119,9 @@ impl Reference {
     }
 
     fn put_range(&self, out: &mut Vec<u8>) {
-        [self.position, self.length, self.crc].into_iter().for_each(|it| out.put_u32(it));
+        out.put_u32(self.position);
+        out.put_u32(self.length);
+        out.put_u32(self.crc);
     }
 
     fn get_range(object: ObjectId, bytes: &mut &[u8]) -> Reference {
@@ -147,10 +155,14 @@ impl Referral {
     /// Reads the value of the tagged field.
     pub fn decode(bytes: &[u8]) -> Result<Referral, WalError> {
         let (stored_end, rest) = bytes.split_first_chunk().ok_or(WalError::Corrupt)?;
-        let references = entries(rest, REFERENCE_BYTES)?.map(|mut it| {
-            let (incarnation, broker_epoch, broker, sequence) =
-                (it.get_u64(), it.get_i64(), it.get_i32(), it.get_u64());
-            Reference::get_range(ObjectId { incarnation, broker_epoch, broker, sequence }, &mut it)
+        let references = entries(rest, REFERENCE_BYTES)?.map(|mut entry| {
+            let object = ObjectId {
+                incarnation: entry.get_u64(),
+                broker_epoch: entry.get_i64(),
+                broker: entry.get_i32(),
+                sequence: entry.get_u64(),
+            };
+            Reference::get_range(object, &mut entry)
         });
         Ok(Referral { stored_end: Offset::from_be_bytes(*stored_end), references: references.collect() })
     }
@@ -192,11 +204,16 @@ impl Directory {
     /// The bytes that follow the sections.
     pub fn encode(&self) -> Bytes {
         let mut out = self.metadata_offset.to_be_bytes().to_vec();
-        for it in &self.sections {
-            put_key(it.key, &mut out);
-            [it.leader_epoch, it.batch_epoch, it.previous_epoch].into_iter().for_each(|it| out.put_i32(it));
-            [it.first, it.next, it.log_start, it.high_watermark].into_iter().for_each(|it| out.put_i64(it));
-            it.reference.put_range(&mut out);
+        for section in &self.sections {
+            put_key(section.key, &mut out);
+            out.put_i32(section.leader_epoch);
+            out.put_i32(section.batch_epoch);
+            out.put_i32(section.previous_epoch);
+            out.put_i64(section.first);
+            out.put_i64(section.next);
+            out.put_i64(section.log_start);
+            out.put_i64(section.high_watermark);
+            section.reference.put_range(&mut out);
         }
         seal(out, WAL_MAGIC)
     }
@@ -204,20 +221,20 @@ impl Directory {
     /// Reads the last bytes of an object that has `size` bytes.
     pub fn decode(object: ObjectId, size: u64, tail: &[u8]) -> Result<Directory, WalError> {
         let (metadata_offset, rest) = unseal(tail, size, WAL_MAGIC)?.split_first_chunk().ok_or(WalError::Corrupt)?;
-        let sections = entries(rest, SECTION_BYTES)?.map(|mut it| {
+        let sections = entries(rest, SECTION_BYTES)?.map(|mut entry| {
             let section = Section {
-                key: get_key(&mut it),
-                leader_epoch: it.get_i32(),
-                batch_epoch: it.get_i32(),
-                previous_epoch: it.get_i32(),
-                first: it.get_i64(),
-                next: it.get_i64(),
-                log_start: it.get_i64(),
-                high_watermark: it.get_i64(),
-                reference: Reference::get_range(object, &mut it),
+                key: get_key(&mut entry),
+                leader_epoch: entry.get_i32(),
+                batch_epoch: entry.get_i32(),
+                previous_epoch: entry.get_i32(),
+                first: entry.get_i64(),
+                next: entry.get_i64(),
+                log_start: entry.get_i64(),
+                high_watermark: entry.get_i64(),
+                reference: Reference::get_range(object, &mut entry),
             };
             let is_valid = (0..section.next).contains(&section.first) && section.reference.range().end <= size;
-            is_valid.then_some(section).ok_or(WalError::Corrupt)
+            if is_valid { Ok(section) } else { Err(WalError::Corrupt) }
         });
         let sections = sections.collect::<Result<_, _>>()?;
         Ok(Directory { metadata_offset: Offset::from_be_bytes(*metadata_offset), sections })
@@ -254,16 +271,25 @@ pub fn encode_marks(marks: &Marks) -> Bytes {
     for (key, mark) in marks {
         put_key(*key, &mut out);
         out.put_i32(mark.leader_epoch);
-        [mark.epoch_start, mark.log_start, mark.tiered_end].into_iter().for_each(|it| out.put_i64(it));
+        out.put_i64(mark.epoch_start);
+        out.put_i64(mark.log_start);
+        out.put_i64(mark.tiered_end);
     }
     seal(out, MARKS_MAGIC)
 }
 
 /// Reads a marks object.
 pub fn decode_marks(bytes: &[u8]) -> Result<Marks, WalError> {
-    let marks = entries(unseal(bytes, bytes.len() as u64, MARKS_MAGIC)?, MARK_BYTES)?.map(|mut it| {
-        let (key, leader_epoch) = (get_key(&mut it), it.get_i32());
-        (key, Mark { leader_epoch, epoch_start: it.get_i64(), log_start: it.get_i64(), tiered_end: it.get_i64() })
+    let content = unseal(bytes, bytes.len() as u64, MARKS_MAGIC)?;
+    let marks = entries(content, MARK_BYTES)?.map(|mut entry| {
+        let key = get_key(&mut entry);
+        let mark = Mark {
+            leader_epoch: entry.get_i32(),
+            epoch_start: entry.get_i64(),
+            log_start: entry.get_i64(),
+            tiered_end: entry.get_i64(),
+        };
+        (key, mark)
     });
     Ok(marks.collect())
 }
@@ -301,12 +327,16 @@ impl Receipt {
         let mut out = self.metadata_offset.unwrap_or(-1).to_be_bytes().to_vec();
         out.put_u8(self.has_marks.into());
         out.put_u32(self.offsets.len() as u32);
-        self.offsets.iter().flat_map(|(number, epoch)| [number, epoch]).for_each(|it| out.put_i32(*it));
-        let time = self.time_ms.map(|end| StoredLog { leader_epoch: 0, end, start: 0 });
-        for (key, log) in self.logs.iter().chain(time.iter().map(|it| (&TIME_KEY, it))) {
-            put_key(*key, &mut out);
-            out.put_i32(log.leader_epoch);
-            [log.end, log.start].into_iter().for_each(|it| out.put_i64(it));
+        for (&partition, &leader_epoch) in &self.offsets {
+            out.put_i32(partition);
+            out.put_i32(leader_epoch);
+        }
+
+        for (&key, &log) in &self.logs {
+            put_stored_log(key, log, &mut out);
+        }
+        if let Some(time_ms) = self.time_ms {
+            put_stored_log(TIME_KEY, StoredLog { leader_epoch: 0, end: time_ms, start: 0 }, &mut out);
         }
         seal(out, RECEIPT_MAGIC)
     }
@@ -314,15 +344,21 @@ impl Receipt {
     /// Reads the object.
     pub fn decode(bytes: &[u8]) -> Result<Receipt, WalError> {
         let content = unseal(bytes, bytes.len() as u64, RECEIPT_MAGIC)?;
-        let (mut head, rest) = content.split_at_checked(13).ok_or(WalError::Corrupt)?;
-        let (metadata_offset, has_marks) = (Some(head.get_i64()).filter(|it| *it >= 0), head.get_u8() != 0);
-        let (offsets, logs) = rest.split_at_checked(head.get_u32() as usize * 8).ok_or(WalError::Corrupt)?;
-        let offsets = entries(offsets, 8)?.map(|mut it| (it.get_i32(), it.get_i32())).collect();
-        let logs = entries(logs, STORED_LOG_BYTES)?.map(|mut it| {
-            (get_key(&mut it), StoredLog { leader_epoch: it.get_i32(), end: it.get_i64(), start: it.get_i64() })
+        let (mut head, rest) = content.split_at_checked(RECEIPT_HEAD_BYTES).ok_or(WalError::Corrupt)?;
+        let metadata_offset = Some(head.get_i64()).filter(|&offset| offset >= 0);
+        let has_marks = head.get_u8() != 0;
+        let backup_count = head.get_u32() as usize;
+
+        let (offsets, logs) = rest.split_at_checked(backup_count * OFFSETS_BACKUP_BYTES).ok_or(WalError::Corrupt)?;
+        let offsets =
+            entries(offsets, OFFSETS_BACKUP_BYTES)?.map(|mut entry| (entry.get_i32(), entry.get_i32())).collect();
+
+        let logs = entries(logs, STORED_LOG_BYTES)?.map(|mut entry| {
+            let key = get_key(&mut entry);
+            (key, StoredLog { leader_epoch: entry.get_i32(), end: entry.get_i64(), start: entry.get_i64() })
         });
         let mut logs: BTreeMap<_, _> = logs.collect();
-        let time_ms = logs.remove(&TIME_KEY).map(|it| it.end);
+        let time_ms = logs.remove(&TIME_KEY).map(|entry| entry.end);
         Ok(Receipt { metadata_offset, has_marks, offsets, logs, time_ms })
     }
 }
@@ -331,7 +367,7 @@ impl Receipt {
 pub fn batches_in(records: &Bytes, offsets: Range<Offset>) -> Bytes {
     let length_below = |offset: Offset| -> usize {
         let batches = Batches::stored(records).map_while(Result::ok);
-        batches.take_while(|it| it.last_offset() < offset).map(|it| it.bytes().len()).sum()
+        batches.take_while(|batch| batch.last_offset() < offset).map(|batch| batch.bytes().len()).sum()
     };
     records.slice(length_below(offsets.start)..length_below(offsets.end.max(offsets.start)))
 }
@@ -341,32 +377,50 @@ fn put_key((topic_id, partition): Key, out: &mut Vec<u8>) {
     out.put_i32(partition);
 }
 
+fn put_stored_log(key: Key, log: StoredLog, out: &mut Vec<u8>) {
+    put_key(key, out);
+    out.put_i32(log.leader_epoch);
+    out.put_i64(log.end);
+    out.put_i64(log.start);
+}
+
 fn get_key(bytes: &mut &[u8]) -> Key {
     (Uuid::from_bytes(bytes.get_u128().to_be_bytes()), bytes.get_i32())
 }
 
+/// Splits the bytes into entries of one size, which must leave no remainder.
 fn entries(bytes: &[u8], size: usize) -> Result<impl Iterator<Item = &[u8]>, WalError> {
-    Some(bytes.chunks_exact(size)).filter(|it| it.remainder().is_empty()).ok_or(WalError::Corrupt)
+    let chunks = bytes.chunks_exact(size);
+    if chunks.remainder().is_empty() { Ok(chunks) } else { Err(WalError::Corrupt) }
 }
 
+/// Appends the trailer.
 fn seal(mut out: Vec<u8>, magic: &[u8; 4]) -> Bytes {
-    [out.len() as u32, checksum(&out)].into_iter().for_each(|it| out.put_u32(it));
+    let length = out.len() as u32;
+    let crc = checksum(&out);
+    out.put_u32(length);
+    out.put_u32(crc);
     out.put_u16(VERSION);
     out.put_slice(magic);
     out.into()
 }
 
+/// Checks the trailer in the last bytes of an object that has `size` bytes, and returns the entries before it.
 fn unseal<'t>(tail: &'t [u8], size: u64, magic: &[u8; 4]) -> Result<&'t [u8], WalError> {
     let (before, mut trailer) = tail.split_at(tail.len().checked_sub(TRAILER_BYTES).ok_or(WalError::Corrupt)?);
-    let (length, crc, version) = (trailer.get_u32() as usize, trailer.get_u32(), trailer.get_u16());
+    let length = trailer.get_u32() as usize;
+    let crc = trailer.get_u32();
+    let version = trailer.get_u16();
     if trailer != magic || (length + TRAILER_BYTES) as u64 > size {
         return Err(WalError::Corrupt);
     }
     if version != VERSION {
         return Err(WalError::Version(version));
     }
+
     let start = before.len().checked_sub(length).ok_or(WalError::Incomplete(length + TRAILER_BYTES))?;
-    Some(&before[start..]).filter(|it| checksum(it) == crc).ok_or(WalError::Corrupt)
+    let content = &before[start..];
+    if checksum(content) == crc { Ok(content) } else { Err(WalError::Corrupt) }
 }
 
 #[cfg(test)]

@@ -193,8 +193,8 @@ impl DisklessState {
             && progress.stored_end(log).is_none()
         {
             // In a new run, the uploads that are in flight above the gap release nothing.
-            *progress =
-                Progress { released: progress.released, ..Progress::new(*progress.run, mode, None, log, log_bytes) };
+            let fresh = Progress::new(*progress.run, mode, None, log, log_bytes);
+            *progress = Progress { released: progress.released, ..fresh };
         }
     }
 
@@ -213,7 +213,7 @@ impl DisklessState {
     /// Starts a leader epoch. Returns the offset up to which followers may fetch.
     pub fn lead(&mut self, epoch: LeaderEpoch, is_unclean: bool, log: LogOffsets, log_bytes: u64) -> Offset {
         // After an unclean election, the bucket may continue another branch of the log.
-        let stored_end = self.committed_stored_end(log).filter(|_| !is_unclean);
+        let stored_end = if is_unclean { None } else { self.committed_stored_end(log) };
         let progress = Progress::new(epoch, self.mode, stored_end, log, log_bytes);
         progress.check_order();
         let released = progress.released;
@@ -273,7 +273,13 @@ impl DisklessState {
 
     /// May a producer append? Mode `never` rejects records that could not be committed in time.
     pub fn admits_append(&self, awaits_successor: bool, now: impl FnOnce() -> Duration) -> bool {
-        self.mode != DirectMode::Never || !(awaits_successor || self.upload_lag(now) > Some(self.max_backlog))
+        if self.mode != DirectMode::Never {
+            return true;
+        }
+        if awaits_successor {
+            return false;
+        }
+        self.upload_lag(now).is_none_or(|lag| lag <= self.max_backlog)
     }
 
     /// The log has grown, or the uploads can continue. Returns `None` on a follower.
@@ -284,6 +290,7 @@ impl DisklessState {
         now: impl FnOnce() -> Duration,
     ) -> Option<Appended> {
         let Role::Leader(progress) = &mut self.role else { return None };
+
         let is_direct = match self.mode {
             DirectMode::Always => true,
             DirectMode::Auto => !self.is_backed_up || !auto_uses_bucket,
@@ -292,10 +299,12 @@ impl DisklessState {
         if is_direct {
             progress.released = log.end;
         }
+
         let has_unread = progress.cursor < log.end;
         if has_unread {
             progress.waiting_since.get_or_insert_with(now);
         }
+
         // Tiering copies closed segments only, so the uploader rolls the log for it.
         let needs_roll = log.closed_end < progress.awaits_tiering;
         let needs_upload = self.is_backed_up && (has_unread || needs_roll);
@@ -317,7 +326,10 @@ impl DisklessState {
     /// The uploader has taken the partition off its queue.
     pub fn take_upload(&mut self) -> Option<NextUpload> {
         self.is_queued = false;
-        let progress = self.progress().filter(|_| self.is_backed_up)?;
+        if !self.is_backed_up {
+            return None;
+        }
+        let progress = self.progress()?;
         Some(NextUpload { run: progress.run.clone(), cursor: progress.cursor, awaits_tiering: progress.awaits_tiering })
     }
 
@@ -362,15 +374,23 @@ impl DisklessState {
         let max_references = max_references.max(MIN_REFERENCES);
         self.in_run(run, |progress| {
             progress.uploaded = progress.uploaded.max(section.next);
-            // Any later record was appended after the read.
-            progress.waiting_since = read_at.or(progress.waiting_since).filter(|_| progress.uploaded < log.end);
+            if progress.uploaded >= log.end {
+                progress.waiting_since = None;
+            } else if read_at.is_some() {
+                // Any later record was appended after the read.
+                progress.waiting_since = read_at;
+            }
+
             if progress.released >= section.next {
                 return;
             }
             progress.released = section.next;
+
             // A follower that joins the ISR is one section behind the high watermark.
             let sections = &mut progress.sections;
-            while sections.len() >= max_references || sections.front().is_some_and(|it| it.next < log.high_watermark) {
+            while sections.len() >= max_references
+                || sections.front().is_some_and(|oldest| oldest.next < log.high_watermark)
+            {
                 sections.pop_front();
             }
             sections.push_back(Released { first: section.first, next: section.next, reference: section.reference });
@@ -388,18 +408,20 @@ impl DisklessState {
         log: LogOffsets,
     ) -> Option<(Referral, bool)> {
         let progress = self.progress()?;
-        let mut sections = progress.sections.iter().skip_while(|it| it.next <= offset).peekable();
-        let download = download.filter(|_| sections.peek().is_some_and(|it| it.first <= offset));
+        let mut sections = progress.sections.iter().skip_while(|section| section.next <= offset).peekable();
+        let download = download.filter(|_| sections.peek().is_some_and(|section| section.first <= offset));
         let sends_records = download.is_none() && (offset < progress.released || uploads_fail);
+
         let mut references = Vec::new();
-        if let Some(left) = download {
+        if let Some(bytes_left) = download {
             let mut end = offset;
-            while let Some(section) = sections.next_if(|it| it.first <= end && *left > 0) {
-                *left = left.saturating_sub(section.reference.length);
+            while let Some(section) = sections.next_if(|section| section.first <= end && *bytes_left > 0) {
+                *bytes_left = bytes_left.saturating_sub(section.reference.length);
                 end = section.next;
                 references.push(section.reference);
             }
         }
+
         let stored_end = progress.stored_end(log).unwrap_or(NO_OFFSET);
         Some((Referral { stored_end, references }, sends_records))
     }
