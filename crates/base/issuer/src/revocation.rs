@@ -23,15 +23,14 @@ impl Serial {
 
     /// Parses a serial number as it is displayed.
     pub fn from_hex(text: &str) -> Option<Serial> {
-        let byte_at = |start: usize| u8::from_str_radix(text.get(start..start + 2)?, 16).ok();
-        let serial = Serial((0..text.len()).step_by(2).map(byte_at).collect::<Option<_>>()?);
-        (!text.is_empty() && serial.to_string() == text).then_some(serial)
+        let bytes = data_encoding::HEXUPPER.decode(text.as_bytes()).ok()?;
+        (!bytes.is_empty()).then_some(Serial(bytes))
     }
 }
 
 impl fmt::Display for Serial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02X}"))
+        f.write_str(&data_encoding::HEXUPPER.encode(&self.0))
     }
 }
 

@@ -296,12 +296,7 @@ impl ClientCredentials {
 
 /// Encodes a value for a form (`application/x-www-form-urlencoded`).
 pub(crate) fn in_form(text: &str) -> String {
-    let written = text.bytes().map(|byte| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'*' => char::from(byte).to_string(),
-        b' ' => "+".to_owned(),
-        byte => format!("%{byte:02X}"),
-    });
-    written.collect()
+    form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ pub fn placeholder_forms(text: &str) -> [String; 5] {
     let mut uuid: [u8; 16] = Md5::digest(text).into();
     uuid[6] = uuid[6] & 0x0f | 0x30;
     uuid[8] = uuid[8] & 0x3f | 0x80;
-    let hex = text.bytes().map(|byte| format!("{byte:02x}")).collect();
+    let hex = data_encoding::HEXLOWER.encode(text.as_bytes());
     let hstore = serde_json::json!({text: text}).to_string();
     [text.to_owned(), STANDARD.encode(text), hex, hstore, Guid(uuid).to_string()]
 }

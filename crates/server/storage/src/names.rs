@@ -113,7 +113,7 @@ pub(crate) fn stray_directory(partition: &TopicPartition, id: Uuid) -> String {
 /// If the name would be too long, the topic is shortened, never the partition number: Kafka does not start if a
 /// directory lacks it.
 fn directory_with(partition: &TopicPartition, id: Uuid, suffix: &str) -> String {
-    let id = id.to_bytes().map(|byte| format!("{byte:02x}")).concat();
+    let id = data_encoding::HEXLOWER.encode(&id.to_bytes());
     let rest = format!("-{}.{id}{suffix}", partition.partition);
     let topic = partition.topic.get(..MAX_NAME_LENGTH - rest.len()).unwrap_or(&partition.topic);
     format!("{topic}{rest}")

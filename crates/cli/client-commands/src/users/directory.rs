@@ -41,7 +41,7 @@ const PUBLIC: u32 = 0o644;
 
 /// A new random password.
 pub(super) fn generate_password() -> String {
-    runtime::random_bytes::<PASSWORD_BYTES>().iter().map(|byte| format!("{byte:02x}")).collect()
+    data_encoding::HEXLOWER.encode(&runtime::random_bytes::<PASSWORD_BYTES>())
 }
 
 /// The syntax of a properties file.

@@ -21,7 +21,7 @@ impl Login {
 
         let (first, expected) = match (&self.credential, self.mechanism) {
             (Credential::Password { user, password, by_token }, Mechanism::Scram(hash)) => {
-                let nonce: String = runtime::random_bytes::<24>().iter().map(|byte| format!("{byte:02x}")).collect();
+                let nonce = data_encoding::HEXLOWER.encode(&runtime::random_bytes::<24>());
                 let client = ScramClient::new(hash, user, &password.token(), &nonce);
                 let client = if *by_token { client.with_token() } else { client };
                 (client.first(), Expected::Challenge(Box::new(client)))

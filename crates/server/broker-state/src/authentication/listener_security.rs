@@ -237,7 +237,7 @@ impl ListenerSecurity {
 
 /// 192 bits from the operating system, as letters and digits.
 fn nonce() -> String {
-    runtime::random_bytes::<24>().iter().map(|byte| format!("{byte:02x}")).collect()
+    data_encoding::HEXLOWER.encode(&runtime::random_bytes::<24>())
 }
 
 fn unserved(name: &str, listener: &str) -> String {

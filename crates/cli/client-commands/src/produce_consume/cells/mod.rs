@@ -414,6 +414,5 @@ fn structure(text: &str) -> Result<Cow<'static, str>, String> {
 /// The bytes of `\x01ff`.
 fn postgres_bytes(cell: &Cell<'_>) -> Option<Vec<u8>> {
     let digits = cell.text.strip_prefix("\\x").filter(|_| !cell.is_quoted)?;
-    let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-    (0..digits.len()).step_by(2).map(byte).collect()
+    data_encoding::HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()
 }

@@ -220,7 +220,5 @@ fn time_ms(text: &str) -> Option<i64> {
 
 /// Reads PostgreSQL's `\x` form.
 fn hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |letter: &u8| char::from(*letter).to_digit(16);
-    let pairs = text.strip_prefix("\\x")?.as_bytes().chunks(2);
-    pairs.map(|pair| Some((digit(pair.first()?)? * 16 + digit(pair.get(1)?)?) as u8)).collect()
+    connector_support::hex::unhex(text.strip_prefix("\\x")?)
 }
