@@ -23,6 +23,7 @@ mod advice;
 mod broker;
 mod checked;
 mod checks;
+mod date_pattern;
 mod docs;
 mod dynamic;
 mod error;
@@ -60,6 +61,7 @@ mod value;
 
 pub use advice::comments_behind_values;
 pub use checked::is_key;
+pub use date_pattern::DatePattern;
 pub use docs::markdown;
 pub use dynamic::{check_supported, is_dynamic, validate, validate_broker_change, validate_group, validate_topic};
 pub use error::{ConfigError, Warning};
