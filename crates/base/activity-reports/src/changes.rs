@@ -42,8 +42,33 @@ pub mod kind {
         [TOPIC, GROUP, BROKER, CLUSTER, ACL, USER, QUOTA, SCHEMA, CONNECTOR, MIRROR, TOKEN, TRANSACTION, GAP];
 }
 
-/// The actions that change nothing.
+/// The actions on which code decides. Services record further ones.
 pub mod action {
+    /// A resource was created.
+    pub const CREATE: &str = "create";
+    /// A resource's configuration was changed.
+    pub const ALTER: &str = "alter";
+    /// A resource was deleted.
+    pub const DELETE: &str = "delete";
+    /// The records of a topic's partitions were deleted up to an offset.
+    pub const DELETE_RECORDS: &str = "delete-records";
+    /// The offsets of a group or a connector were set from outside.
+    pub const SET_OFFSETS: &str = "set-offsets";
+    /// Partitions were given other replicas.
+    pub const REASSIGN: &str = "reassign";
+    /// The beginning that the next two actions share.
+    pub const ELECT: &str = "elect";
+    /// Preferred leaders were elected.
+    pub const ELECT_PREFERRED: &str = "elect-preferred";
+    /// Leaders were elected, even from outside the ISR.
+    pub const ELECT_UNCLEAN: &str = "elect-unclean";
+    /// A broker or a controller was removed from the cluster.
+    pub const UNREGISTER: &str = "unregister";
+    /// A user's connections were closed.
+    pub const DISCONNECT: &str = "disconnect";
+
+    // The remaining actions change nothing.
+
     /// A user has logged in to the console.
     pub const LOG_IN: &str = "log-in";
     /// A user has looked at a topic's records in the console.
@@ -194,7 +219,7 @@ impl Change {
 
     /// The topic of each offset that a group's deletion has removed. Their keys are "TOPIC:PARTITION".
     fn topics_of_deleted_group(&self) -> impl Iterator<Item = &str> {
-        let is_deletion = self.kind == kind::GROUP && self.action == "delete";
+        let is_deletion = self.kind == kind::GROUP && self.action == action::DELETE;
         let keys = is_deletion.then(|| self.before.keys()).into_iter().flatten();
         keys.filter_map(|key| key.split_once(':')).map(|(topic, _)| topic)
     }

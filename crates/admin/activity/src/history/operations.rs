@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use activity_reports::changes::{Change, REASON_KEY, kind, outcome};
+use activity_reports::changes::{Change, REASON_KEY, action, kind, outcome};
 use config::units::format_duration;
 use types::{SharedSort, TimestampMs};
 
@@ -69,7 +69,8 @@ fn group(mut changes: Vec<&Change>) -> Vec<Vec<&Change>> {
 
 /// The partitions to which an entry gives other replicas, with those before and after.
 fn moves(change: &Change) -> impl Iterator<Item = (&str, &str, &str)> {
-    let differences = change.differences().filter(|(_, before, after)| change.action == "reassign" && before != after);
+    let differences =
+        change.differences().filter(|(_, before, after)| change.action == action::REASSIGN && before != after);
     differences.filter_map(|(key, before, after)| Some((key, before?, after?)))
 }
 
@@ -89,7 +90,7 @@ fn continues(steps: &[&Change], next: &Change) -> bool {
         _ if last.outcome != next.outcome => false,
         kind::ACL | kind::GAP => true,
         // One request for each broker.
-        _ => matches!(next.action.as_str(), "disconnect" | "delete-records"),
+        _ => matches!(next.action.as_str(), action::DISCONNECT | action::DELETE_RECORDS),
     };
     is_same && takes_several && pause_ms <= PAUSE_MS
 }
@@ -99,8 +100,8 @@ fn is_move(change: &Change) -> bool {
     let mut keys = change.differences().map(|(key, ..)| key).peekable();
     let only_throttles = keys.peek().is_some() && keys.all(|key| is_throttle(key) || key == "…");
     let is_step = match change.action.as_str() {
-        "reassign" | "elect-preferred" => true,
-        "alter" => only_throttles && !change.replaces_all && change.kind != kind::CONNECTOR,
+        action::REASSIGN | action::ELECT_PREFERRED => true,
+        action::ALTER => only_throttles && !change.replaces_all && change.kind != kind::CONNECTOR,
         _ => false,
     };
     is_step && change.outcome == outcome::DONE
@@ -132,7 +133,7 @@ fn combine_values(steps: &[&Change]) -> Change {
     for (index, step) in steps.iter().enumerate() {
         for (key, before, after) in step.differences() {
             let key = if first.kind == kind::ACL { format!("{key} {}", index + 1) } else { key.to_owned() };
-            if first.action == "disconnect" {
+            if first.action == action::DISCONNECT {
                 add_number(all.before.entry(key.clone()).or_default(), before);
                 add_number(all.after.entry(key).or_default(), after);
             } else {
@@ -163,13 +164,14 @@ fn add_step(all: &mut Change, key: String, before: Option<&str>, after: Option<&
 /// shown.
 fn combine_moves(steps: &[&Change]) -> Change {
     let mut all = Change { before: BTreeMap::new(), after: BTreeMap::new(), ..steps[0].clone() };
-    let topics = BTreeSet::from_iter(steps.iter().filter(|it| it.action == "reassign").map(|it| it.name.as_str()));
-    let only_throttles = steps.iter().all(|it| it.action == "alter");
+    let topics =
+        BTreeSet::from_iter(steps.iter().filter(|it| it.action == action::REASSIGN).map(|it| it.name.as_str()));
+    let only_throttles = steps.iter().all(|it| it.action == action::ALTER);
     for step in steps {
         for (key, before, after) in step.differences() {
             if only_throttles {
                 add_step(&mut all, format!("{} {} {key}", step.kind, step.name), before, after);
-            } else if step.action == "reassign" {
+            } else if step.action == action::REASSIGN {
                 add_step(&mut all, format!("{} {key}", step.name), before, after);
             } else if let Some(rate) = after.filter(|_| key.ends_with(".rate")) {
                 all.after.insert("(throttle)".to_owned(), format!("{rate} bytes/s"));
@@ -180,9 +182,9 @@ fn combine_moves(steps: &[&Change]) -> Change {
 
     let (action, kind, name) = match Vec::from_iter(topics)[..] {
         [] if only_throttles => ("throttle", kind::CLUSTER, "replicas".to_owned()),
-        [] => ("elect-preferred", kind::CLUSTER, "leaders".to_owned()),
-        [topic] => ("reassign", kind::TOPIC, topic.to_owned()),
-        ref topics => ("reassign", kind::CLUSTER, format!("replicas of {} topics", topics.len())),
+        [] => (action::ELECT_PREFERRED, kind::CLUSTER, "leaders".to_owned()),
+        [topic] => (action::REASSIGN, kind::TOPIC, topic.to_owned()),
+        ref topics => (action::REASSIGN, kind::CLUSTER, format!("replicas of {} topics", topics.len())),
     };
     Change { action: action.to_owned(), kind: kind.to_owned(), name, ..all }
 }

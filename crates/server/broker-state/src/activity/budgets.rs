@@ -45,7 +45,7 @@ impl Class {
             _ if change.outcome == outcome::DENIED => Class::Denied,
             action::LOG_IN | action::READ_RECORDS => Class::Access,
             _ if change.topic.is_some() => Class::Offsets,
-            "delete" => Class::Deletions,
+            action::DELETE => Class::Deletions,
             _ => Class::Other,
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use activity_reports::balancer::Call;
-use activity_reports::changes::{Change, REASON_KEY, kind, outcome};
+use activity_reports::changes::{Change, REASON_KEY, action, kind, outcome};
 use balancing::directories::{self, Directory};
 use balancing::plan::{Move, Reason};
 use broker_state::node::Node;
@@ -46,7 +46,7 @@ fn record(node: &Node, moved: &Move, cancelled: Option<&'static str>) {
     let (before, after) = if cancelled.is_some() { (&moved.to, &moved.from) } else { (&moved.from, &moved.to) };
     add_to_history(
         node,
-        history_entry("reassign", partition, [list(before), list(after)], cancelled.unwrap_or(reason)),
+        history_entry(action::REASSIGN, partition, [list(before), list(after)], cancelled.unwrap_or(reason)),
     );
 }
 

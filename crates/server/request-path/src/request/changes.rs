@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use activity_reports::changes::{Change, kind, outcome};
+use activity_reports::changes::{Change, action, kind, outcome};
 use broker_state::node::Node;
 use config::key;
 use parking_lot::Mutex;
@@ -233,7 +233,7 @@ impl PendingChanges {
             outcome_of(ErrorCode::from_code(code))
         };
         let Some(outcome) = outcome else { return };
-        let is_empty = change.action == "alter" && change.before.is_empty() && change.after.is_empty();
+        let is_empty = change.action == action::ALTER && change.before.is_empty() && change.after.is_empty();
         if outcome == outcome::DONE && is_empty && !change.replaces_all {
             return;
         }
@@ -267,10 +267,10 @@ impl Drop for PendingChanges {
 fn gap_of(change: &Change) -> Option<&'static str> {
     let key = key!("vltava.history.enable");
     match change.after.get(key) {
-        _ if change.kind == kind::TOPIC && change.name == CHANGE_HISTORY && change.action == "delete" => {
+        _ if change.kind == kind::TOPIC && change.name == CHANGE_HISTORY && change.action == action::DELETE => {
             Some("the earlier history was deleted")
         }
-        _ if change.kind == kind::BROKER && change.action == "unregister" => {
+        _ if change.kind == kind::BROKER && change.action == action::UNREGISTER => {
             Some("a node was removed; if it had crashed, its last changes may be missing")
         }
         _ if change.kind != kind::BROKER && change.kind != kind::CLUSTER => None,

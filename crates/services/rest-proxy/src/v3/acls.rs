@@ -1,6 +1,6 @@
 //! ACLs in API v3.
 
-use activity::history::{Change, kind};
+use activity::history::{Change, action, kind};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use http_server::{Operation, Resource};
@@ -147,7 +147,7 @@ impl Cluster {
 
     async fn create_acls(&self, acls: Vec<Acl>) -> Result<()> {
         let principal = acls.first().map_or("", |acl| acl.principal.as_str());
-        self.require_change(Operation::Alter, Resource::CLUSTER, Change::new("create", kind::ACL, principal))?;
+        self.require_change(Operation::Alter, Resource::CLUSTER, Change::new(action::CREATE, kind::ACL, principal))?;
         Ok(self.changing_admin().create_acls(acls).await.into_values().collect::<Result<(), _>>()?)
     }
 }
@@ -175,7 +175,7 @@ pub(crate) async fn create_batch(cluster: Cluster) -> Result<Response> {
 
 /// The filter must name its types, so that a forgotten parameter does not delete every ACL.
 pub(crate) async fn delete(cluster: Cluster) -> Result<Response> {
-    let attempt = Change::new("delete", kind::ACL, cluster.call.query.get("principal").unwrap_or("any"));
+    let attempt = Change::new(action::DELETE, kind::ACL, cluster.call.query.get("principal").unwrap_or("any"));
     cluster.require_change(Operation::Alter, Resource::CLUSTER, attempt)?;
     let filter = filter(FIELDS.map(|field| cluster.call.query.get(field)), "")?;
     let deleted = only(cluster.changing_admin().delete_acls([filter]).await)?;

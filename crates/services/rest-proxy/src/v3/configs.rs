@@ -159,9 +159,13 @@ impl Cluster {
     /// Rejects a key that the resource does not have. The cluster's configuration lists only the keys that are set.
     async fn check_changes(&self, resource: &ConfigResource, changes: Vec<Change>) -> Result<Vec<ConfigChange>> {
         let attempt = match resource.kind {
-            ConfigResourceKind::Topic => history::Change::new("alter", history::kind::TOPIC, &resource.name),
-            _ if resource.name.is_empty() => history::Change::new("alter", history::kind::CLUSTER, "broker defaults"),
-            _ => history::Change::new("alter", history::kind::BROKER, &resource.name),
+            ConfigResourceKind::Topic => {
+                history::Change::new(history::action::ALTER, history::kind::TOPIC, &resource.name)
+            }
+            _ if resource.name.is_empty() => {
+                history::Change::new(history::action::ALTER, history::kind::CLUSTER, "broker defaults")
+            }
+            _ => history::Change::new(history::action::ALTER, history::kind::BROKER, &resource.name),
         };
         self.require_change(Operation::AlterConfigs, acl_resource(resource), attempt)?;
         if !is_cluster_wide(resource) {

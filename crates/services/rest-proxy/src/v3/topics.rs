@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use activity::history::{Change, kind};
+use activity::history::{Change, action, kind};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use http_server::{Operation, Resource};
@@ -86,7 +86,11 @@ pub(crate) async fn create(cluster: Cluster) -> Result<Response> {
     let name = creation.topic_name.ok_or_else(|| Code::BadRequest.with("the request needs topic_name"))?;
     check_topic(&name).map_err(|error| Code::InvalidPayload.with(error.message))?;
     if !cluster.call.who.may_create(&name) {
-        cluster.require_change(Operation::Create, Resource::topic(&name), Change::new("create", kind::TOPIC, &name))?;
+        cluster.require_change(
+            Operation::Create,
+            Resource::topic(&name),
+            Change::new(action::CREATE, kind::TOPIC, &name),
+        )?;
     }
     let mut topic = NewTopic::assigned(&name, creation.replicas_assignments.unwrap_or_default());
     if topic.assignments.is_empty() {
@@ -125,7 +129,7 @@ pub(crate) async fn add_partitions(cluster: Cluster) -> Result<Response> {
 
 pub(crate) async fn delete(cluster: Cluster) -> Result<Response> {
     let name = cluster.call.parameter(1);
-    cluster.require_change(Operation::Delete, Resource::topic(name), Change::new("delete", kind::TOPIC, name))?;
+    cluster.require_change(Operation::Delete, Resource::topic(name), Change::new(action::DELETE, kind::TOPIC, name))?;
     only(cluster.changing_admin().delete_topics([name]).await)?;
     no_content()
 }

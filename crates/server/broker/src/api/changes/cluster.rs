@@ -1,6 +1,6 @@
 //! Changes of features, and of the cluster's nodes.
 
-use activity_reports::changes::kind;
+use activity_reports::changes::{action, kind};
 use request_path::request::{Context, PendingChanges};
 use wire::{
     AddRaftVoterRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
@@ -13,7 +13,9 @@ impl Administrative for UpdateFeaturesRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
         let image = context.node.cluster.image();
         for update in self.feature_updates.iter().filter(|_| !self.validate_only) {
-            let Some(change) = pending.change(&update.feature, "alter", kind::CLUSTER, "features") else { return };
+            let Some(change) = pending.change(&update.feature, action::ALTER, kind::CLUSTER, "features") else {
+                return;
+            };
             let before = image.feature_level(&update.feature).to_string();
             change.set_requested(&update.feature, Some(before), Some(update.max_version_level.to_string()));
         }
@@ -29,7 +31,7 @@ impl Administrative for UpdateFeaturesRequest {
 
 impl Administrative for UnregisterBrokerRequest {
     fn describe(&self, _: &Context, pending: &mut PendingChanges) {
-        pending.change("", "unregister", kind::BROKER, &self.broker_id.to_string());
+        pending.change("", action::UNREGISTER, kind::BROKER, &self.broker_id.to_string());
     }
 
     fn settle(response: &Self::Response, pending: &mut PendingChanges) {
@@ -39,7 +41,7 @@ impl Administrative for UnregisterBrokerRequest {
 
 impl Administrative for UnregisterControllerRequest {
     fn describe(&self, _: &Context, pending: &mut PendingChanges) {
-        pending.change("", "unregister", kind::BROKER, &self.controller_id.to_string());
+        pending.change("", action::UNREGISTER, kind::BROKER, &self.controller_id.to_string());
     }
 
     fn settle(response: &Self::Response, pending: &mut PendingChanges) {

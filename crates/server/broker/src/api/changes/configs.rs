@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use activity_reports::changes::{Change, kind};
+use activity_reports::changes::{Change, action, kind};
 use metadata::ConfigResource;
 use metadata::controller::ConfigOperation;
 use metadata::image::ConfigResourceType;
@@ -41,15 +41,15 @@ fn key_of(resource_type: i8, name: &str) -> String {
 fn change_of<'p>(pending: &'p mut PendingChanges, resource_type: i8, name: &str) -> Option<&'p mut Change> {
     let key = key_of(resource_type, name);
     match ConfigResourceType(resource_type) {
-        ConfigResourceType::TOPIC => pending.change(&key, "alter", kind::TOPIC, name),
-        ConfigResourceType::GROUP => pending.change(&key, "alter", kind::GROUP, name),
+        ConfigResourceType::TOPIC => pending.change(&key, action::ALTER, kind::TOPIC, name),
+        ConfigResourceType::GROUP => pending.change(&key, action::ALTER, kind::GROUP, name),
         ConfigResourceType::BROKER if name.is_empty() => {
-            pending.change(&key, "alter", kind::CLUSTER, "broker defaults")
+            pending.change(&key, action::ALTER, kind::CLUSTER, "broker defaults")
         }
-        ConfigResourceType::BROKER => pending.change(&key, "alter", kind::BROKER, name),
+        ConfigResourceType::BROKER => pending.change(&key, action::ALTER, kind::BROKER, name),
         ConfigResourceType::BROKER_LOGGER => pending.change(&key, "set-log-levels", kind::BROKER, name),
         ConfigResourceType::CLIENT_METRICS => {
-            pending.change(&key, "alter", kind::CLUSTER, &format!("client metrics {name}"))
+            pending.change(&key, action::ALTER, kind::CLUSTER, &format!("client metrics {name}"))
         }
         _ => None,
     }

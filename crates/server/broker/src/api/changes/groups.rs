@@ -1,6 +1,6 @@
 //! Deletions of groups and offsets, and the offsets of share groups. OffsetCommit is in `request-path`.
 
-use activity_reports::changes::{Change, kind};
+use activity_reports::changes::{Change, action, kind};
 use request_path::api::groups::offset_changes::committed_offset;
 use request_path::request::{Context, PendingChanges, partition_key};
 use security::{Operation, Resource};
@@ -27,7 +27,7 @@ impl Administrative for DeleteGroupsRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
         let mut offsets_left = MAX_OFFSETS;
         for id in &self.groups_names {
-            let Some(change) = pending.change(id, "delete", kind::GROUP, id) else { return };
+            let Some(change) = pending.change(id, action::DELETE, kind::GROUP, id) else { return };
             if change.before.is_empty() && context.would_allow(Operation::Delete, Resource::group(id)) {
                 offsets_left -= add_offsets(context, id, change, offsets_left).unwrap_or(0);
             }
@@ -71,7 +71,8 @@ impl Administrative for OffsetDeleteRequest {
 impl Administrative for AlterShareGroupOffsetsRequest {
     fn describe(&self, _: &Context, pending: &mut PendingChanges) {
         for topic in &self.topics {
-            let Some(change) = pending.change(&topic.topic_name, "set-offsets", kind::GROUP, &self.group_id) else {
+            let Some(change) = pending.change(&topic.topic_name, action::SET_OFFSETS, kind::GROUP, &self.group_id)
+            else {
                 return;
             };
             change.topic = Some(topic.topic_name.to_string());

@@ -1,6 +1,6 @@
 //! Changes of ACLs, SCRAM credentials and quotas. Of a credential, only the mechanism and the iterations are recorded.
 
-use activity_reports::changes::{Change, kind};
+use activity_reports::changes::{Change, action, kind};
 use metadata::image::{QuotaEntity, ScramKey};
 use request_path::request::{Context, PendingChanges};
 use security::{Granted, PatternType, Permission, ResourceType};
@@ -33,7 +33,9 @@ fn acl_text([permission, operation, resource_type, pattern]: [i8; 4], name: &str
 impl Administrative for CreateAclsRequest {
     fn describe(&self, _: &Context, pending: &mut PendingChanges) {
         for (place, acl) in self.creations.iter().enumerate() {
-            let Some(change) = pending.change(&place.to_string(), "create", kind::ACL, &acl.principal) else { return };
+            let Some(change) = pending.change(&place.to_string(), action::CREATE, kind::ACL, &acl.principal) else {
+                return;
+            };
             let codes = [acl.permission_type, acl.operation, acl.resource_type, acl.resource_pattern_type];
             change.set(ACL, None, Some(acl_text(codes, &acl.resource_name, &acl.host)));
         }
@@ -51,7 +53,7 @@ impl Administrative for DeleteAclsRequest {
     fn describe(&self, _: &Context, pending: &mut PendingChanges) {
         for (place, filter) in self.filters.iter().enumerate() {
             let principal = filter.principal_filter.as_deref().unwrap_or(ANY);
-            let Some(change) = pending.change(&place.to_string(), "delete", kind::ACL, principal) else { return };
+            let Some(change) = pending.change(&place.to_string(), action::DELETE, kind::ACL, principal) else { return };
 
             let codes =
                 [filter.permission_type, filter.operation, filter.resource_type_filter, filter.pattern_type_filter];
@@ -66,7 +68,7 @@ impl Administrative for DeleteAclsRequest {
                 pending.settle(&place.to_string(), result.error_code);
             }
             for acl in &result.matching_acls {
-                let mut change = Change::new("delete", kind::ACL, &acl.principal);
+                let mut change = Change::new(action::DELETE, kind::ACL, &acl.principal);
                 let codes = [acl.permission_type, acl.operation, acl.resource_type, acl.pattern_type];
                 change.set(ACL, Some(acl_text(codes, &acl.resource_name, &acl.host)), None);
                 pending.record(change, acl.error_code);
@@ -114,7 +116,7 @@ impl Administrative for AlterClientQuotasRequest {
                 Some((kind, Some(user))) if kind.as_str() == "user" && entity.0.len() == 1 => format!("User:{user}"),
                 _ => key.clone(),
             };
-            let Some(change) = pending.change(&key, "alter", kind::QUOTA, &name) else { return };
+            let Some(change) = pending.change(&key, action::ALTER, kind::QUOTA, &name) else { return };
 
             let present = image.client_quotas().get(&entity);
             for operation in &entry.ops {

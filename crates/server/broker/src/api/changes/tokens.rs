@@ -1,6 +1,6 @@
 //! Changes of delegation tokens. Each names the token's owner, and has the token's id but never its HMAC.
 
-use activity_reports::changes::kind;
+use activity_reports::changes::{action, kind};
 use request_path::request::{Context, PendingChanges};
 use types::{ErrorCode, TimestampMs};
 use wire::{CreateDelegationTokenRequest, ExpireDelegationTokenRequest, RenewDelegationTokenRequest};
@@ -16,7 +16,7 @@ impl Administrative for CreateDelegationTokenRequest {
             Some(name) => format!("{}:{name}", self.owner_principal_type.as_deref().unwrap_or_default()),
             None => context.principal().map(ToString::to_string).unwrap_or_default(),
         };
-        let Some(change) = pending.change("", "create", kind::TOKEN, &owner) else { return };
+        let Some(change) = pending.change("", action::CREATE, kind::TOKEN, &owner) else { return };
 
         let renewers = self.renewers.iter().map(|it| format!("{}:{}", it.principal_type, it.principal_name));
         change.set("renewers", None, Some(Vec::from_iter(renewers).join(", ")).filter(|it| !it.is_empty()));

@@ -1,6 +1,6 @@
 //! Changes of topics, their partitions and their records.
 
-use activity_reports::changes::{Change, kind};
+use activity_reports::changes::{Change, action, kind};
 use metadata::ConfigResource;
 use request_path::request::{Context, PendingChanges, partition_key};
 use security::{Operation, Resource};
@@ -57,7 +57,7 @@ fn describe_creation(change: &mut Change, topic: &NewTopic) {
 impl Administrative for CreateTopicsRequest {
     fn describe(&self, _: &Context, pending: &mut PendingChanges) {
         for topic in self.topics.iter().filter(|_| !self.validate_only) {
-            let Some(change) = pending.change(&topic.name, "create", kind::TOPIC, &topic.name) else { return };
+            let Some(change) = pending.change(&topic.name, action::CREATE, kind::TOPIC, &topic.name) else { return };
             describe_creation(change, topic);
         }
     }
@@ -73,7 +73,7 @@ impl Administrative for DeleteTopicsRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
         let image = context.node.cluster.image();
         let mut add = |key: &str, name: &str| {
-            let Some(change) = pending.change(key, "delete", kind::TOPIC, name) else { return };
+            let Some(change) = pending.change(key, action::DELETE, kind::TOPIC, name) else { return };
             let Some(topic) = image.topic(name).filter(|_| change.before.is_empty()) else { return };
 
             change.set(PARTITIONS, Some(topic.partitions.len().to_string()), None);
@@ -136,10 +136,12 @@ impl Administrative for DeleteRecordsRequest {
             let is_purge = topic.name.ends_with("-repartition") && topic.partitions.iter().all(|it| it.offset >= 0);
             let is_routine = is_purge && context.is_routine(kind::TOPIC, &topic.name);
             if is_routine && context.would_allow(Operation::Delete, Resource::topic(&topic.name)) {
-                context.count_routine("delete-records", kind::TOPIC, &topic.name);
+                context.count_routine(action::DELETE_RECORDS, kind::TOPIC, &topic.name);
                 continue;
             }
-            let Some(change) = pending.change(&topic.name, "delete-records", kind::TOPIC, &topic.name) else { return };
+            let Some(change) = pending.change(&topic.name, action::DELETE_RECORDS, kind::TOPIC, &topic.name) else {
+                return;
+            };
             let local = context.node.broker().partitions.topic(&topic.name);
 
             for asked in &topic.partitions {
@@ -178,7 +180,7 @@ impl Administrative for AlterPartitionReassignmentsRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
         let image = context.node.cluster.image();
         for topic in &self.topics {
-            let Some(change) = pending.change(&topic.name, "reassign", kind::TOPIC, &topic.name) else { return };
+            let Some(change) = pending.change(&topic.name, action::REASSIGN, kind::TOPIC, &topic.name) else { return };
             for asked in &topic.partitions {
                 let before = image.partition(&topic.name, asked.partition_index).map(|it| list(&it.replicas));
                 let after = asked.replicas.as_deref().map_or_else(|| "cancelled".to_owned(), list);
@@ -231,12 +233,13 @@ impl Administrative for AlterReplicaLogDirsRequest {
 /// topic.
 impl Administrative for ElectLeadersRequest {
     fn describe(&self, _: &Context, pending: &mut PendingChanges) {
-        let action = if self.election_type == UNCLEAN_ELECTION { "elect-unclean" } else { "elect-preferred" };
+        let action =
+            if self.election_type == UNCLEAN_ELECTION { action::ELECT_UNCLEAN } else { action::ELECT_PREFERRED };
         pending.change("", action, kind::CLUSTER, "leaders");
     }
 
     fn settle(response: &Self::Response, pending: &mut PendingChanges) {
-        let Some(change) = pending.change("", "elect", kind::CLUSTER, "leaders") else { return };
+        let Some(change) = pending.change("", action::ELECT, kind::CLUSTER, "leaders") else { return };
         let mut code = response.error_code;
 
         for topic in &response.replica_election_results {

@@ -3,14 +3,12 @@
 //! A tool resets offsets with the same request as a consumer that has assigned its partitions itself: a commit from
 //! outside the group. The steady commits of such a consumer are only counted, unless they move an offset back.
 
-use activity_reports::changes::kind;
+use activity_reports::changes::{action, kind};
 use security::{Operation, Resource};
 use types::{CONSUMER_OFFSETS, ErrorCode, Offset, Str, Uuid};
 use wire::{OffsetCommitRequest, OffsetCommitResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
 use crate::request::{Context, PendingChanges, partition_key};
-
-const ACTION: &str = "set-offsets";
 
 /// A group's committed offset. `None` also if this broker is not its coordinator.
 pub fn committed_offset(context: &Context, group_id: &str, topic: &str, partition: i32) -> Option<Offset> {
@@ -69,14 +67,16 @@ fn begin_commit(
     }
     if is_routine {
         if context.would_allow(Operation::Read, Resource::group(group_id)) {
-            context.count_routine(ACTION, kind::GROUP, group_id);
+            context.count_routine(action::SET_OFFSETS, kind::GROUP, group_id);
         }
         return None;
     }
 
     let mut pending = context.begin_changes()?;
     for (index, (name, offsets)) in topics.into_iter().enumerate() {
-        let Some(change) = pending.change(&index.to_string(), ACTION, kind::GROUP, group_id) else { break };
+        let Some(change) = pending.change(&index.to_string(), action::SET_OFFSETS, kind::GROUP, group_id) else {
+            break;
+        };
         change.topic = Some(name.to_string());
         for (partition, offset) in offsets {
             let before = committed(&name, partition).map(|offset| offset.to_string());

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use activity_reports::changes::{Change, kind};
+use activity_reports::changes::{Change, action, kind};
 use broker_state::activity::shortened;
 use broker_state::node::Node;
 use metadata::image::ScramKey;
@@ -31,7 +31,7 @@ pub(super) async fn handle(
     request: &DescribeActivityRequest,
 ) -> DescribeActivityResponse {
     let user = principal.strip_prefix("User:");
-    let mut change = Change::new("disconnect", kind::USER, shortened(principal));
+    let mut change = Change::new(action::DISCONNECT, kind::USER, shortened(principal));
     let history = context.begin_changes();
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
         let code = ErrorCode::ClusterAuthorizationFailed;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use activity_reports::changes::{Change, ChangePage, ChangeQuery, HIDDEN, Values, kind, split_sum_key};
+use activity_reports::changes::{Change, ChangePage, ChangeQuery, HIDDEN, Values, action, kind, split_sum_key};
 use batch::{BatchView, Records};
 use config::key;
 use metadata::ConfigResource;
@@ -144,7 +144,7 @@ fn visible_part(context: &Context, mut change: Change, only_principal: Option<&s
     }
 
     // Describe is enough for offsets, ACLs and credentials, as in the APIs that list them.
-    let is_group_deletion = change.kind == kind::GROUP && change.action == "delete";
+    let is_group_deletion = change.kind == kind::GROUP && change.action == action::DELETE;
     let needs_only_describe =
         change.topic.is_some() || matches!(change.kind.as_str(), kind::ACL | kind::USER | kind::SCHEMA);
     // A mirror's values name topics.
@@ -153,7 +153,7 @@ fn visible_part(context: &Context, mut change: Change, only_principal: Option<&s
         change.before.retain(|key, _| may_describe_topic(key.split(':').next().unwrap_or_default()));
     } else if change.is_sum() {
         change.after = visible_sums(context, change.after);
-    } else if change.kind == kind::CLUSTER && change.action.starts_with("elect") {
+    } else if change.kind == kind::CLUSTER && change.action.starts_with(action::ELECT) {
         change.after.retain(|topic, _| may_describe_topic(topic));
     } else if !needs_only_describe && !context.would_allow(for_values, resource) {
         change.before.clear();
