@@ -3,6 +3,8 @@
 //! The loop keeps polling while the task is paused or waits for a retry, so that it stays in its group. Before it
 //! gives up partitions, it flushes the task and commits.
 
+mod member;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +17,12 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use vltava_client::{CommitError, Consumer, ConsumerError, ConsumerRecords, RebalanceListener};
+use vltava_client::{CommitError, Consumer, ConsumerError, ConsumerRecords};
 
+use self::member::{Event, Listener, Member};
 use super::control::{Control, until};
 use super::errors::{Attempts, BadRecord, ErrorHandler, Remedy};
-use super::host::{CommitRequest, Services, Start};
-use super::monitor::PLUGIN_STALL_TIMEOUT;
+use super::host::{Services, Start};
 use super::pipeline::{Failure, Pipeline};
 use super::restart::catch_panic;
 use super::subscription::{Progress, Watch};
@@ -28,7 +30,7 @@ use super::topics::ActiveTopics;
 use super::{Client, Target, TaskState};
 use crate::metrics::ClientKind;
 use crate::offsets::topic_ids::TopicIds;
-use crate::stall::{KAFKA_STALL_TIMEOUT, Stall};
+use crate::stall::Stall;
 
 /// The loop is woken by events, so a poll may wait for long.
 const POLL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -53,92 +55,6 @@ pub(super) enum Caution {
     /// The first records are passed and committed one at a time. A failed `put` may have written a part of its batch,
     /// which every restart would otherwise write again.
     SingleRecords,
-}
-
-/// A change of the assignment. The consumer reports a few of them per poll at most.
-enum Event {
-    Assigned(Vec<TopicPartition>),
-    Revoked(Vec<TopicPartition>),
-    Lost(Vec<TopicPartition>),
-}
-
-struct Listener(mpsc::UnboundedSender<Event>);
-
-impl RebalanceListener for Listener {
-    fn assigned(&mut self, partitions: &[TopicPartition]) {
-        let _ = self.0.send(Event::Assigned(partitions.to_vec()));
-    }
-
-    fn revoked(&mut self, partitions: &[TopicPartition], _: &BTreeMap<TopicPartition, i64>) -> SinkOffsets {
-        let _ = self.0.send(Event::Revoked(partitions.to_vec()));
-        SinkOffsets::new()
-    }
-
-    fn defers_revocation(&self) -> bool {
-        true
-    }
-
-    fn lost(&mut self, partitions: &[TopicPartition]) {
-        let _ = self.0.send(Event::Lost(partitions.to_vec()));
-    }
-}
-
-/// The consumer, and what the group knows of the task's progress.
-struct Member {
-    consumer: Consumer,
-    /// The partitions that the task has opened, with their committed offsets.
-    open: BTreeMap<TopicPartition, Option<CommittedOffset>>,
-    requests: mpsc::Receiver<CommitRequest>,
-    control: Arc<Control>,
-}
-
-impl Member {
-    /// Awaits a method of the task, and meanwhile makes the commits that the task requests.
-    async fn serve<T>(&mut self, mut call: impl Future<Output = T> + Unpin) -> T {
-        let control = self.control.clone();
-        let serving = async {
-            loop {
-                tokio::select! {
-                    biased;
-                    outcome = &mut call => return outcome,
-                    Some(request) = self.requests.recv() => self.respond(request).await,
-                }
-            }
-        };
-        control.monitor.watch(PLUGIN_STALL_TIMEOUT, "a call to the other system does not return", serving).await
-    }
-
-    async fn respond(&mut self, (offsets, done): CommitRequest) {
-        let assignment = self.consumer.assignment();
-        let outcome = match offsets.keys().find(|it| !assignment.contains(it) || !self.open.contains_key(it)) {
-            Some(partition) => Err(Error::failed(format!("{partition} is not assigned to this task"))),
-            None => self.commit_requested(offsets).await,
-        };
-        let _ = done.send(outcome);
-    }
-
-    async fn commit_requested(&mut self, offsets: SinkOffsets) -> Result<()> {
-        self.control.monitor.store_differences().await?;
-        self.commit(offsets).await.map_err(|error| match error {
-            CommitError::Fenced(_) | CommitError::Refused(_) => Error::failed(error),
-            _ => Error::retriable(error),
-        })
-    }
-
-    async fn commit(&mut self, offsets: SinkOffsets) -> Result<(), CommitError> {
-        let committing = self.consumer.commit_offsets(offsets.clone());
-        self.control
-            .monitor
-            .watch(KAFKA_STALL_TIMEOUT, "the group coordinator has not committed the offsets", committing)
-            .await?;
-        self.open.extend(offsets.into_iter().map(|(partition, offset)| (partition, Some(offset))));
-        Ok(())
-    }
-
-    fn is_committed(&self, partition: &TopicPartition, offset: &CommittedOffset) -> bool {
-        let committed = self.open.get(partition).and_then(Option::as_ref);
-        committed.is_some_and(|committed| committed.offset == offset.offset && committed.metadata == offset.metadata)
-    }
 }
 
 pub(super) struct Sink {

@@ -4,6 +4,7 @@
 //! Commands that queue up are decided one after the other and then share one fsync. A log that has failed ends the
 //! node, because it must not continue from a state that is not on disk. `disk.rs` handles slow and full disks.
 
+mod decisions;
 mod disk;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -11,13 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use internal_records::MetadataRecord;
-use metadata::controller::{Activate, Bootstrap, BrokerHeartbeat, ControllerOptions};
-use metadata::{ClusterImage, Command};
+use metadata::ClusterImage;
+use metadata::controller::{Bootstrap, ControllerOptions};
 use observe::RateLimitedLog;
 use quorum::message::{FetchedRecords, LogSummary, Request, Response, SnapshotBytes};
 use quorum::{Alarm, Batches, Input, Output, Quorum, QuorumOptions, SnapshotId};
 use replica_manager::cluster::MetadataCache;
-use replica_manager::peers::{Address, LostBrokers, Peers};
+use replica_manager::peers::{LostBrokers, Peers};
 use runtime::{Clock, Disk};
 use state_machine::{Machine, Now, Ticket};
 use storage::{Log, LogDirectory};
@@ -30,7 +31,7 @@ use super::log::{AppendFailure, MetadataLog};
 use super::network::Network;
 use super::roles::Step;
 use super::status::Notes;
-use super::{ActiveController, Committed, Inbox, Kraft, QueuedCommand, QuorumMessage, fetched, foreign};
+use super::{ActiveController, Committed, Inbox, Kraft, QuorumMessage, fetched, foreign};
 
 /// Commands that share one fsync.
 const MAX_COMMANDS_PER_ROUND: usize = 1_000;
@@ -492,137 +493,6 @@ impl Driver {
             deleted_topics,
         });
         shared.publisher.wake();
-    }
-
-    /// The controller becomes active when everything before its own epoch is committed and applied.
-    fn activate_if_ready(&mut self) {
-        if self.active.is_some() && self.machine.append_epoch().is_none() {
-            self.deactivate();
-        }
-        let Some((epoch, start)) = self.leading else { return };
-        if self.active.is_some() || self.committed_end <= start || self.machine.append_epoch() != Some(epoch) {
-            return;
-        }
-        debug_assert!(self.on_disk_end <= self.committed_end, "earlier epochs are applied");
-        let mut active = Active::new(epoch, self.parts.controller.clone(), self.committed.clone());
-        let activate = Command::Activate(Activate { bootstrap: self.parts.bootstrap.clone() });
-        active.decide(activate, None, self.log.end(), self.now());
-        self.active = Some(active);
-        self.notes.activated();
-    }
-
-    fn deactivate(&mut self) {
-        self.leading = None;
-        if let Some(mut active) = self.active.take() {
-            active.committed(self.committed_end);
-        }
-    }
-
-    fn announce_controller(&self) {
-        let leader = self.machine.leader_id().filter(|&id| id != self.parts.quorum.local_id());
-        // A blocked observer keeps the leader that it knows. Its heartbeats and fitness reports continue, so the
-        // controller moves only what fitter replicas can take.
-        let is_blocked_voter = self.disk.is_blocked && self.machine.is_voter();
-        let leader = leader.filter(|_| !is_blocked_voter && !self.machine.rejects_leader());
-        let endpoint = self.machine.leader_endpoints().of(&self.parts.quorum.listener);
-        self.parts.kraft.active().set(match (&self.active, leader.zip(endpoint)) {
-            (Some(active), _) => ActiveController::Here(active.epoch),
-            (None, Some((id, endpoint))) => {
-                let address = Address { host: endpoint.host.clone(), port: endpoint.port };
-                ActiveController::At { id, epoch: self.machine.epoch(), address }
-            }
-            (None, None) => ActiveController::Unknown,
-        });
-    }
-
-    fn decide_queued(&mut self) {
-        let began = self.parts.clock.monotonic();
-        for _ in 0..MAX_COMMANDS_PER_ROUND {
-            let has_time = self.parts.clock.monotonic().saturating_sub(began) < MAX_ROUND_TIME;
-            let mut inbox = self.parts.kraft.0.inbox.lock();
-            let next = match inbox.urgent.pop_front() {
-                None if inbox.ordinary.is_empty() => return,
-                None if has_time => inbox.ordinary.pop_front(),
-                next => next,
-            };
-            drop(inbox);
-            match next {
-                Some(queued) => self.decide(queued),
-                None => break,
-            }
-        }
-        self.parts.kraft.0.driver.wake();
-    }
-
-    fn decide(&mut self, queued: QueuedCommand) {
-        let (now, status) = (self.now(), self.parts.kraft.status());
-        // Dropping the command fails it with NOT_CONTROLLER.
-        let Some(active) = &mut self.active else { return };
-        status.commands.add(1);
-        status.waits.record(now.monotonic.saturating_sub(queued.queued_at).as_micros() as u64);
-        if let Command::BrokerHeartbeat(heartbeat) | Command::HeartbeatWithLogs(heartbeat, _) = &*queued.command
-            && active.image().broker(heartbeat.broker_id).is_some()
-        {
-            status.note_heartbeat(heartbeat.broker_id, now.monotonic);
-        }
-        active.decide(*queued.command, Some(queued.reply), self.log.end(), now);
-    }
-
-    fn expire_if_due(&mut self) {
-        let now = self.now();
-        let is_due = |active: &&mut Active| active.deadline().is_some_and(|deadline| deadline <= now.monotonic);
-        let Some(active) = self.active.as_mut().filter(is_due) else { return };
-        // This process's broker is alive if this thread is. After a pause of the whole process, it is not fenced.
-        let (broker_id, broker_epoch) = (self.parts.quorum.local_id(), self.parts.cluster.broker_epoch());
-        if broker_epoch >= 0 && active.image().is_active(broker_id) {
-            let heartbeat = BrokerHeartbeat {
-                broker_id,
-                broker_epoch,
-                current_metadata_offset: self.parts.cluster.published_offset(),
-                want_fence: false,
-                want_shut_down: false,
-                offline_log_dirs: Vec::new(),
-                cordoned_log_dirs: None,
-                next_offset: 0,
-            };
-            active.decide(Command::BrokerHeartbeat(heartbeat), None, self.log.end(), now);
-        }
-        active.expire(now);
-    }
-
-    /// Appends what the controller has decided.
-    fn write(&mut self) -> Result<(), String> {
-        let now = self.now();
-        let can_resign = !self.is_sole_voter();
-        let Some(active) = &mut self.active else { return Ok(()) };
-        let (epoch, drafts) = (active.epoch, active.take_drafts());
-        if drafts.is_empty() {
-            return Ok(());
-        }
-        let (base, size) = (self.log.end(), self.log.size());
-        let end_offset = match self.log.append_records(&drafts, epoch, now.wall_ms) {
-            Ok(end_offset) => end_offset,
-            Err(AppendFailure::Broken(reason)) => return Err(reason),
-            // The commands fail with NOT_CONTROLLER, so that they are retried at the successor.
-            Err(AppendFailure::Full(_)) if can_resign => {
-                self.deactivate();
-                return self.disk_is_full();
-            }
-            Err(AppendFailure::Full(_)) => {
-                tracing::warn!(
-                    "the disk of the metadata log is full: metadata changes are rejected until disk space is freed"
-                );
-                let mut image = self.committed.clone();
-                self.uncommitted.iter().try_for_each(|(_, it)| image.apply(it)).map_err(|error| error.to_string())?;
-                active.roll_back(image, base);
-                return Ok(());
-            }
-        };
-        self.since_snapshot += self.log.size().saturating_sub(size);
-        self.parts.kraft.status().records.add((end_offset - base) as u64);
-        self.notes.wrote(end_offset, now);
-        self.uncommitted.extend((base..).zip(drafts.into_iter().flatten().map(|(record, _)| record)));
-        self.input(Input::Appended { epoch, end_offset })
     }
 
     fn install_snapshot(&mut self, id: SnapshotId) -> Result<Input, String> {

@@ -1,0 +1,189 @@
+//! Handles the responses to fetches: it buffers their records, and acts on each partition's error.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use types::{ErrorCode, Offset, TopicPartition};
+use wire::FetchRequest;
+use wire::fetch_response::{FetchResponse, NodeEndpoint, Partition as PartitionResponse};
+
+use super::{Fetcher, InFlight, LAST_VERSION_WITH_TOPIC_NAMES, PartitionStates, reset_spec};
+use crate::cluster::Node;
+use crate::connection::Outcome;
+use crate::consumer::error::ConsumerError;
+use crate::consumer::fetched::Fetched;
+use crate::consumer::position::{PartitionState, Position};
+use crate::consumer::session::FetchParams;
+
+impl Fetcher {
+    /// Handles a fetch response, or the failure of its request.
+    pub(in crate::consumer) fn handle_response(
+        &mut self,
+        tag: u64,
+        outcome: Outcome,
+        states: &mut PartitionStates,
+    ) -> Vec<ConsumerError> {
+        let Some(in_flight) = self.requests.remove(&tag) else { return Vec::new() };
+        let Some(broker) = self.brokers.get_mut(&in_flight.node) else { return Vec::new() };
+        broker.busy = false;
+        let response_bytes = outcome.as_ref().map_or(0, |frame| frame.len());
+        let read = outcome.and_then(|frame| in_flight.connection.read::<FetchRequest>(in_flight.version, frame));
+        let response = match read {
+            Ok(response) => response,
+            Err(error) => {
+                broker.session.end();
+                broker.connection = None;
+                self.cluster.refresh();
+                // Partitions that prefer this replica fall back to their leaders.
+                for partition in in_flight.serials.keys() {
+                    if let Some(state) = states.get_mut(partition) {
+                        state.preferred = None;
+                    }
+                }
+                return if error.is_retriable() { Vec::new() } else { vec![error.into()] };
+            }
+        };
+
+        let code = ErrorCode::from_code(response.error_code);
+        broker.session.handle_response(code, response.session_id);
+        if code != ErrorCode::None {
+            if code.refreshes_metadata() || code == ErrorCode::FetchSessionTopicIdError {
+                self.cluster.refresh();
+            }
+            return Vec::new();
+        }
+
+        let earlier = self.ready.len();
+        let errors = self.handle_topics(&in_flight, response, states);
+        self.ready.range_mut(earlier..).for_each(|fetched| fetched.response = (tag, response_bytes));
+        errors
+    }
+
+    fn handle_topics(
+        &mut self,
+        in_flight: &InFlight,
+        response: FetchResponse,
+        states: &mut PartitionStates,
+    ) -> Vec<ConsumerError> {
+        let mut errors = Vec::new();
+        let names = self.brokers.get(&in_flight.node).map(|broker| broker.session.topic_names()).unwrap_or_default();
+        for topic in response.responses {
+            let name = if in_flight.version > LAST_VERSION_WITH_TOPIC_NAMES {
+                names.get(&topic.topic_id).cloned()
+            } else {
+                Some(Arc::from(&*topic.topic))
+            };
+            let Some(name) = name else { continue };
+            for data in topic.partitions {
+                let partition = TopicPartition::new(name.clone(), data.partition_index);
+                let session = self.brokers.get(&in_flight.node).map(|broker| &broker.session);
+                let requested = session.and_then(|session| session.requested(&partition)).copied();
+                let (Some(state), Some(requested)) = (states.get_mut(&partition), requested) else { continue };
+                // Ignore the data if a seek or a reassignment happened since the request.
+                let current = in_flight.serials.get(&partition) == Some(&state.serial);
+                if current && state.offset() == Some(requested.offset) {
+                    let error = self.handle_partition(partition, requested, data, &response.node_endpoints, state);
+                    errors.extend(error);
+                }
+            }
+        }
+        errors
+    }
+
+    /// Handles the response for one partition.
+    pub(super) fn handle_partition(
+        &mut self,
+        partition: TopicPartition,
+        requested: FetchParams,
+        response: PartitionResponse,
+        endpoints: &[NodeEndpoint],
+        state: &mut PartitionState,
+    ) -> Option<ConsumerError> {
+        let leader = self.cluster.metadata().leader(&partition.topic, partition.partition);
+        if leader.is_some_and(|(_, epoch)| epoch > requested.leader_epoch) {
+            // The leader has changed, and the new one may lack these records. Fetch the same offset from it.
+            return None;
+        }
+
+        match ErrorCode::from_code(response.error_code) {
+            ErrorCode::None => self.buffer_records(partition, requested, response, state),
+            ErrorCode::OffsetOutOfRange => {
+                if state.preferred.take().is_some() {
+                    // The follower may be lagging. Retry at the leader.
+                    return None;
+                }
+                match reset_spec(self.config.offset_reset) {
+                    Some(spec) => {
+                        state.position = Position::ToReset(spec);
+                        state.reset_from = Some(requested.offset);
+                    }
+                    None => {
+                        state.not_before = Some(Instant::now() + self.cluster.retry_backoff(1));
+                        return Some(ConsumerError::OffsetOutOfRange { partition, offset: requested.offset });
+                    }
+                }
+                None
+            }
+            code @ (ErrorCode::TopicAuthorizationFailed | ErrorCode::CorruptMessage) => {
+                state.not_before = Some(Instant::now() + self.cluster.retry_backoff(1));
+                Some(ConsumerError::Partition { partition, code })
+            }
+            code => {
+                tracing::debug!(%partition, %code, "fetch failed for a partition");
+                state.preferred = None;
+                if !self.follow_leader(&partition, &response, endpoints) {
+                    state.not_before = Some(Instant::now() + self.cluster.retry_backoff(1));
+                    self.cluster.refresh();
+                }
+                None
+            }
+        }
+    }
+
+    fn buffer_records(
+        &mut self,
+        partition: TopicPartition,
+        requested: FetchParams,
+        response: PartitionResponse,
+        state: &mut PartitionState,
+    ) -> Option<ConsumerError> {
+        state.validated_epoch = state.validated_epoch.max(requested.leader_epoch);
+        let known = |offset: Offset| Some(offset).filter(|offset| *offset >= 0);
+        state.high_watermark = known(response.high_watermark).or(state.high_watermark);
+        state.last_stable = known(response.last_stable_offset).or(state.last_stable);
+        state.log_start = known(response.log_start_offset).or(state.log_start);
+        if response.preferred_read_replica >= 0 {
+            let until = Instant::now() + self.cluster.config().metadata_max_age;
+            state.preferred = Some((response.preferred_read_replica, until));
+        }
+
+        let bytes = response.records.and_then(|records| records.as_bytes().cloned()).unwrap_or_default();
+        if !bytes.is_empty() {
+            let aborted = response.aborted_transactions.unwrap_or_default();
+            let aborted = aborted.iter().map(|it| (it.first_offset, it.producer_id)).collect();
+            let isolation = self.config.isolation_level;
+            let check = self.config.check_crcs;
+            self.ready.push_back(Fetched::new(partition, bytes, requested.offset, aborted, isolation, check));
+        }
+        None
+    }
+
+    /// Applies the new leader that the response reports, if any (KIP-951).
+    fn follow_leader(
+        &self,
+        partition: &TopicPartition,
+        response: &PartitionResponse,
+        endpoints: &[NodeEndpoint],
+    ) -> bool {
+        let leader = &response.current_leader;
+        let nodes = endpoints.iter().map(|node| Node {
+            id: node.node_id,
+            host: node.host.as_str().to_owned(),
+            port: node.port,
+            rack: node.rack.as_ref().map(|rack| rack.as_str().to_owned()),
+        });
+        let id = leader.leader_id;
+        let epoch = leader.leader_epoch;
+        id >= 0 && self.cluster.leader_moved(&partition.topic, partition.partition, id, epoch, nodes)
+    }
+}

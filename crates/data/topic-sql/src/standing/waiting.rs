@@ -1,0 +1,118 @@
+//! Decides when a step may run: after its delay, the producers' backlog of an outage, and open transactions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{OUTAGE_MS, POLL, Standing};
+use crate::error::Result;
+use crate::table::Table;
+
+/// A transaction that holds back a step for this long gets a warning.
+const HELD_BACK_MS: i64 = 5_000;
+
+/// The wait before the next look at such a transaction, until the warning.
+const TRANSACTION_POLL: Duration = Duration::from_millis(100);
+
+/// After an outage, producers may take this long to reconnect. It is librdkafka's `reconnect.backoff.max.ms`.
+const RECONNECT_MS: i64 = 10_000;
+
+/// The query also waits for this much of its delay, so that it runs after another query whose rows it reads.
+const MAX_REPEATED_DELAY_MS: i64 = 15_000;
+
+/// Producers have given up older records. It is librdkafka's `message.timeout.ms`.
+const BACKLOG_MS: i64 = 300_000;
+
+impl Standing<'_> {
+    /// Waits until the step is due, and then looks up the end offsets, unless they are that recent.
+    pub(super) fn wait_for(&mut self, end_ms: i64) -> Result<()> {
+        let session = self.session;
+        let due_ms = end_ms + self.schedule.delay_ms;
+        while let Ok(wait_ms @ 1..) = u64::try_from(due_ms - session.clock.now_ms()) {
+            session.sleep(POLL.min(Duration::from_millis(wait_ms)))?;
+        }
+
+        let start_ms = session.clock.now_ms();
+        for followed in self.topics.values_mut().filter(|followed| followed.seen_at_ms < due_ms) {
+            let now_ms = session.clock.now_ms();
+            followed.refresh(session)?;
+            followed.awaited.clone_from(&followed.topic.held_back);
+            followed.seen_at_ms = now_ms;
+        }
+
+        let now_ms = session.clock.now_ms();
+        let is_resuming = std::mem::take(&mut self.is_resuming);
+        let has_missed_step = is_resuming && (self.outage.is_some() || now_ms - due_ms >= OUTAGE_MS);
+        if has_missed_step || now_ms - start_ms >= OUTAGE_MS {
+            self.recovered_ms = Some(now_ms);
+        }
+        Ok(())
+    }
+
+    /// After an outage, the earliest time of which producers may still deliver records that the query has not seen.
+    pub(super) fn backlog_start_ms(&self) -> Option<i64> {
+        let recovered_ms = self.recovered_ms?;
+        let delivered_ms = recovered_ms + RECONNECT_MS + self.schedule.delay_ms.min(MAX_REPEATED_DELAY_MS);
+        let is_early = self.topics.values().any(|followed| followed.seen_at_ms < delivered_ms);
+        is_early.then_some(recovered_ms - BACKLOG_MS)
+    }
+
+    /// Returns false if the step can run. Otherwise it waits a moment. A query that is back before its topics' producers
+    /// would report silence for the steps of an outage, and then all their records in one step.
+    pub(super) fn wait_for_backlog(&mut self, end_ms: i64) -> Result<bool> {
+        let times = self.times();
+        let mut all_steps = self.topics.values().flat_map(|followed| followed.partitions.values());
+        let may_get_records = all_steps.any(|steps| !steps.is_past(end_ms, times));
+        if !may_get_records || self.backlog_start_ms().is_none_or(|start_ms| end_ms < start_ms) {
+            return Ok(false);
+        }
+
+        self.session.sleep(POLL)?;
+        for followed in self.topics.values_mut() {
+            followed.seen_at_ms = i64::MIN;
+        }
+        Ok(true)
+    }
+
+    /// Returns false if the step can run. Otherwise it waits a moment, and looks up the offsets again. Without the records
+    /// of an open transaction, a join would miss them, and a query would report silence.
+    pub(super) fn wait_for_transactions(&mut self, tables: &[Arc<Table>], end_ms: i64) -> Result<bool> {
+        let session = self.session;
+        let now_ms = session.clock.now_ms();
+        let mut is_waiting = false;
+        let mut is_long = false;
+        for table in tables {
+            let name = &table.name;
+            let warning =
+                format!("the query waits for an open transaction in {name}; `vltava transactions list` shows it");
+            let Some(since_ms) = self.held_back_since_ms(table, end_ms) else {
+                session.resolve(warning)?;
+                continue;
+            };
+            is_waiting = true;
+            if now_ms - since_ms >= HELD_BACK_MS {
+                is_long = true;
+                session.warn_of_wait(warning)?;
+            }
+        }
+        if !is_waiting {
+            return Ok(false);
+        }
+
+        if is_long {
+            self.report(tables, None)?;
+        }
+        session.sleep(if is_long { POLL } else { TRANSACTION_POLL })?;
+        let times = self.times();
+        for followed in self.topics.values_mut().filter(|followed| followed.is_held_back(end_ms, times)) {
+            followed.refresh(session)?;
+        }
+        Ok(true)
+    }
+
+    pub(super) fn held_back_since_ms(&self, table: &Table, end_ms: i64) -> Option<i64> {
+        match self.topics.get(&table.name) {
+            Some(followed) => followed.is_held_back(end_ms, self.times()).then_some(followed.seen_at_ms),
+            None => table.held_back_since_ms(),
+        }
+    }
+}

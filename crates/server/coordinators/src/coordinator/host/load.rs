@@ -1,0 +1,99 @@
+//! Rebuilds a coordinator's ledger from its log.
+
+use std::sync::Arc;
+
+use batch::Batches;
+use parking_lot::MutexGuard;
+use types::Offset;
+
+use super::{Health, Host, Phase, State};
+use crate::coordinator::hosted::Hosted;
+use crate::coordinator::uncommitted::Uncommitted;
+
+/// Bytes read at once while loading. After a start, 150 coordinators can load at the same time.
+const LOAD_CHUNK: u32 = 128 * 1024;
+
+impl<L: Hosted> Host<L> {
+    /// Is there nothing to load?
+    pub(in crate::coordinator) fn is_trivial(&self) -> bool {
+        self.partition.log_start() == self.partition.log_end()
+    }
+
+    /// Rebuilds the ledger from its log. A failed read is retried, because an operator may repair the log and no other
+    /// broker leads the partition.
+    pub(in crate::coordinator) fn load(self: &Arc<Host<L>>) {
+        let began = self.clock.monotonic();
+        let (ledger, uncommitted) = match self.replay() {
+            Ok(replayed) => replayed,
+            Err(error) => {
+                let mut state = self.lock_state();
+                if matches!(state.phase, Phase::Loading) && self.epoch().is_some() {
+                    *self.health.lock() = Health::Loading(began, Some(error));
+                    self.resume_later(&mut state);
+                }
+                return;
+            }
+        };
+        let took = self.clock.monotonic().saturating_sub(began);
+        self.counted.loads.record(took.as_micros() as u64);
+        let mut state = self.lock_state();
+        if matches!(state.phase, Phase::Loading) {
+            state.uncommitted = uncommitted;
+            *self.health.lock() = Health::Working;
+            tracing::debug!(partition = %self.partition, "loaded {}", L::HOLDS);
+            self.begin(state, ledger);
+        }
+    }
+
+    /// Activates the ledger, and first runs the commands that were buffered meanwhile.
+    pub(super) fn begin(self: &Arc<Host<L>>, mut state: MutexGuard<'_, State<L>>, ledger: L) {
+        let soft = ledger.resume(state.options.clone(), &self.world, &self.counted.rejections, self.now());
+        state.phase = Phase::Ready(Box::new((ledger, soft)));
+        self.arm(&mut state);
+        let told = std::mem::take(&mut state.pending_commands);
+        drop(state);
+        told.into_iter().for_each(|command| self.tell(command));
+    }
+
+    pub(super) fn replay(&self) -> Result<(L, Uncommitted), String> {
+        let (start, end, mut tail) = (self.partition.log_start(), self.partition.log_end(), L::REPLAY_TAIL);
+        loop {
+            let from = end.saturating_sub(tail).max(start);
+            let replayed = self.replay_from(from)?;
+            if from == start || replayed.0.is_complete_from(from) {
+                return Ok(replayed);
+            }
+            tail = tail.saturating_mul(8);
+        }
+    }
+
+    fn replay_from(&self, mut offset: Offset) -> Result<(L, Uncommitted), String> {
+        let (mut uncommitted, committed) = (Uncommitted::default(), self.safe_end());
+        let mut ledger = L::default();
+        let end = self.partition.log_end();
+        while offset < end {
+            let slice = self.partition.read_own(offset, LOAD_CHUNK).map_err(|code| code.to_string())?;
+            let Some(slice) = slice else { break };
+            let bytes = slice.read().map_err(|error| error.to_string())?;
+            let mut position = 0;
+            for batch in Batches::stored(&bytes) {
+                let batch = batch.map_err(|error| error.to_string())?;
+                batch.check_crc().map_err(|error| error.to_string())?;
+                let size = batch.bytes().len();
+                let next = batch.header().next_offset();
+                let whole = bytes.slice(position..position + size);
+                position += size;
+                if next > offset {
+                    let records = L::decode(&whole).map_err(|error| error.to_string())?;
+                    ledger.start_batch(batch.header().base_offset());
+                    records.iter().for_each(|record| ledger.apply(record));
+                    if next > committed {
+                        records.iter().for_each(|record| uncommitted.wrote(L::writes(record), next));
+                    }
+                    offset = next;
+                }
+            }
+        }
+        Ok((ledger, uncommitted))
+    }
+}
