@@ -11,7 +11,7 @@ import os
 import shutil
 import subprocess
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -106,6 +106,18 @@ def doc_tests(arguments: Sequence[str], options: Options) -> list[str]:
     return ["cargo", "test", *arguments, "--no-fail-fast", "--quiet", "--", *ignored, *folders]
 
 
+def test_names(binary: Artifact) -> list[str]:
+    """The tests of a binary, without the ignored ones."""
+
+    def listed(*flags: str) -> list[str]:
+        command = [str(binary.file), "--list", "--format=terse", *flags]
+        lines = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout.splitlines()
+        return [line.removesuffix(": test") for line in lines if line.endswith(": test")]
+
+    ignored = set(listed("--ignored"))
+    return [name for name in listed() if name not in ignored]
+
+
 def form(options: Options) -> dict[str, str]:
     """The variables that select the short or the long form of the tests, unless the user has set them."""
     if options.long:
@@ -166,14 +178,26 @@ class Tests:
         code = self.result.terminal.run(command, env={**self.env, "NEXTEST_TEST_THREADS": threads}, on_line=watch)
         self.result.read_reports(code, [report])
 
-    def libtest(self, binary: Artifact) -> None:
-        """Runs all tests of a binary in one process, as `cargo test` does."""
+    def run_named(self, names: Mapping[Artifact, Sequence[str]]) -> None:
+        """Runs only these tests of each binary, and does not use cargo-nextest."""
+        skipped = self.scratch / f"{self.result.name}.skipped"
+        self.env["VLTAVA_SKIPPED"] = str(skipped)
+        self.env["RUST_TEST_THREADS"] = os.environ.get("RUST_TEST_THREADS", self.threads())
+        for binary in self.binaries:
+            if names[binary]:
+                self.libtest(binary, names[binary])
+        read_skips(skipped, self.result)
+
+    def libtest(self, binary: Artifact, only: Sequence[str] = ()) -> None:
+        """Runs the tests of a binary in one process, as `cargo test` does. Without `only`, it runs them all."""
         name = f"{packages()[binary.package]}::{binary.name}"
         self.result.terminal.print(f"running {name}")
         report = self.scratch / f"{name}.xml"
         command = [str(binary.file), "-Z", "unstable-options", "--format", "junit"]
         if self.includes_ignored:
             command.append("--include-ignored")
+        if only:
+            command += ["--exact", *only]
         # The harness writes JUnit XML only with RUSTC_BOOTSTRAP, which no compiler sees here.
         env = {**self.env, "RUSTC_BOOTSTRAP": "1", "CARGO_MANIFEST_DIR": str(binary.package)}
         if binary.name == SHARED_SERVERS:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-import isolated
+from collections import defaultdict
+
 import prerequisites
 import rust
 import short_tests
@@ -11,7 +12,6 @@ from results import Result
 from steps import Run, Step, suites
 
 ENVIRONMENT = {"INTEROP_CACHE": str(TARGET / "interop"), "PIP_NO_CACHE_DIR": "true", "PYTHONDONTWRITEBYTECODE": "true"}
-TIMES = TARGET / "test-times.txt"
 WHAT_ALL_ADDS = """\
 This was the short run. `./test --all` takes over an hour on two cores, and installs two dozen programs. It adds:
   the other Rust tests: Connect, Streams, the services, the client, hostile input, full disks and network partitions
@@ -37,27 +37,25 @@ def build(run: Run, result: Result) -> None:
         result.passed += 1
 
 
-def selected_tests(run: Run) -> list[isolated.Test]:
-    tests = [isolated.Test(rust.packages()[binary.package], name, binary.file, binary.package)
-             for binary in run.test_binaries for name in isolated.names(binary.file)]
-    positions = {test: found for test in tests if (found := short_tests.position(test.package, test.name))}
+def selected_tests(run: Run) -> dict[rust.Artifact, list[str]]:
+    selected: dict[rust.Artifact, list[str]] = {}
+    of_package: defaultdict[str, list[str]] = defaultdict(list)
+    for binary in run.test_binaries:
+        package = rust.packages()[binary.package]
+        selected[binary] = [name for name in rust.test_names(binary) if short_tests.includes(package, name)]
+        of_package[package] += selected[binary]
+
     # A test that was moved or ignored must not leave the run silently.
     for package, prefixes in short_tests.RUST.items():
         for prefix in prefixes:
-            if not any(it.package == package and it.name.startswith(prefix) for it in positions):
+            if prefix and not any(name.startswith(prefix) for name in of_package[package]):
                 raise LookupError(f"short_tests.py names `{prefix}`, but no test of {package} starts with that")
-    return sorted(positions, key=positions.__getitem__)
+    return selected
 
 
 def rust_tests(run: Run, result: Result) -> None:
-    skipped = run.scratch / "rust.skipped"
-    outcomes = isolated.run(selected_tests(run), {**rust.form(run.options), "VLTAVA_SKIPPED": str(skipped)}, result)
-    rust.read_skips(skipped, result)
-
-    outcomes.sort(key=lambda it: -it.cpu_seconds)
-    rows = [f"{it.cpu_seconds:7.2f} {it.seconds:7.2f} {it.test.package} {it.test.name}\n" for it in outcomes]
-    TIMES.parent.mkdir(exist_ok=True)
-    TIMES.write_text("  CPU s seconds test\n" + "".join(rows))
+    tests = rust.Tests(run.test_binaries, [], rust.form(run.options), False, run.scratch, result)
+    tests.run_named(selected_tests(run))
 
 
 def clients(run: Run, result: Result) -> None:

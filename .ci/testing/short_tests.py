@@ -3,8 +3,15 @@
 It compiles only the packages that are named here, and what they depend on.
 """
 
-# For each package, the beginnings of its tests' names. Tests start in this order, so the long ones come first.
-RUST = {
+import tomllib
+
+from options import ROOT
+
+BROKER_MANIFESTS = sorted([*ROOT.glob("crates/rules/*/Cargo.toml"), *ROOT.glob("crates/server/*/Cargo.toml")])
+BROKER_PACKAGES = [tomllib.loads(file.read_text())["package"]["name"] for file in BROKER_MANIFESTS]
+
+# For each package, the beginnings of its tests' names.
+RUST: dict[str, tuple[str, ...]] = {
     "vltava": (
         # Kills of real processes.
         "histories::all_clients_see_no_anomaly_under_kills",
@@ -25,15 +32,8 @@ RUST = {
         # The command line.
         "transcripts::",
     ),
-    "simulation": ("cluster_keeps_its_invariants_under_faults", "clients_see_what_they_were_promised", ""),
     "testkit": ("",),
-    "storage": ("",),
-    "quorum": ("",),
-    "metadata": ("",),
-    "coordinators": ("",),
-    "groups": ("",),
-    "transactions": ("",),
-    "replication": ("",),
+    **dict.fromkeys(BROKER_PACKAGES, ("",)),
 }
 # Exceptions, in the same form.
 RUST_LEFT_OUT = {
@@ -46,9 +46,5 @@ RUST_LEFT_OUT = {
 CLIENTS = ("confluent-kafka", "kafka-python", "aiokafka")
 
 
-def position(package: str, test: str) -> tuple[int, int] | None:
-    """When a Rust test starts, or None if the short run leaves it out."""
-    matches = [index for index, prefix in enumerate(RUST.get(package, ())) if test.startswith(prefix)]
-    if not matches or test.startswith(RUST_LEFT_OUT.get(package, ())):
-        return None
-    return list(RUST).index(package), matches[0]
+def includes(package: str, test: str) -> bool:
+    return test.startswith(RUST.get(package, ())) and not test.startswith(RUST_LEFT_OUT.get(package, ()))

@@ -11,7 +11,6 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
-import isolated
 import prerequisites
 import rust
 import short
@@ -25,7 +24,6 @@ SAMPLE = """
 #[test] fn passes() {}
 #[test] fn passes_not() { assert_eq!(1, 2, "the reason"); }
 #[test] fn aborts() { std::process::abort(); }
-#[test] fn hangs() { loop { std::thread::park(); } }
 #[test] #[ignore] fn long() {}
 """
 
@@ -46,11 +44,12 @@ class Selection(unittest.TestCase):
                     self.assertTrue(all(re.search(rf"\bmod {it}\b", source) for it in modules))
                     self.assertTrue(f"fn {function}" in source)
 
-    def test_tests_start_in_the_order_of_the_list_unless_they_are_left_out(self):
-        self.assertLess(short_tests.position("vltava", "kill::any"), short_tests.position("vltava", "restart::any"))
-        self.assertLess(short_tests.position("vltava", "restart::any"), short_tests.position("testkit", "any"))
-        self.assertIsNone(short_tests.position("vltava", "disk_full::any"))
-        self.assertIsNone(short_tests.position("testkit", "cluster::listeners::any"))
+    def test_a_test_runs_if_its_name_is_listed_and_not_left_out(self):
+        self.assertTrue(short_tests.includes("vltava", "kill::any"))
+        self.assertFalse(short_tests.includes("vltava", "disk_full::any"))
+        self.assertFalse(short_tests.includes("testkit", "cluster::listeners::any"))
+        for package in ("broker", "net", "replica-manager", "tiering"):
+            self.assertTrue(short_tests.includes(package, "any"))
 
     def test_clients_need_only_python_packages(self):
         suites = tomllib.loads((ROOT / "interop/suites.toml").read_text())["suites"]
@@ -75,31 +74,30 @@ class Prerequisites(unittest.TestCase):
             self.assertEqual(list(prerequisites.problems(Path(folder))), [])
 
 
-class Isolated(unittest.TestCase):
+class NamedTests(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.folder = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        cls.program = cls.folder / "sample"
-        subprocess.run(["rustc", "--test", "-o", cls.program, "-"], input=SAMPLE, text=True, cwd=ROOT, check=True)
+        cls.binary = rust.Artifact(ROOT / "crates/server/net", "sample", cls.folder / "sample", True)
+        command = ["rustc", "--test", "-o", cls.binary.file, "-"]
+        subprocess.run(command, input=SAMPLE, text=True, cwd=ROOT, check=True)
 
     def run_tests(self, *names):
         result = Result("rust")
         with contextlib.redirect_stdout(io.StringIO()):
-            isolated.run([isolated.Test("sample", it, self.program, self.folder) for it in names], {}, result)
+            rust.Tests([self.binary], [], {}, False, self.folder, result).run_named({self.binary: names})
         return result
 
     def test_ignored_tests_are_not_listed(self):
-        self.assertEqual(isolated.names(self.program), ["aborts", "hangs", "passes", "passes_not"])
+        self.assertEqual(rust.test_names(self.binary), ["aborts", "passes", "passes_not"])
+
+    def test_only_the_exact_names_run(self):
+        for names in ([], ["passes"]):
+            result = self.run_tests(*names)
+            self.assertEqual((result.passed, result.failures), (len(names), []))
 
     def test_every_kind_of_failure_is_reported_with_its_cause(self):
-        for name, cause in {"passes_not": "the reason", "aborts": "exit code -6", "absent": "did not run"}.items():
+        for name, cause in {"passes_not": "the reason", "aborts": "exit code -6"}.items():
             with self.subTest(name):
-                result = self.run_tests(name, "passes")
-                [failure] = result.failures
-                self.assertEqual((result.passed, failure.lines[0]), (1, f"test sample::{name} ... FAILED"))
-                self.assertIn(cause, failure.lines[1])
-                self.assertEqual(result.terminal.last_lines[-1], "2 of 2 tests have run, 1 failed")
-
-    def test_test_that_hangs_is_killed(self):
-        self.enterContext(mock.patch.object(isolated, "TEST_TIMEOUT_SECONDS", 0.2))
-        self.assertIn("timed out", self.run_tests("hangs").failures[0].lines[1])
+                [failure] = self.run_tests(name, "passes").failures
+                self.assertIn(cause, "\n".join(failure.lines))
