@@ -7,8 +7,11 @@
 //! | is down, or its directory has failed | one broker timeout after it has left the ISR |
 //! | runs | three broker timeouts after the broker was first seen running without it |
 //! | is in a crash loop | whenever it is outside the ISR |
+//!
+//! A replica that a move adds has no time limit, because its copy may be long. Its copy is *stalled* if its broker runs
+//! and its size stays the same for a broker timeout.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use types::{NodeId, TopicPartition};
@@ -33,8 +36,14 @@ struct Absence {
     cause: Cause,
     /// When it was first seen `Behind`.
     first_behind_at: Option<Duration>,
-    /// How often its broker has gone down.
+    /// Since when it has had this cause without interruption.
+    cause_since: Duration,
+    /// How often its broker has gone down since it last ran for a broker timeout.
     outages: u32,
+    /// The reported size of a new replica.
+    copied_bytes: Option<u64>,
+    /// When that size or the cause last changed.
+    progressed_at: Duration,
     /// A reassignment adds it. Such a copy takes as long as its size and its throttle require.
     is_new: bool,
 }
@@ -57,31 +66,52 @@ pub(super) struct Absences {
     /// Over a third of the brokers run and do not catch up. The cause is then likely to be a leader, the network or
     /// the load, and copies would add to it.
     is_lag_widespread: bool,
+    /// For each broker, the partitions whose copy to it is stalled.
+    stalled_copies: BTreeMap<NodeId, BTreeSet<TopicPartition>>,
 }
 
 impl Absences {
     pub(super) fn observe(&mut self, context: &Context<'_>) {
         let now = context.now;
         let mut earlier = std::mem::take(&mut self.replicas);
+        self.stalled_copies.clear();
         for partition in &context.cluster.partitions {
             for &id in &partition.replicas {
                 let Some(cause) = cause_of(context, partition, id) else { continue };
                 let key = (partition.key.clone(), id);
                 let before = earlier.remove(&key);
-                let has_gone_down = cause == Cause::BrokerDown && before.is_none_or(|it| it.cause != cause);
+                let with_same_cause = before.filter(|before| before.cause == cause);
+                let cause_since = with_same_cause.map_or(now, |before| before.cause_since);
+                let outages_before = before.map_or(0, |before| before.outages);
+                let outages = match cause {
+                    Cause::BrokerDown if with_same_cause.is_none() => outages_before.saturating_add(1),
+                    // Restarts that are hours apart, as during a long copy, are no crash loop.
+                    Cause::Behind if context.has_timed_out(cause_since) => 0,
+                    _ => outages_before,
+                };
+
+                let copied_bytes = partition.copied_bytes.get(&id).copied();
+                let without_progress = with_same_cause.filter(|before| before.copied_bytes == copied_bytes);
                 let absence = Absence {
                     since: before.map_or(now, |it| it.since),
                     cause,
                     first_behind_at: before
                         .and_then(|it| it.first_behind_at)
                         .or((cause == Cause::Behind).then_some(now)),
-                    outages: before.map_or(0, |it| it.outages).saturating_add(u32::from(has_gone_down)),
+                    cause_since,
+                    outages,
+                    copied_bytes,
+                    progressed_at: without_progress.map_or(now, |before| before.progressed_at),
                     is_new: partition.adding.contains(&id),
                 };
 
                 let has_looped = absence.outages >= CRASH_LOOP_OUTAGES && context.has_timed_out(absence.since);
                 if has_looped && cause == Cause::BrokerDown {
                     self.crash_loops.insert(id, now);
+                }
+                let has_stood_still = now >= absence.progressed_at + context.settings.stalled_copy_delay();
+                if absence.is_new && cause == Cause::Behind && has_stood_still {
+                    self.stalled_copies.entry(id).or_default().insert(partition.key.clone());
                 }
                 self.replicas.insert(key, absence);
             }
@@ -110,6 +140,14 @@ impl Absences {
 
     pub(super) fn is_in_crash_loop(&self, id: NodeId) -> bool {
         self.crash_loops.contains_key(&id)
+    }
+
+    pub(super) fn has_stalled_copy(&self, id: NodeId) -> bool {
+        self.stalled_copies.contains_key(&id)
+    }
+
+    pub(super) fn is_copy_stalled(&self, key: &TopicPartition, id: NodeId) -> bool {
+        self.stalled_copies.get(&id).is_some_and(|keys| keys.contains(key))
     }
 
     pub(super) fn is_lag_widespread(&self) -> bool {

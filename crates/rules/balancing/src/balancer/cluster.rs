@@ -1,5 +1,6 @@
 //! The balancer's view of the cluster, and its conversion to the planner's input.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use types::{NodeId, TopicPartition};
@@ -51,6 +52,11 @@ impl Settings {
     /// For how long a replica may stay outside the ISR although its broker runs: 90 minutes.
     pub fn catch_up_timeout(&self) -> Duration {
         3 * self.broker_timeout
+    }
+
+    /// For how long a new replica may keep its size before its copy counts as stalled: 30 minutes.
+    pub fn stalled_copy_delay(&self) -> Duration {
+        self.broker_timeout.max(self.report_lifetime())
     }
 
     /// For how long an obstacle must last before the balancer counts as blocked: five minutes.
@@ -123,7 +129,9 @@ pub struct PartitionState {
     pub replicas: Vec<NodeId>,
     /// Those that it adds.
     pub adding: Vec<NodeId>,
-    /// Those that it removes.
+    /// The reported size of each replica that it adds.
+    pub copied_bytes: BTreeMap<NodeId, u64>,
+    /// The replicas that it removes.
     pub removing: Vec<NodeId>,
     /// Those in a log directory that has failed.
     pub offline: Vec<NodeId>,
@@ -204,7 +212,8 @@ impl Balancer {
             context.block(Reason::Requested, format!("broker {id} has not reported its disks; {remedy}"));
             return planned;
         };
-        if !broker.is_cordoned && !broker.is_unfit && !context.is_draining(id) && !is_in_crash_loop {
+        let is_failing = broker.is_unfit || is_in_crash_loop || self.absences.has_stalled_copy(id);
+        if !broker.is_cordoned && !context.is_draining(id) && !is_failing {
             planned.state = State::Available;
         }
         self.disks.plan_space(context, report, &mut planned);

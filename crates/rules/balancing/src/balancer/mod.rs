@@ -129,7 +129,7 @@ impl Balancer {
         for (cancelled, _) in &context.round.cancels {
             self.disks.note_deletions(cancelled.added());
         }
-        context.wait_for_stalled_moves();
+        context.wait_for_stalled_moves(&self.absences);
         if !settings.is_enabled {
             return context.round;
         }

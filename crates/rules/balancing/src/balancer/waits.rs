@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::{NodeId, TopicPartition};
 
 use super::Context;
+use super::absences::Absences;
 use crate::plan::{Obstacle, Reason};
 
 /// Limits the size of the status.
@@ -49,6 +50,7 @@ impl Blocked {
 enum Stall {
     NoLeader,
     TargetDown(NodeId),
+    NoProgress(NodeId),
     NotCancelled,
 }
 
@@ -83,7 +85,7 @@ impl Context<'_> {
     }
 
     /// One wait for each reason and each cause that keeps running moves from ending.
-    pub(super) fn wait_for_stalled_moves(&mut self) {
+    pub(super) fn wait_for_stalled_moves(&mut self, absences: &Absences) {
         let cancelled: BTreeSet<_> = self.round.cancels.iter().map(|(it, _)| &it.key).collect();
         let mut stalled: BTreeMap<(Reason, Stall), (BTreeSet<NodeId>, Vec<TopicPartition>)> = BTreeMap::new();
         for partition in &self.cluster.partitions {
@@ -94,6 +96,8 @@ impl Context<'_> {
                 Stall::NotCancelled
             } else if let Some(id) = moving.added().find(|id| !self.is_active(*id)) {
                 Stall::TargetDown(id)
+            } else if let Some(id) = moving.added().find(|id| absences.is_copy_stalled(&moving.key, *id)) {
+                Stall::NoProgress(id)
             } else {
                 continue;
             };
@@ -111,9 +115,13 @@ impl Context<'_> {
                         .to_owned()
                 }
                 Stall::TargetDown(id) => format!("the copies to broker {id} wait until it returns or counts as lost"),
+                Stall::NoProgress(id) => format!(
+                    "the copies to broker {id} make no progress, although it runs; its log says why it cannot fetch, \
+                     and `vltava cluster drain {id}` gives them other targets"
+                ),
                 Stall::NotCancelled => "moves continue, because the ISR or the ELR needs their new replicas".to_owned(),
             };
-            if stall == Stall::NoLeader {
+            if matches!(stall, Stall::NoLeader | Stall::NoProgress(_)) {
                 self.block_at(leaving, reason, text, keys);
             } else {
                 self.wait_at(leaving, reason, text);

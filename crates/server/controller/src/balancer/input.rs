@@ -104,7 +104,9 @@ fn partitions(
                 let sum = incoming.entry(*id).or_default();
                 *sum = sum.saturating_add(bytes - reported(id).map_or(0, |it| it.bytes));
             }
+            let copies = partition.adding_replicas.iter().filter_map(|id| Some((*id, reported(id)?.bytes)));
             all.push(PartitionState {
+                copied_bytes: copies.collect(),
                 key: TopicPartition::new(name.clone(), number),
                 replicas: partition.replicas.clone(),
                 adding: partition.adding_replicas.clone(),

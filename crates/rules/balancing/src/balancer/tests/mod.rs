@@ -24,7 +24,7 @@ use runtime::Random;
 use types::NodeId;
 
 use self::model::{DISK_BYTES, Directories, GIB, HOUR, MINUTE, Model};
-use crate::plan::{Reason, Traffic};
+use crate::plan::{Move, Reason, Traffic};
 
 fn spread(counts: &[usize]) -> usize {
     counts.iter().max().unwrap() - counts.iter().min().unwrap()
@@ -230,6 +230,44 @@ fn broker_that_returns_has_three_timeouts_to_catch_up() {
     assert!(model.started.is_empty() && model.waits_for("catch up; it counts as lost in 5 min"), "{:?}", model.last);
     model.run_for(5 * MINUTE);
     assert!(!model.started.is_empty() && model.started.iter().all(|it| it.reason == Reason::Lost));
+}
+
+#[test]
+fn copies_without_progress_block_the_balancer_until_their_target_is_drained() {
+    let mut model = settled(4, 0, 2);
+    model.add(5, None);
+    model.machine(5).is_lagging = true;
+    model.run_for(HOUR);
+    assert!(model.last.is_blocked && model.waits_for("copies to broker 5 make no progress"), "{:?}", model.last);
+
+    // The repairs of a lost broker do not queue behind those copies.
+    model.set_running(1, false);
+    let started = model.started.len();
+    model.run_for(2 * HOUR);
+    let is_repair_elsewhere = |it: &Move| it.reason == Reason::Lost && it.added().any(|id| id != 5);
+    assert!(model.started[started..].iter().any(is_repair_elsewhere) && model.last.queued == 0, "{:?}", model.last);
+
+    model.settings.draining = vec![5];
+    model.run_for(2 * HOUR);
+    assert_eq!((model.counts(), model.last.is_blocked), (vec![0, 24, 24, 24, 0], false));
+}
+
+#[test]
+fn restarts_during_a_long_copy_are_no_crash_loop() {
+    let mut model = settled(4, 0, 2);
+    model.bytes_per_tick = 1;
+    model.add(5, None);
+    model.run_for(10 * MINUTE);
+    let running = model.last.running.clone();
+    assert!(!running.is_empty());
+
+    for _ in 0..4 {
+        model.set_running(5, false);
+        model.run_for(2 * MINUTE);
+        model.set_running(5, true);
+        model.run_for(HOUR);
+        assert!(model.last.running == running && !model.last.is_blocked, "{:?}", model.last);
+    }
 }
 
 #[test]

@@ -124,6 +124,7 @@ impl Model {
                 isr: replicas.clone(),
                 replicas,
                 adding: Vec::new(),
+                copied_bytes: BTreeMap::new(),
                 removing: Vec::new(),
                 offline: Vec::new(),
                 elr: Vec::new(),
@@ -260,6 +261,8 @@ impl Model {
             end_move(&mut it, target);
         }
         self.copied.retain(|(other, id), _| *other != index || it.replicas.contains(id));
+        let size_on = |id: NodeId| self.copied.get(&(index, id)).map_or(it.bytes, |copied| it.bytes.min(*copied));
+        it.copied_bytes = it.adding.iter().map(|&id| (id, size_on(id))).collect();
         self.partitions[index] = it;
     }
 
