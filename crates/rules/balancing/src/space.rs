@@ -7,8 +7,7 @@ pub const RELIEVED_PERCENT: u64 = 75;
 /// The balancer fills a disk to this level with the replacements of lost and drained replicas.
 pub const REPLACING_PERCENT: u64 = 85;
 
-/// Apache Kafka and earlier versions report no file system id. Their log directories are taken to share a file system
-/// if their size is equal, and their free space differs by less than this.
+/// Log directories that share their space report free space that differs by less than this.
 const SAME_DISK_BYTES: u64 = 64 << 20;
 
 /// The file system of a log directory.
@@ -47,14 +46,14 @@ impl Disk {
         (u128::from(self.used_bytes()) * 100 / u128::from(self.total_bytes.max(1))) as u64
     }
 
-    /// Whether two log directories of one broker are on the same file system. Quotas can divide a file system into
-    /// parts with different sizes, which count as separate.
+    /// Whether two log directories of one broker share their space. Quotas can divide a file system into parts, which
+    /// count as separate if their sizes or their free space differ.
     pub fn is_same(self, other: Disk) -> bool {
-        let has_same_id = match (self.file_system_id, other.file_system_id) {
-            (Some(own_id), Some(other_id)) => own_id == other_id,
-            _ => self.free_bytes.abs_diff(other.free_bytes) < SAME_DISK_BYTES,
-        };
-        has_same_id && self.total_bytes == other.total_bytes
+        // Apache Kafka and earlier versions report no id, so only the figures decide for them.
+        let has_other_id =
+            matches!((self.file_system_id, other.file_system_id), (Some(own), Some(other)) if own != other);
+        let has_same_free_space = self.free_bytes.abs_diff(other.free_bytes) < SAME_DISK_BYTES;
+        !has_other_id && has_same_free_space && self.total_bytes == other.total_bytes
     }
 
     fn part(self, percent: u64) -> u64 {
@@ -136,6 +135,12 @@ mod tests {
         assert_eq!(total([Some(1), Some(2), Some(3)]), 300);
         assert_eq!(total([Some(1), Some(2), Some(1)]), 200);
         assert_eq!(total([None; 3]), 100);
+    }
+
+    #[test]
+    fn equal_quotas_on_one_file_system_count_separately() {
+        let part = |free_bytes| Disk { total_bytes: 1 << 40, free_bytes, ..disk(Some(1), 0) };
+        assert_eq!(Disks::new(vec![part(1 << 30), part(1 << 39)]).sum().total_bytes, 2 << 40);
     }
 
     #[test]

@@ -6,7 +6,8 @@ use activity_reports::balancer::{Call, Status};
 use activity_reports::load::{Directory, Load, ReplicaLoad};
 use config::key;
 use controller_client::controller_link::Routed;
-use controller_client::live_config::cluster_long;
+use controller_client::live_config::{LiveConfig, cluster_long};
+use metadata::ConfigResource;
 use types::ErrorCode;
 use wire::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
 
@@ -18,9 +19,17 @@ impl Node {
         tasks::millis(cluster_long(&self.cluster.image(), &self.settings, key!("vltava.balancer.window.ms")))
     }
 
-    /// For how long the files of a deleted replica stay on the disk, unless its topic has its own value.
+    /// The longest time for which the files of a deleted replica stay on the disk. Every topic's own value counts,
+    /// because the broker may just have lost its last replica of that topic.
     pub fn delete_delay(&self) -> Duration {
-        tasks::millis(cluster_long(&self.cluster.image(), &self.settings, key!("log.segment.delete.delay.ms")))
+        let image = self.cluster.image();
+        let parse = |text: &str| text.trim().parse::<i64>().ok();
+        let live = LiveConfig::of(&image, self.settings.node_id());
+        let of_broker = live.layers(&self.settings).value(key!("log.segment.delete.delay.ms"));
+        let of_topic = |name| parse(image.config(&ConfigResource::topic(name), "file.delete.delay.ms")?);
+
+        let delays_ms = image.topic_names().filter_map(of_topic).chain(of_broker.as_deref().and_then(parse));
+        tasks::millis(delays_ms.max().unwrap_or(0))
     }
 
     /// Samples the traffic of all replicas.

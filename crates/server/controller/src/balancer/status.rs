@@ -13,31 +13,49 @@ use super::Report;
 /// A throttled replica grows in bursts, so its rate is the mean of this time.
 const RATE_WINDOW: Duration = Duration::from_secs(60);
 
-/// The sizes of a new replica in its broker's recent reports, each with the time of the report, the oldest first.
+/// A new replica in one report of its broker.
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    at: Duration,
+    bytes: u64,
+    /// What it has yet to copy.
+    missing_bytes: u64,
+}
+
+/// The recent samples of a new replica, the oldest first.
 #[derive(Debug, Default)]
-struct Sizes(VecDeque<(Duration, u64)>);
+struct Sizes(VecDeque<Sample>);
 
 impl Sizes {
-    fn add(&mut self, at: Duration, bytes: u64) {
+    fn add(&mut self, sample: Sample) {
         // Several rounds can see the same report.
-        if self.0.back().is_none_or(|(last_at, _)| *last_at < at) {
-            self.0.push_back((at, bytes));
+        if self.0.back().is_none_or(|last| last.at < sample.at) {
+            self.0.push_back(sample);
         }
-        while self.0.get(1).is_some_and(|(second_at, _)| *second_at + RATE_WINDOW <= at) {
+        while self.0.get(1).is_some_and(|second| second.at + RATE_WINDOW <= sample.at) {
             self.0.pop_front();
         }
     }
 
     fn bytes(&self) -> u64 {
-        self.0.back().map_or(0, |(_, bytes)| *bytes)
+        self.0.back().map_or(0, |last| last.bytes)
     }
 
-    /// `None` before the second report.
     fn bytes_per_second(&self) -> Option<u64> {
-        let (first_at, first_bytes) = *self.0.front()?;
-        let (last_at, last_bytes) = *self.0.back()?;
-        let growth = last_bytes.saturating_sub(first_bytes) as f64;
-        (first_at < last_at).then(|| (growth / (last_at - first_at).as_secs_f64()) as u64)
+        self.rate_of(|first, last| last.bytes.saturating_sub(first.bytes))
+    }
+
+    /// What producers write meanwhile makes the replica grow, but does not bring its end nearer.
+    fn remaining_ms(&self) -> Option<u64> {
+        let gain_per_second = self.rate_of(|first, last| first.missing_bytes.saturating_sub(last.missing_bytes))?;
+        self.0.back()?.missing_bytes.saturating_mul(1_000).checked_div(gain_per_second)
+    }
+
+    /// The change from the first to the last sample, for each second. `None` before the second report.
+    fn rate_of(&self, change: impl Fn(Sample, Sample) -> u64) -> Option<u64> {
+        let first = *self.0.front()?;
+        let last = *self.0.back()?;
+        (first.at < last.at).then(|| (change(first, last) as f64 / (last.at - first.at).as_secs_f64()) as u64)
     }
 }
 
@@ -49,10 +67,10 @@ pub(super) struct Progress {
 
 impl Progress {
     pub(super) fn observe(&mut self, moves: &[Move], reports: &BTreeMap<NodeId, Report>) {
-        let mut copies: BTreeMap<NodeId, BTreeMap<(&str, i32), &TopicPartition>> = BTreeMap::new();
+        let mut copies: BTreeMap<NodeId, BTreeMap<(&str, i32), &Move>> = BTreeMap::new();
         for moving in moves {
             for id in moving.added() {
-                copies.entry(id).or_default().insert((&*moving.key.topic, moving.key.partition), &moving.key);
+                copies.entry(id).or_default().insert((&*moving.key.topic, moving.key.partition), moving);
             }
         }
 
@@ -60,10 +78,11 @@ impl Progress {
         for (id, keys) in copies {
             let Some((at, load)) = reports.get(&id) else { continue };
             for replica in &load.replicas {
-                let Some(&key) = keys.get(&(replica.topic.as_str(), replica.partition)) else { continue };
-                let key = (key.clone(), id);
+                let Some(moving) = keys.get(&(replica.topic.as_str(), replica.partition)) else { continue };
+                let key = (moving.key.clone(), id);
                 let mut sizes = earlier.remove(&key).unwrap_or_default();
-                sizes.add(*at, replica.bytes);
+                let missing_bytes = moving.bytes.saturating_sub(replica.bytes);
+                sizes.add(Sample { at: *at, bytes: replica.bytes, missing_bytes });
                 self.sizes.insert(key, sizes);
             }
         }
@@ -73,9 +92,6 @@ impl Progress {
     fn describe(&self, moving: Move) -> Moving {
         let all: Option<Vec<&Sizes>> = moving.added().map(|id| self.sizes.get(&(moving.key.clone(), id))).collect();
         let slowest = all.and_then(|all| all.into_iter().min_by_key(|sizes| sizes.bytes()));
-        let remaining_ms = slowest.and_then(|sizes| {
-            moving.bytes.saturating_sub(sizes.bytes()).saturating_mul(1_000).checked_div(sizes.bytes_per_second()?)
-        });
         Moving {
             topic: moving.key.topic.to_string(),
             partition: moving.key.partition,
@@ -85,7 +101,7 @@ impl Progress {
             reason: moving.reason.name().to_owned(),
             copied_bytes: slowest.map(Sizes::bytes),
             bytes_per_second: slowest.and_then(Sizes::bytes_per_second),
-            remaining_ms,
+            remaining_ms: slowest.and_then(Sizes::remaining_ms),
         }
     }
 }
@@ -148,5 +164,13 @@ mod tests {
         assert_eq!(after_report(20, 400), (Some(400), Some(30), Some(20_000)));
         assert_eq!(after_report(30, 400), (Some(400), Some(15), Some(40_000)));
         assert_eq!(after_report(80, 400), (Some(400), Some(0), None));
+    }
+
+    #[test]
+    fn records_that_are_produced_meanwhile_do_not_shorten_the_remaining_time() {
+        let mut sizes = Sizes::default();
+        sizes.add(Sample { at: Duration::ZERO, bytes: 0, missing_bytes: 1_000 });
+        sizes.add(Sample { at: Duration::from_secs(10), bytes: 400, missing_bytes: 900 });
+        assert_eq!((sizes.bytes_per_second(), sizes.remaining_ms()), (Some(40), Some(90_000)));
     }
 }
