@@ -70,8 +70,13 @@ kind: Job
 metadata:
   {{- /* A Job cannot be changed, so each pod template gets its own. */}}
   {{- include "vltava.metadata" (list . (print "-verify-" (sha256sum $pod | trunc 8))) | nindent 2 }}
+  {{- /* A finished Job never runs again. So it must be gone when the count returns to an earlier value, also without pruning. */}}
+  annotations:
+    argocd.argoproj.io/hook: PostSync
+    argocd.argoproj.io/hook-delete-policy: BeforeHookCreation
 spec:
-  {{- /* Each attempt waits five minutes for a cluster that is starting. It has no time to live, or Argo CD would create it again. */}}
+  {{- /* Each attempt waits five minutes for a cluster that is starting. */}}
   backoffLimit: 3
+  ttlSecondsAfterFinished: 3600
   {{- $pod | nindent 2 }}
 {{- end }}

@@ -73,6 +73,11 @@ verify() {
   echo "no removed broker has replicas"
 }
 
+# The balancer has a throttle of its own, and would not take over a drain that has the flag.
+throttled_drain() {
+  if has_working_balancer; then drain; else drain --throttle "$THROTTLE"; fi
+}
+
 # The balancer then cancels the moves that it safely can. `drain --cancel` would also delete a partition's last copy.
 end_drain() {
   local defaults ids=${staying[*]}
@@ -107,9 +112,7 @@ elif [[ $1 == drain ]]; then
   echo "draining the brokers that leave: ${leaving[*]}; \`vltava cluster health\` shows the moves"
   # Without the balancer, a draining broker still gets new replicas. Any other error may be a cancellation.
   attempts=0
-  throttle=(--throttle "$THROTTLE")
-  if has_working_balancer; then throttle=(); fi
-  until drain "${throttle[@]}" 2>&1 | tee /run/vltava/drain.log; do
+  until throttled_drain 2>&1 | tee /run/vltava/drain.log; do
     if ((++attempts == 3)) || ! grep -q 'received replicas during the drain' /run/vltava/drain.log; then
       echo "no pod was stopped; after a failed rollback, Helm accepts only \`helm rollback RELEASE REVISION\`" >&2
       exit 1
@@ -122,6 +125,6 @@ else
     exit 1
   fi
   # This moves the partitions that were created meanwhile. The other brokers may be restarting.
-  retry drain
+  retry throttled_drain
   for id in "${leaving[@]}"; do retry client cluster unregister "$id"; done
 fi
