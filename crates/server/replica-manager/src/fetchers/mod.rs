@@ -336,10 +336,14 @@ impl Fetchers {
         table.is_adaptive = is_adaptive;
         table.pools.values().for_each(|pool| pool.reset(is_adaptive));
         let mut all = std::mem::take(&mut table.assigned);
-        for (&key, assigned) in &mut all {
-            self.reassign(&mut table, key, assigned);
+        for assigned in all.values_mut() {
+            assigned.home = self.next_fetcher(&mut table, assigned.leader, &assigned.followed.0);
         }
         table.assigned = all;
+
+        // The fetchers move the partitions themselves, so that the leader does not shrink the ISR.
+        table.pools.values().for_each(|pool| pool.request_handovers());
+        table.fetchers.values().for_each(|mailbox| mailbox.changed.notify_one());
     }
 
     /// Moves a partition to another fetcher if `diskless.enable` has changed.

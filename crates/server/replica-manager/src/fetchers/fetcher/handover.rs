@@ -1,4 +1,4 @@
-//! Moves partitions between the fetchers of a leader when their number changes with the load.
+//! Moves partitions between the fetchers of a leader when their number changes, with the load or with its key.
 //!
 //! The leader must not mistake a move for a failure, or it would remove the follower from the ISR:
 //!

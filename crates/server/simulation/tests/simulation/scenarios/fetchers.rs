@@ -147,3 +147,18 @@ fn configured_number_of_fetchers_ignores_the_load() {
         scene.write_with(fetchers, SMALL);
     }
 }
+
+#[test]
+fn configuring_the_number_of_fetchers_does_not_change_the_isr() {
+    let mut scene = Scene::new(shape(2));
+    for (value, fetchers) in [("1", 1), ("4", 4), ("2", 2)] {
+        let mut client = scene.world.client("admin");
+        let configure = async move { operator::configure(&mut client, None, &[("num.replica.fetchers", value)]).await };
+        assert!(scene.world.complete(configure));
+        scene.world.network.add_latency(Duration::from_millis(100));
+
+        scene.write_until(fetchers);
+        scene.write_with(fetchers, SMALL);
+    }
+    assert_eq!(scene.isr_shrinks(), 0);
+}
