@@ -224,6 +224,14 @@ impl<'a> DecisionContext<'a> {
             ..transaction
         };
 
+        if let Some(before) = self.transaction(&id) {
+            let is_same_producer = before.producer.id == transaction.producer.id;
+            debug_assert!(
+                !is_same_producer || before.producer.epoch <= transaction.producer.epoch,
+                "a fenced epoch returns"
+            );
+        }
+
         let was_open = self.transaction(&id).is_some_and(|before| before.state == TransactionState::Ongoing);
         let is_open = transaction.state == TransactionState::Ongoing;
         if is_open && !was_open {

@@ -127,6 +127,9 @@ impl<'d> PartitionChange<'d> {
         if let Some(field) = holders::encode(&self.holders, outage_min_in_sync) {
             record.set_ineligible_holders(field);
         }
+        if cfg!(debug_assertions) {
+            assert_invariants(self.partition, &self.partition.changed(&record));
+        }
         Some(record)
     }
 
@@ -357,4 +360,16 @@ impl<'d> PartitionChange<'d> {
 /// The directory that a new replica on this broker is assigned to.
 pub(super) fn directory_for_new_replica(image: &ClusterImage, broker: NodeId) -> Uuid {
     image.broker(broker).map_or(Uuid::DIRECTORY_UNASSIGNED, |broker| broker.directory_for_new_replica())
+}
+
+/// What brokers rely on in every change of a partition.
+fn assert_invariants(before: &PartitionRegistration, after: &PartitionRegistration) {
+    assert!(!after.has_leader() || after.isr.contains(&after.leader), "the leader is outside the ISR: {after:?}");
+    assert!(after.isr.iter().all(|id| after.replicas.contains(id)), "a member of the ISR is no replica: {after:?}");
+
+    let is_eligible = |id: &NodeId| after.eligible_leader_replicas.contains(id);
+    assert!(!after.isr.iter().any(is_eligible), "the ISR and the ELR overlap: {after:?}");
+
+    let keeps_epoch = after.leader_epoch == before.leader_epoch;
+    assert!(after.leader == before.leader || !keeps_epoch, "two leaders have one epoch: {before:?}, {after:?}");
 }

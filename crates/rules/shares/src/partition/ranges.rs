@@ -177,6 +177,12 @@ impl Ranges {
             true
         });
 
+        debug_assert!(
+            self.list.is_sorted_by(|range, next| range.end == next.first),
+            "the ranges have a gap or overlap"
+        );
+        debug_assert!(self.list.last().is_none_or(|last| last.end == self.end), "the last range ends elsewhere");
+
         if self.list.capacity() > KEPT_RANGES + 4 * self.list.len() {
             self.list.shrink_to(KEPT_RANGES + self.list.len());
         }
