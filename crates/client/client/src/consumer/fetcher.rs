@@ -412,6 +412,8 @@ fn request(config: &ConsumerConfig, session: SessionRequest, version: i16) -> Fe
 
 #[cfg(test)]
 mod tests {
+    use wire::fetch_response::Partition as PartitionResponse;
+
     use wire::MetadataResponse;
     use wire::metadata_response::{Broker, Partition as MetadataPartition, Topic as MetadataTopic};
 
