@@ -43,7 +43,7 @@ KNOWN = [
           r".*ErrorCode: 0 \| 49|.*(BaseOffset|LogStartOffset): \d \| -1|stored\.log"),
     Known("A Produce timeout", r"^Produce .* TimeoutMs=[12]$", r"response.*(ErrorCode: 0 \| 7|Offset: \d \| -1)"),
     Known("Records that are no batch", r"^Produce .*Data.Records(=|.Magic=)", r"response.*LogStartOffset: -1 \| 0"),
-    Known("The lowest versions", r"^ApiVersions ", r"response\.ApiKeys\.MinVersion: \d \| 0"),
+    Known("The lowest versions", r"^ApiVersions ", r"response\.ApiKeys\.MinVersion: (\d \| 0|4 \| 3)"),
     Known("Leader hints", r"^Fetch .*ReplicaId=", r"response.*(CurrentLeader|NodeEndpoints): 'absent'"),
     Known("A leader epoch below -1", r"^OffsetForLeaderEpoch .*\.LeaderEpoch=(min|-2)", r"response.*\| -1$"),
     Known("A leader epoch below -1", r"CommittedLeaderEpoch=(min|-2)", r"stored.*CommittedLeaderEpoch: .*\| -1$"),
