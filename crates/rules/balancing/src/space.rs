@@ -96,6 +96,11 @@ impl Disks {
         if all.used_percent() > open.used_percent() { all } else { open }
     }
 
+    /// How full the fullest one is.
+    pub fn highest_used_percent(&self) -> u64 {
+        self.0.iter().map(|disk| disk.used_percent()).max().unwrap_or(0)
+    }
+
     /// The bytes that they take together until each is this full.
     pub fn free_up_to(&self, percent: u64) -> u64 {
         self.open().map(|it| it.free_up_to(percent)).fold(0, u64::saturating_add)

@@ -576,6 +576,9 @@ async fn cancelled_drain_counts_the_moves_that_the_balancer_cancels() {
     cluster.await_metadata().await;
 
     assert_eq!(operator.text("drain 1 --cancel", 0).await, "cancelled 1 move\nbroker 1 is no longer drained\n");
+
+    operator.alter(&cluster, ConfigResource::brokers(), ConfigChange::set("vltava.balancer.drain", "66")).await;
+    assert!(operator.text("drain 66 --cancel", 0).await.ends_with("broker 66 is no longer drained\n"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

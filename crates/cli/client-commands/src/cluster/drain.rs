@@ -56,7 +56,9 @@ impl Drain {
             ids.iter().copied().filter(|id| leaves_quorum && voters.contains(*id)).collect();
 
         let mut run = Run::new(&self.flags, Goal::Drain(ids), &snapshot)?;
-        run.findings.extend(ids.iter().filter_map(|id| unknown_node(&snapshot, &voters, *id)));
+        // The balancer's list may have a mistyped id, which a cancellation must be able to remove.
+        let must_exist = ids.iter().filter(|id| !(self.flags.cancel && snapshot.draining.contains(id)));
+        run.findings.extend(must_exist.filter_map(|id| unknown_node(&snapshot, &voters, *id)));
         if !self.flags.cancel {
             run.findings.extend(snapshot.incompleteness(Severity::Error));
         }

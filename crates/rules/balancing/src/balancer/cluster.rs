@@ -18,6 +18,8 @@ pub struct Settings {
     pub broker_timeout: Duration,
     /// `window.ms`.
     pub window: Duration,
+    /// `bytes.per.second`. The brokers enforce it; here it is only needed for remedies.
+    pub bytes_per_second: i64,
     /// `drain`.
     pub draining: Vec<NodeId>,
 }

@@ -11,6 +11,8 @@ use crate::space::{Disk, FULL_PERCENT, RELIEVED_PERCENT, REPLACING_PERCENT, sum_
 
 /// Limits how long a full disk waits for deletions that the balancer has not seen begin.
 const MAX_UNSEEN_DELETE_DELAY: Duration = Duration::from_secs(300);
+/// A broker begins to relieve a directory at 80 %, so one that has got this full needs help.
+const UNRELIEVED_DIRECTORY_PERCENT: u64 = 90;
 /// A broker is *tight* if it is over half full, and this many percentage points fuller than the cluster. Such a broker
 /// is the first to fill at its daily peak.
 const TIGHT_MARGIN_PERCENT: u64 = 10;
@@ -98,18 +100,26 @@ impl DiskHistory {
         let id = planned.id;
         let disk = report.disks.fullest_sum();
         self.judge(context, id, disk, report.delete_delay);
+        if disk.used_percent() < FULL_PERCENT {
+            report_full_directory(context, id, report);
+        }
 
         let usable = report.disks.free_up_to(REPLACING_PERCENT);
         planned.free_bytes = usable.saturating_sub(report.incoming_bytes);
         planned.disk_bytes = report.disks.most_free_up_to(REPLACING_PERCENT);
 
         let swing = self.observe_swing(context, id, report);
-        let reserved_swing = if swing.has_been_full { swing.bytes() } else { 0 };
+        // A peak that may never return must not keep this broker from relieving one that is about to fill.
+        let is_any_critical = fullest_percent(context) >= REPLACING_PERCENT;
+        let reserved_swing = if swing.has_been_full && !is_any_critical { swing.bytes() } else { 0 };
         let spare = report.disks.free_up_to(RELIEVED_PERCENT).saturating_sub(reserved_swing);
         planned.reserved_bytes = usable - spare;
         if is_tight(context, disk) {
             // A new controller does not know which brokers have been full, and must not refill them in its first night.
             planned.peak_bytes = if swing.is_window_complete { swing.bytes() - reserved_swing } else { spare };
+        }
+        if swing.has_been_full {
+            planned.peak_bytes = planned.peak_bytes.max(swing.bytes() - reserved_swing);
         }
 
         if self.full.contains(&id) {
@@ -159,6 +169,23 @@ impl DiskHistory {
         swing.observe(context, disk.used_bytes());
         *swing
     }
+}
+
+/// The balancer does not know which replicas a directory has, so only an operator can relieve it with other brokers.
+fn report_full_directory(context: &mut Context<'_>, id: NodeId, report: &DiskReport) {
+    let percent = report.disks.highest_used_percent();
+    if percent >= UNRELIEVED_DIRECTORY_PERCENT {
+        let text = format!(
+            "a log directory of broker {id} is {percent} % full, and its other directories have not relieved it; \
+             enlarge that disk, or move one of its replicas with `vltava partitions reassign`"
+        );
+        context.block_at([id], Reason::Disk, text, []);
+    }
+}
+
+fn fullest_percent(context: &Context<'_>) -> u64 {
+    let reports = context.brokers.keys().filter_map(|id| context.report(*id));
+    reports.map(|report| report.disks.fullest_sum().used_percent()).max().unwrap_or(0)
 }
 
 fn is_tight(context: &Context<'_>, disk: Disk) -> bool {

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
+use types::NodeId;
+
 use super::waits::Blocked;
 use super::{Balancer, Context, figures, remaining};
+use crate::plan::disks::StaysFull;
 use crate::plan::layout::Layout;
 use crate::plan::{self, Reason, disks, leaders, replicas, traffic};
 
@@ -26,6 +29,27 @@ pub(super) enum TrafficPhase {
     ExhaustedAt(Duration),
 }
 
+fn full_disk_text(context: &Context<'_>, id: NodeId, obstacle: StaysFull) -> String {
+    let rack = context.brokers.get(&id).and_then(|broker| broker.rack.as_deref());
+    let add_broker = rack.map_or("add a broker".to_owned(), |rack| format!("add a broker in rack {rack}"));
+    let cause = match obstacle {
+        StaysFull::OtherFiles => {
+            "its replicas are too small to free enough; look for other files on its disks, or enlarge them".to_owned()
+        }
+        StaysFull::Pinned => {
+            "its other replicas cannot move: they are pinned or moving, or their partitions have a replica that is down"
+                .to_owned()
+        }
+        StaysFull::NoTarget => {
+            format!("every broker that may take its replicas has those partitions already; {add_broker}")
+        }
+        StaysFull::NoSpace => {
+            format!("the others lack space for its replicas, now or at their recent peaks; {add_broker}")
+        }
+    };
+    format!("broker {id} is nearly full, and {cause}")
+}
+
 impl Balancer {
     pub(super) fn even_out(
         &mut self,
@@ -35,9 +59,8 @@ impl Balancer {
     ) {
         let mut layout = Layout::new(brokers, partitions, &[]);
         (layout.reason, layout.keeps_reserve) = (Reason::Disk, true);
-        for id in disks::relieve(&mut layout) {
-            let text =
-                format!("broker {id} is nearly full, and no other can take enough of its replicas; add a broker");
+        for (id, obstacle) in disks::relieve(&mut layout) {
+            let text = full_disk_text(context, id, obstacle);
             context.block_at([id], Reason::Disk, text, []);
         }
         context.admit(layout.moves());

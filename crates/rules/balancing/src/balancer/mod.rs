@@ -35,6 +35,7 @@ use self::disks::DiskHistory;
 pub use self::figures::Figures;
 pub use self::waits::Wait;
 use crate::plan::{self, Move, Obstacle, Reason};
+use crate::space::REPLACING_PERCENT;
 
 /// The replicas that one broker copies at a time.
 pub const MAX_COPIES: usize = 5;
@@ -96,6 +97,8 @@ struct Context<'a> {
     brokers: BTreeMap<NodeId, &'a BrokerState>,
     /// The replicas that each broker is copying.
     copies: BTreeMap<NodeId, usize>,
+    /// The size of the copies to each broker that start in this round.
+    started_bytes: BTreeMap<NodeId, u64>,
     round: Round,
 }
 
@@ -236,7 +239,15 @@ impl<'a> Context<'a> {
         }
         let running = cluster.partitions.iter().filter_map(PartitionState::own_move).collect();
         let brokers = cluster.brokers.iter().map(|it| (it.id, it)).collect();
-        Context { now, settings, cluster, brokers, copies, round: Round { running, ..Round::default() } }
+        Context {
+            now,
+            settings,
+            cluster,
+            brokers,
+            copies,
+            started_bytes: BTreeMap::new(),
+            round: Round { running, ..Round::default() },
+        }
     }
 
     fn is_active(&self, id: NodeId) -> bool {
@@ -269,14 +280,33 @@ impl<'a> Context<'a> {
     /// Starts the moves whose targets are not busy with other copies, in this order.
     fn admit(&mut self, moves: Vec<Move>) {
         for planned in moves {
-            let is_busy = |id: NodeId| self.copies.get(&id).is_some_and(|copies| *copies >= MAX_COPIES);
+            let is_busy = |id: NodeId| self.is_busy(id, planned.bytes);
             if planned.added().any(is_busy) || self.round.starts.len() >= MAX_MOVES_PER_ROUND {
                 self.round.queued += 1;
                 continue;
             }
-            planned.added().for_each(|id| *self.copies.entry(id).or_default() += 1);
+            for id in planned.added() {
+                *self.copies.entry(id).or_default() += 1;
+                *self.started_bytes.entry(id).or_default() += planned.bytes;
+            }
             self.round.starts.push(planned);
         }
+    }
+
+    /// Whether a further copy of this size must wait for the broker's running ones.
+    fn is_busy(&self, id: NodeId, bytes: u64) -> bool {
+        let copies = self.copies.get(&id).copied().unwrap_or(0);
+        if copies >= MAX_COPIES {
+            return true;
+        }
+        let Some(report) = self.report(id).filter(|_| copies > 0) else { return false };
+
+        // A broker puts each new copy on its emptiest disk, and does not know how large the running ones will get. So
+        // they must fit that disk together. With one disk, the plan has checked that.
+        let on_one_disk = report.disks.most_free_up_to(REPLACING_PERCENT);
+        let has_several_disks = on_one_disk < report.disks.free_up_to(REPLACING_PERCENT);
+        let incoming = report.incoming_bytes.saturating_add(self.started_bytes.get(&id).copied().unwrap_or(0));
+        has_several_disks && incoming.saturating_add(bytes) > on_one_disk
     }
 }
 

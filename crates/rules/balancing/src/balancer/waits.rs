@@ -116,8 +116,9 @@ impl Context<'_> {
                 }
                 Stall::TargetDown(id) => format!("the copies to broker {id} wait until it returns or counts as lost"),
                 Stall::NoProgress(id) => format!(
-                    "the copies to broker {id} make no progress, although it runs; its log says why it cannot fetch, \
-                     and `vltava cluster drain {id}` gives them other targets"
+                    "the copies to broker {id} make no progress, although it runs; read its log, check that \
+                     vltava.balancer.bytes.per.second is not tiny, or give them other targets with \
+                     `vltava cluster drain {id}`"
                 ),
                 Stall::NotCancelled => "moves continue, because the ISR or the ELR needs their new replicas".to_owned(),
             };
@@ -173,9 +174,13 @@ impl Context<'_> {
             return remedy;
         }
         let ids = leaving.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
-        match leaving.iter().any(|id| self.is_draining(*id)) {
-            true => format!("{remedy}, or cancel the drain and run `vltava cluster drain {ids} --ignore-racks`"),
-            false => format!("{remedy}, or run `vltava cluster drain {ids} --ignore-racks`"),
+        // With --ignore-racks the command moves the replicas itself, so the balancer's rate would not apply.
+        let command =
+            format!("`vltava cluster drain {ids} --ignore-racks --throttle {}`", self.settings.bytes_per_second);
+        if leaving.iter().any(|id| self.is_draining(*id)) {
+            format!("{remedy}, or cancel the drain and run {command}")
+        } else {
+            format!("{remedy}, or run {command}")
         }
     }
 }

@@ -106,6 +106,7 @@ impl Balancer {
             is_enabled: self.is_enabled(image),
             broker_timeout: time(key!("vltava.balancer.broker.timeout.ms")),
             window: time(key!("vltava.balancer.window.ms")),
+            bytes_per_second: live_config::cluster_long(image, &self.file, key!("vltava.balancer.bytes.per.second")),
             draining: drained_ids(&live_config::cluster_value(image, &self.file, BALANCER_DRAIN).unwrap_or_default()),
         }
     }
@@ -342,8 +343,13 @@ mod tests {
     #[test]
     fn standby_without_a_leader_trusts_its_image_only_for_a_minute() {
         let time = Duration::from_secs;
-        let settings =
-            Settings { is_enabled: true, broker_timeout: time(1_800), window: time(86_400), draining: Vec::new() };
+        let settings = Settings {
+            is_enabled: true,
+            broker_timeout: time(1_800),
+            window: time(86_400),
+            bytes_per_second: 1,
+            draining: Vec::new(),
+        };
         assert!(trusts_image(time(60), &settings));
         assert!(!trusts_image(time(61), &settings));
     }

@@ -295,6 +295,57 @@ fn equal_empty_disks_take_all_replicas_of_a_drained_broker() {
 }
 
 #[test]
+fn copies_that_run_together_fit_one_disk_of_their_target() {
+    let mut model = settled(3, 0, 1);
+    model.add(4, None);
+    model.machine(4).directories = Directories::OnEqualDisks;
+    // Each of its disks takes 19 GiB, which is three replicas.
+    model.machine(4).disk_bytes = 90 * GIB;
+    model.settings.draining = vec![3];
+    model.run_for(model.tick);
+    assert_eq!(model.started.len(), 3);
+    model.run_for(2 * HOUR);
+    assert_eq!(model.counts(), [12, 12, 0, 12]);
+}
+
+#[test]
+fn full_directory_that_its_broker_does_not_relieve_blocks_the_balancer() {
+    let mut model = settled(3, 0, 1);
+    model.machine(1).directories = Directories::OneOfTwoUsed;
+    model.machine(1).other_bytes = 415 * GIB;
+    model.run_for(10 * MINUTE);
+    assert!(model.last.is_blocked && model.waits_for("directory of broker 1 is 95 % full"), "{:?}", model.last);
+}
+
+#[test]
+fn brokers_that_were_full_once_relieve_one_that_is_about_to_fill() {
+    let mut model = settled(4, 0, 2);
+    for other_bytes in [800 * GIB, 0] {
+        (1..=3).for_each(|id| model.machine(id).other_bytes = other_bytes);
+        model.run_for(HOUR);
+    }
+    model.machine(4).other_bytes = 745 * GIB;
+    model.run_for(2 * HOUR);
+    assert!(model.bytes(4).0 < 850 * GIB && model.count(4) < 18, "{:?}, {:?}", model.counts(), model.last);
+}
+
+#[test]
+fn disk_that_stays_full_names_its_obstacle() {
+    let assert_named = |racks, brokers, other_gib: [u64; 2], is_pinned, cause: &str| {
+        let mut model = settled(brokers, racks, 1);
+        model.partitions.iter_mut().for_each(|it| it.is_pinned = is_pinned);
+        (2..=brokers).for_each(|id| model.machine(id).other_bytes = other_gib[1] * GIB);
+        model.machine(1).other_bytes = other_gib[0] * GIB;
+        model.run_for(2 * HOUR);
+        assert!(model.last.is_blocked && model.waits_for(cause), "{cause}: {:?}", model.last);
+    };
+    assert_named(0, 4, [850, 0], false, "look for other files");
+    assert_named(0, 4, [780, 0], true, "they are pinned");
+    assert_named(3, 3, [780, 0], false, "has those partitions already; add a broker in rack 1");
+    assert_named(0, 4, [780, 720], false, "the others lack space");
+}
+
+#[test]
 fn full_disk_of_a_cordoned_broker_is_relieved() {
     let mut model = settled(6, 0, 6);
     model.machine(1).state.is_cordoned = true;
@@ -442,7 +493,7 @@ fn partition_that_rejects_writes_for_lack_of_a_rack_names_the_rack_and_the_comma
     model.set_running(5, false);
     model.set_running(6, false);
     model.run_for(HOUR);
-    let expected = "add a broker in rack 0, or run `vltava cluster drain 5 6 --ignore-racks`; until then, acks=all";
+    let expected = "add a broker in rack 0, or run `vltava cluster drain 5 6 --ignore-racks --throttle 1000`; until then, acks=all";
     assert!(model.waits_for(expected), "{:?}", model.last);
 }
 

@@ -43,11 +43,19 @@ pub(super) enum Directories {
     OnEqualDisks,
     /// Four directories on one disk.
     OnSharedDisk,
+    /// Two directories on two disks, of which the first has all the data.
+    OneOfTwoUsed,
 }
 
 impl Machine {
     fn disks(&self, used_bytes: u64) -> Disks {
         let (ids, parts): (&[u64], u64) = match self.directories {
+            Directories::OneOfTwoUsed => {
+                let total_bytes = self.disk_bytes / 2;
+                let disk =
+                    |id, free_bytes| Disk { total_bytes, file_system_id: Some(id), free_bytes, ..Disk::default() };
+                return Disks::new(vec![disk(1, total_bytes.saturating_sub(used_bytes)), disk(2, total_bytes)]);
+            }
             Directories::One => (&[1], 1),
             Directories::OnEqualDisks => (&[1, 2, 3, 4], 4),
             Directories::OnSharedDisk => (&[1, 1, 1, 1], 1),
@@ -94,8 +102,13 @@ pub(super) struct Model {
 impl Model {
     /// Brokers 1 to `brokers`, in `racks` racks in turn, and topics of 12 partitions with three replicas of 5 GiB.
     pub(super) fn new(brokers: NodeId, racks: NodeId, topics: usize) -> Model {
-        let settings =
-            Settings { is_enabled: true, broker_timeout: 30 * MINUTE, window: 24 * HOUR, draining: Vec::new() };
+        let settings = Settings {
+            is_enabled: true,
+            broker_timeout: 30 * MINUTE,
+            window: 24 * HOUR,
+            bytes_per_second: 1_000,
+            draining: Vec::new(),
+        };
         let mut model = Model {
             now: Duration::ZERO,
             tick: MINUTE,
