@@ -289,12 +289,12 @@ async fn descriptions_name_the_dead_voters_of_a_lost_quorum() {
     operator.change(&cluster, "vltava topics create orders --replication-factor 3").await;
     cluster.kill(1).await;
     cluster.kill(2).await;
+    // If node 3 was the quorum's leader, it still describes the quorum until it has resigned.
+    operator.wait_for_error("vltava quorum describe --timeout-ms 5000", "nodes 1, 2 are down").await;
 
     let described = operator.run("vltava cluster describe --timeout-ms 5000 2>&1");
     assert_eq!(described.lines().filter(|line| line.ends_with(" unreachable")).count(), 2, "{described}");
     assert!(described.contains("nodes 1, 2 are down") && !described.contains("format a new one"), "{described}");
-    let quorum = operator.run("! vltava quorum describe --timeout-ms 5000 2>&1");
-    assert!(quorum.contains("nodes 1, 2 are down"), "{quorum}");
     let topic = operator.run("vltava topics describe orders --timeout-ms 5000 2>&1");
     assert!(topic.contains("PARTITION") && topic.contains("the reassignments could not be read"), "{topic}");
 }
