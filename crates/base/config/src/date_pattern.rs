@@ -145,7 +145,9 @@ impl DatePattern {
     }
 
     fn compile(pattern: &str, is_joda: bool) -> Result<DatePattern, String> {
-        let (mut parts, mut letters, mut is_quoted) = (Vec::new(), pattern.chars().peekable(), false);
+        let mut parts = Vec::new();
+        let mut letters = pattern.chars().peekable();
+        let mut is_quoted = false;
         while let Some(letter) = letters.next() {
             match letter {
                 '\'' if letters.next_if_eq(&'\'').is_none() => is_quoted = !is_quoted,

@@ -64,7 +64,8 @@ async fn respond(stream: impl AsyncRead + AsyncWrite + Unpin, script: &Script, r
     requests.lock().push([target.into(), header("authorization: ").into(), String::from_utf8(body).unwrap()]);
     let not_found = json!({"error_code": 40403, "message": target});
     let response = script.iter().find(|(request, _)| request == target).map_or(&not_found, |(_, response)| response);
-    let (status, body) = (response["error_code"].as_u64().map_or(200, status_of), response.to_string());
+    let status = response["error_code"].as_u64().map_or(200, status_of);
+    let body = response.to_string();
     let response = format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     stream.write_all(response.as_bytes()).await.unwrap();
     stream.flush().await.unwrap();

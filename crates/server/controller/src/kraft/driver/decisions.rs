@@ -72,7 +72,8 @@ impl Driver {
     }
 
     fn decide(&mut self, queued: QueuedCommand) {
-        let (now, status) = (self.now(), self.parts.kraft.status());
+        let now = self.now();
+        let status = self.parts.kraft.status();
         // Dropping the command fails it with NOT_CONTROLLER.
         let Some(active) = &mut self.active else { return };
         status.commands.add(1);
@@ -90,7 +91,8 @@ impl Driver {
         let is_due = |active: &&mut Active| active.deadline().is_some_and(|deadline| deadline <= now.monotonic);
         let Some(active) = self.active.as_mut().filter(is_due) else { return };
         // This process's broker is alive if this thread is. After a pause of the whole process, it is not fenced.
-        let (broker_id, broker_epoch) = (self.parts.quorum.local_id(), self.parts.cluster.broker_epoch());
+        let broker_id = self.parts.quorum.local_id();
+        let broker_epoch = self.parts.cluster.broker_epoch();
         if broker_epoch >= 0 && active.image().is_active(broker_id) {
             let heartbeat = BrokerHeartbeat {
                 broker_id,
@@ -112,11 +114,13 @@ impl Driver {
         let now = self.now();
         let can_resign = !self.is_sole_voter();
         let Some(active) = &mut self.active else { return Ok(()) };
-        let (epoch, drafts) = (active.epoch, active.take_drafts());
+        let epoch = active.epoch;
+        let drafts = active.take_drafts();
         if drafts.is_empty() {
             return Ok(());
         }
-        let (base, size) = (self.log.end(), self.log.size());
+        let base = self.log.end();
+        let size = self.log.size();
         let end_offset = match self.log.append_records(&drafts, epoch, now.wall_ms) {
             Ok(end_offset) => end_offset,
             Err(AppendFailure::Broken(reason)) => return Err(reason),

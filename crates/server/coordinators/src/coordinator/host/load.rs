@@ -56,7 +56,9 @@ impl<L: Hosted> Host<L> {
     }
 
     pub(super) fn replay(&self) -> Result<(L, Uncommitted), String> {
-        let (start, end, mut tail) = (self.partition.log_start(), self.partition.log_end(), L::REPLAY_TAIL);
+        let start = self.partition.log_start();
+        let end = self.partition.log_end();
+        let mut tail = L::REPLAY_TAIL;
         loop {
             let from = end.saturating_sub(tail).max(start);
             let replayed = self.replay_from(from)?;
@@ -68,7 +70,8 @@ impl<L: Hosted> Host<L> {
     }
 
     fn replay_from(&self, mut offset: Offset) -> Result<(L, Uncommitted), String> {
-        let (mut uncommitted, committed) = (Uncommitted::default(), self.safe_end());
+        let mut uncommitted = Uncommitted::default();
+        let committed = self.safe_end();
         let mut ledger = L::default();
         let end = self.partition.log_end();
         while offset < end {
