@@ -1,5 +1,5 @@
-//! Counts user-space instructions under Callgrind: for small Produce requests, for wide ones that three nodes replicate,
-//! and for a fetch in a session with one active partition.
+//! Counts user-space instructions under Callgrind: for small Produce requests, for wide and narrow ones that three nodes
+//! replicate, and for a fetch in a session with one active partition.
 //!
 //! A fetch's cycle sends an incremental fetch, lets it park, and completes it with one record. Cycles without the fetch are
 //! subtracted. The lower quartile of the samples leaves out periodic work, such as checkpoints of all partitions.
@@ -59,6 +59,8 @@ enum Table {
     Produce,
     /// Wide Produce requests that three nodes replicate.
     Replicated,
+    /// Produce requests with one record, which three nodes replicate and two consumers read.
+    Narrow,
     /// A fetch in a small and in a large session.
     Fetch,
 }
@@ -93,7 +95,10 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         compare("Instructions per produced record", on_one_node)?;
     }
     if is_selected(Table::Replicated) {
-        compare("Instructions per partition of a replicated request", replicated::count)?;
+        compare("Instructions per partition of a replicated request", replicated::count_wide)?;
+    }
+    if is_selected(Table::Narrow) {
+        compare("Instructions per replicated request of one record", replicated::count_narrow)?;
     }
 
     if is_selected(Table::Fetch) {

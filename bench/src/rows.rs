@@ -79,6 +79,7 @@ enum Load {
     ProduceBesideFloor(Shape),
     Defaults(Shape),
     Window { partitions: i32 },
+    WindowWithoutFsync { partitions: i32 },
     Consume { batch_bytes: usize, readers: Readers },
     EndToEnd { records_per_second: u64, value_bytes: usize },
     Polling { records_per_second: u64, value_bytes: usize },
@@ -146,7 +147,8 @@ impl Row {
 
     /// True if it runs third-party clients.
     pub fn needs_producers(&self) -> bool {
-        matches!(self.load, Load::Window { .. }) || self.cluster_load().is_some_and(cluster::Load::needs_producers)
+        matches!(self.load, Load::Window { .. } | Load::WindowWithoutFsync { .. })
+            || self.cluster_load().is_some_and(cluster::Load::needs_producers)
     }
 
     /// Makes one leg.
@@ -175,6 +177,7 @@ impl Row {
             Load::Produce(_)
                 | Load::ProduceBesideFloor(_)
                 | Load::Window { .. }
+                | Load::WindowWithoutFsync { .. }
                 | Load::Consume { readers: Readers::Cached(1), .. }
                 | Load::EndToEnd { .. }
                 | Load::Polling { .. }
@@ -201,6 +204,7 @@ impl Load {
             Load::ProduceBesideFloor(shape) => produce::run_beside_floor(leg, shape),
             Load::Defaults(shape) => defaults::run(leg, shape),
             Load::Window { partitions } => window::run(leg, *partitions),
+            Load::WindowWithoutFsync { partitions } => window::run_without_fsync(leg, *partitions),
             Load::Consume { batch_bytes, readers } => consume::run(leg, *batch_bytes, *readers),
             Load::EndToEnd { records_per_second, value_bytes } => {
                 latency::run_beside_floor(leg, *records_per_second, *value_bytes)

@@ -63,7 +63,7 @@ impl Window {
 /// On one node with its default durability. Kafka's warm server has that; Vltava needs a server of its own.
 pub fn run(leg: &Leg<'_>, partitions: i32) -> Result<Measurement, Failure> {
     match leg.program {
-        Program::Kafka(_) => leg.with_topic(partitions, |topic| produce(leg, leg.server, topic, partitions)),
+        Program::Kafka(_) => run_without_fsync(leg, partitions),
         Program::Vltava(_) => {
             let settings = "vltava.durability=replicated-or-synced\n";
             let server = Server::start_with(leg.program, leg.scratch.place("window")?, settings)?;
@@ -71,6 +71,11 @@ pub fn run(leg: &Leg<'_>, partitions: i32) -> Result<Measurement, Failure> {
             produce(leg, &server, TOPIC, partitions)
         }
     }
+}
+
+/// On the run's own server, which has Kafka's durability in both programs.
+pub fn run_without_fsync(leg: &Leg<'_>, partitions: i32) -> Result<Measurement, Failure> {
+    leg.with_topic(partitions, |topic| produce(leg, leg.server, topic, partitions))
 }
 
 fn produce(leg: &Leg<'_>, server: &Server, topic: &str, partitions: i32) -> Result<Measurement, Failure> {

@@ -111,6 +111,13 @@ pub const ROWS: &[Row] = &[
         load: Load::Window { partitions: 100 },
     },
     Row {
+        name: "window-100-without-fsync",
+        what: "The load of window-100 with equal guarantees: Vltava has vltava.durability=kafka",
+        figures: &window(Times(1.5)),
+        most_rounds: ANY,
+        load: Load::WindowWithoutFsync { partitions: 100 },
+    },
+    Row {
         name: "window-1",
         what: "The load of window-1000 with one partition",
         figures: &window_beside_disk(Times(1.0)),

@@ -97,6 +97,34 @@ pub const ROWS: &[&[Row]] = &[
             Setup::SixteenWorkers,
         ),
         row(
+            "cluster-omb-16",
+            "Java: one producer, 16 partitions, linger.ms=1, 20,000 records a second",
+            COST,
+            OMB_16,
+            Setup::Plain,
+        ),
+        row(
+            "cluster-omb-16-sustained",
+            "The load of cluster-omb-16 at the highest rate with a p99 below 100 ms",
+            SUSTAINED,
+            Application { scenario: Scenario::Sustained, ..OMB_16 },
+            Setup::Plain,
+        ),
+        row(
+            "cluster-omb-100",
+            "Java: four producers, 100 partitions, linger.ms=1, 5,000 records a second in all",
+            COST,
+            OMB_100,
+            Setup::Plain,
+        ),
+        row(
+            "cluster-omb-100-sustained",
+            "The load of cluster-omb-100 at the highest rate with a p99 below 100 ms",
+            SUSTAINED,
+            Application { scenario: Scenario::Sustained, ..OMB_100 },
+            Setup::Plain,
+        ),
+        row(
             "cluster-retention",
             "librdkafka: 6 partitions, 10,000 records a second, past a retention of 16 MiB in segments of 4 MiB",
             COST,
@@ -134,6 +162,9 @@ pub const ROWS: &[&[Row]] = &[
 const LZ4: Application = Application { batching: ("lz4", 50), ..keyed(6, 15_000) };
 const PRODUCERS_50: Application = Application { producers: 50, ..keyed(6, 250) };
 const KEYED_300_JAVA: Application = Application { client: Client::Java, batching: ("none", 20), ..keyed(300, 5_000) };
+// Two shapes of the OpenMessaging Benchmark. Their rates are the highest round ones that Kafka sustains on two cores.
+const OMB_16: Application = Application { client: Client::Java, batching: ("none", 1), ..keyed(16, 20_000) };
+const OMB_100: Application = Application { producers: 4, partitions: 100, rate: 5_000, ..OMB_16 };
 const BESIDE_BACKLOG: Application = Application { scenario: Scenario::ColdBacklog, ..keyed(6, 500) };
 
 const END_TO_END: Figure = lower("end-to-end p99", "ms", Nothing, |leg| leg.latency.p99_us / 1e3);
