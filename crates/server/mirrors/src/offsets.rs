@@ -206,6 +206,18 @@ impl Mirrors {
         Ok(self.group_ids().into_iter().filter(|id| self.local_group(id).is_some_and(has_any)).collect())
     }
 
+    /// One of `topics` in which a consumer in this cluster has committed, if the group has no members now. `topics` are
+    /// in order.
+    pub(super) fn topic_of_departed_consumer(&self, id: &Str, topics: &[Str]) -> Option<Str> {
+        let group = self.local_group(id).filter(|group| !group.has_members)?;
+        for ((topic, _), own) in group.offsets {
+            if topics.binary_search(&topic).is_ok() && is_from_client(&own, self.rewound_ms(&topic)) {
+                return Some(topic);
+            }
+        }
+        None
+    }
+
     pub(super) fn rewound_ms(&self, topic: &str) -> i64 {
         self.image().mirrored_topic(topic).map_or(-1, |it| it.number(REWOUND_MS))
     }

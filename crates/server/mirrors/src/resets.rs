@@ -1,5 +1,8 @@
 //! An operator's reset of a group in this cluster stays, also while the group has members at the source. The group's
 //! offsets then grow stale, so the mirror reports it, and a failover names it.
+//!
+//! A failover also names a group that has consumed here and has no members now. The mirror cannot tell an application
+//! that has moved early from a test with the same group id, after which the application would skip records.
 
 use types::Str;
 
@@ -24,8 +27,16 @@ impl Mirrors {
     /// For the groups whose coordinator is on this broker. `topics` are in order.
     pub(super) fn describe_resets(&self, topics: &[Str]) -> Vec<Str> {
         let notes = self.group_ids().into_iter().filter_map(|id| {
-            let topic = self.reset_topic(&id, topics)?;
-            Some(format!("group {id} was reset here, and continues {topic} there instead of at the source's offsets"))
+            if let Some(topic) = self.reset_topic(&id, topics) {
+                return Some(format!(
+                    "group {id} was reset here, and continues {topic} there instead of at the source's offsets"
+                ));
+            }
+            let topic = self.topic_of_departed_consumer(&id, topics)?;
+            Some(format!(
+                "group {id} has consumed {topic} here, and continues there instead of at the source's offsets; if that \
+                 was a test, move it back with `vltava groups reset-offsets` before its application starts"
+            ))
         });
         notes.take(MAX_NOTES).map(Str::from).collect()
     }

@@ -30,6 +30,20 @@ fn reset_here_stays_through_a_restart_and_a_promotion() {
 }
 
 #[test]
+fn failover_names_a_stopped_group_that_a_test_consumer_has_moved() {
+    let pair = pair_of(&single(), &single(), &[]).copy(&[]);
+    ["tested", "untouched"].into_iter().for_each(|group| pair.source().commit_offset(group, 1));
+    pair.source().run_for(3_000);
+    pair.target().commit_in_epoch("tested", 3, 0);
+    pair.source().run_for(3_000);
+
+    let notes = pair.run("failover").notes;
+
+    assert!(notes.iter().any(|note| note.contains("group tested has consumed")), "{notes:?}");
+    assert!(!notes.iter().any(|note| note.contains("untouched")), "{notes:?}");
+}
+
+#[test]
 fn deletion_of_a_group_is_rejected_while_the_mirror_would_undo_it() {
     let pair = pair_of(&single(), &single(), &[]).copy(&[]);
     ["excluded", "switched"].into_iter().for_each(|group| pair.source().commit_offset(group, 2));
