@@ -1,5 +1,7 @@
 //! What brokers and the balancer in the active controller tell each other, as JSON.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use types::NodeId;
 
@@ -38,6 +40,8 @@ pub struct Status {
     pub directory_moves: Vec<DirectoryMove>,
     /// The number of planned moves that wait for others.
     pub queued: usize,
+    /// The bytes that those moves will copy. Earlier versions report 0.
+    pub queued_bytes: u64,
     /// What keeps it from acting.
     pub waits: Vec<Wait>,
     /// The figures from which it decides, for each registered broker. Earlier versions do not report them.
@@ -146,8 +150,28 @@ pub struct DirectoryMove {
     pub to: String,
     /// The size of the replica.
     pub bytes: u64,
-    /// The part that is copied. Earlier versions do not report it.
+    /// The part that is copied. Earlier versions do not report it, or the next two fields.
     pub copied_bytes: Option<u64>,
+    /// The mean rate since the move began; `None` in its first second.
+    pub bytes_per_second: Option<u64>,
+    /// The time that the rest takes at that rate.
+    pub remaining_ms: Option<u64>,
+}
+
+impl DirectoryMove {
+    /// Sets the copied bytes, and the rate and the remaining time that follow from them.
+    pub fn set_progress(&mut self, copied_bytes: u64, age: Duration) {
+        self.copied_bytes = Some(copied_bytes);
+        self.bytes_per_second = (age.as_secs() > 0).then(|| (copied_bytes as f64 / age.as_secs_f64()) as u64);
+
+        let missing_bytes = self.bytes.saturating_sub(copied_bytes);
+        self.remaining_ms = self.bytes_per_second.and_then(|rate| remaining_ms(missing_bytes, rate));
+    }
+}
+
+/// The time to copy these bytes, rounded up to whole seconds because the rate varies. `None` at a rate of zero.
+pub fn remaining_ms(missing_bytes: u64, bytes_per_second: u64) -> Option<u64> {
+    (bytes_per_second > 0).then(|| missing_bytes.div_ceil(bytes_per_second).saturating_mul(1_000))
 }
 
 /// Something that keeps the balancer from acting.
@@ -164,4 +188,21 @@ pub struct Wait {
     pub is_blocking: bool,
     /// The first of the partitions that it holds up, as `TOPIC-NUMBER`, of the topics that the caller may describe.
     pub partitions: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directory_move_has_a_rate_and_a_remaining_time_after_its_first_second() {
+        let progress = |copied_bytes, age_ms| {
+            let mut moving = DirectoryMove { bytes: 1_000, ..DirectoryMove::default() };
+            moving.set_progress(copied_bytes, Duration::from_millis(age_ms));
+            (moving.bytes_per_second, moving.remaining_ms)
+        };
+        assert_eq!(progress(100, 500), (None, None));
+        assert_eq!(progress(0, 5_000), (Some(0), None));
+        assert_eq!(progress(300, 2_000), (Some(150), Some(5_000)));
+    }
 }

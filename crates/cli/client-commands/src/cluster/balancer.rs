@@ -68,7 +68,7 @@ fn print_drains(report: &mut Report, status: &Status) {
 
 fn print_figures(report: &mut Report, status: &Status) {
     let percent = |value: Option<u64>| dash(value.map(|value| format!("{value}%")));
-    let mut table = Table::new(&["BROKER", "REPLICAS", "PREFERRED LEADERS", "TRAFFIC/S", "OF MEAN", "DISKS USED"]);
+    let mut table = Table::new(&["BROKER", "REPLICAS", "PREFERRED LEADERS", "TRAFFIC/S", "OF MEAN", "ALL DISKS USED"]);
     for broker in &status.figures {
         table.row([
             broker.id.to_string(),
@@ -88,6 +88,7 @@ fn print_figures(report: &mut Report, status: &Status) {
 }
 
 fn print_moves(report: &mut Report, status: &Status) {
+    let time_left = |ms: Option<u64>| dash(ms.map(|ms| format_duration(i64::try_from(ms).unwrap_or(i64::MAX))));
     let mut table =
         Table::new(&["TOPIC", "PARTITION", "FROM", "TO", "SIZE", "REASON", "COPIED", "RATE/S", "TIME LEFT"]);
     for it in &status.moves {
@@ -100,7 +101,7 @@ fn print_moves(report: &mut Report, status: &Status) {
             it.reason.clone(),
             dash(it.copied_bytes.map(size::format)),
             dash(it.bytes_per_second.map(size::format)),
-            dash(it.remaining_ms.map(|ms| format_duration(i64::try_from(ms).unwrap_or(i64::MAX)))),
+            time_left(it.remaining_ms),
         ]);
     }
     for it in &status.directory_moves {
@@ -112,8 +113,8 @@ fn print_moves(report: &mut Report, status: &Status) {
             size::format(it.bytes),
             Reason::Disk.name().to_owned(),
             dash(it.copied_bytes.map(size::format)),
-            "-".to_owned(),
-            "-".to_owned(),
+            dash(it.bytes_per_second.map(size::format)),
+            time_left(it.remaining_ms),
         ]);
     }
     if !table.is_empty() {
@@ -121,11 +122,13 @@ fn print_moves(report: &mut Report, status: &Status) {
         report.table(&table, "");
     }
     if status.queued > 0 {
-        report.line(format!("{} will follow", counted(status.queued, "more move")));
+        let moves = counted(status.queued, "more move");
+        report.line(format!("{moves} will follow, with {} to copy", size::format(status.queued_bytes)));
     }
     report.set("moves", json!(status.moves));
     report.set("directory_moves", json!(status.directory_moves));
     report.set("queued", status.queued);
+    report.set("queued_bytes", status.queued_bytes);
 }
 
 /// Asks the balancer to drain these brokers, and waits until they have no replicas.

@@ -210,8 +210,16 @@ impl Balancer {
 
         planned.state = State::Excluded;
         let Some(report) = context.report(id) else {
-            let remedy = "if that lasts, read its log, or store vltava.balancer.enable=true in the cluster";
-            context.block(Reason::Requested, format!("broker {id} has not reported its disks; {remedy}"));
+            // The first reports follow within seconds of the first round, so the remedy would only confuse.
+            let lifetime = context.settings.report_lifetime();
+            let is_overdue = self.working_since.is_some_and(|since| context.now >= since + lifetime);
+            let text = if is_overdue {
+                let remedy = "if that lasts, read its log, or store vltava.balancer.enable=true in the cluster";
+                format!("broker {id} has not reported its disks; {remedy}")
+            } else {
+                format!("broker {id} has not reported its disks yet")
+            };
+            context.block(Reason::Requested, text);
             return planned;
         };
         let is_failing = broker.is_unfit || is_in_crash_loop || self.absences.has_stalled_copy(id);

@@ -55,6 +55,8 @@ pub struct Round {
     pub running: Vec<Move>,
     /// The number of planned moves that wait for others to end.
     pub queued: usize,
+    /// The bytes that those moves will copy.
+    pub queued_bytes: u64,
     /// What keeps it from acting.
     pub waits: Vec<Wait>,
     /// A node has no balancer, so nothing starts.
@@ -70,6 +72,8 @@ pub struct Round {
 pub struct Balancer {
     down_since: BTreeMap<NodeId, Duration>,
     absences: Absences,
+    /// The first round since the balancer was turned on, or since this controller became active.
+    working_since: Option<Duration>,
     /// When over a third of the brokers were last seen down.
     large_outage_at: Option<Duration>,
     /// Since when all established replicas have been in sync, apart from those of partitions that are lost.
@@ -134,8 +138,10 @@ impl Balancer {
         }
         context.wait_for_stalled_moves(&self.absences);
         if !settings.is_enabled {
+            self.working_since = None;
             return context.round;
         }
+        self.working_since.get_or_insert(now);
         if let Some(id) = self.foreign_node(&context) {
             context.block(Reason::Requested, foreign_node_text(id));
             context.round.is_resting = true;
@@ -283,6 +289,7 @@ impl<'a> Context<'a> {
             let is_busy = |id: NodeId| self.is_busy(id, planned.bytes);
             if planned.added().any(is_busy) || self.round.starts.len() >= MAX_MOVES_PER_ROUND {
                 self.round.queued += 1;
+                self.round.queued_bytes += planned.bytes * planned.added().count() as u64;
                 continue;
             }
             for id in planned.added() {

@@ -51,6 +51,8 @@ enum Stall {
     NoLeader,
     TargetDown(NodeId),
     NoProgress(NodeId),
+    /// A replica that stays is offline, and the controller ends a move only when all targets are in the ISR.
+    KeptReplicaDown(NodeId),
     NotCancelled,
 }
 
@@ -98,6 +100,8 @@ impl Context<'_> {
                 Stall::TargetDown(id)
             } else if let Some(id) = moving.added().find(|id| absences.is_copy_stalled(&moving.key, *id)) {
                 Stall::NoProgress(id)
+            } else if let Some(id) = partition.target().find(|id| !self.is_active(*id)) {
+                Stall::KeptReplicaDown(id)
             } else {
                 continue;
             };
@@ -120,6 +124,9 @@ impl Context<'_> {
                      vltava.balancer.bytes.per.second is not tiny, or give them other targets with \
                      `vltava cluster drain {id}`"
                 ),
+                Stall::KeptReplicaDown(id) => {
+                    format!("moves cannot end until broker {id}, which keeps its replicas, returns or counts as lost")
+                }
                 Stall::NotCancelled => "moves continue, because the ISR or the ELR needs their new replicas".to_owned(),
             };
             if matches!(stall, Stall::NoLeader | Stall::NoProgress(_)) {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use activity_reports::balancer::{BrokerFigures, Moving, Status, Wait};
+use activity_reports::balancer::{BrokerFigures, Moving, Status, Wait, remaining_ms};
 use balancing::balancer::Round;
 use balancing::plan::{Move, Reason};
 use types::{NodeId, TopicPartition};
@@ -48,7 +48,7 @@ impl Sizes {
     /// What producers write meanwhile makes the replica grow, but does not bring its end nearer.
     fn remaining_ms(&self) -> Option<u64> {
         let gain_per_second = self.rate_of(|first, last| first.missing_bytes.saturating_sub(last.missing_bytes))?;
-        self.0.back()?.missing_bytes.saturating_mul(1_000).checked_div(gain_per_second)
+        remaining_ms(self.0.back()?.missing_bytes, gain_per_second)
     }
 
     /// The change from the first to the last sample, for each second. `None` before the second report.
@@ -130,6 +130,7 @@ pub(super) fn of_round(round: Round, moves: Vec<Move>, progress: &Progress) -> S
         is_blocked: round.is_blocked,
         moves: moves.into_iter().map(|moving| progress.describe(moving)).collect(),
         queued: round.queued,
+        queued_bytes: round.queued_bytes,
         waits: waits.collect(),
         figures: figures.collect(),
         ..Status::default()

@@ -17,6 +17,7 @@ mod report;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use config::key;
 use controller_client::controller_link::ControllerLink;
@@ -62,6 +63,7 @@ struct Moving {
     number: u64,
     target: usize,
     origin: Origin,
+    started: tokio::time::Instant,
     progress: Arc<MoveProgress>,
     cancel: CancellationToken,
     task: JoinHandle<()>,
@@ -79,6 +81,8 @@ pub struct UnderWay {
     /// The index of the target directory.
     pub target: usize,
     pub progress: Arc<MoveProgress>,
+    /// The time since the move was requested.
+    pub age: Duration,
 }
 
 impl Moves {
@@ -100,7 +104,8 @@ impl Moves {
         let table = self.table.lock();
         let moving = table.moving.get(partition.log().partition())?;
         let target = moving.target;
-        (target != partition.directory()).then(|| UnderWay { target, progress: moving.progress.clone() })
+        let age = tasks::now().saturating_duration_since(moving.started);
+        (target != partition.directory()).then(|| UnderWay { target, progress: moving.progress.clone(), age })
     }
 
     /// The moves of the balancer, each with the index of its target directory.
@@ -204,7 +209,7 @@ fn start(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize, origin: 
             }
         })
     };
-    table.moving.insert(name, Moving { number, target, origin, progress, cancel, task });
+    table.moving.insert(name, Moving { number, target, origin, started: tasks::now(), progress, cancel, task });
     ErrorCode::None
 }
 

@@ -557,6 +557,16 @@ fn dead_target_stalls_no_other_move() {
 }
 
 #[test]
+fn move_that_waits_for_a_replica_that_stays_names_its_broker() {
+    let mut model = settled(9, 0, 3);
+    model.bytes_per_tick = 1;
+    model.reassign(0, &[4, 2, 3], Some(Reason::Drain));
+    model.set_running(2, false);
+    model.run_for(MINUTE);
+    assert!(model.waits_for("moves cannot end until broker 2"), "{:?}", model.last.waits);
+}
+
+#[test]
 fn move_that_cannot_be_cancelled_gets_another_target() {
     let mut model = settled(9, 0, 3);
     model.bytes_per_tick = 1;

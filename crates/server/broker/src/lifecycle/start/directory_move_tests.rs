@@ -43,6 +43,21 @@ async fn directory_move_of_the_balancer_is_throttled_listed_and_cancelled_when_i
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn broker_reports_the_longest_delete_delay_of_any_topic() {
+    let server = Server::start(options(Disk::memory(), &[])).await.unwrap();
+    let mut client = create_topic(&server, &[server.node_id()]).await;
+    assert_eq!(server.node.delete_delay().as_secs(), 60);
+
+    let delay = Config { name: "file.delete.delay.ms".into(), value: Some("900000".into()), ..Default::default() };
+    let resource = Resource { resource_type: 2, resource_name: "t".into(), configs: vec![delay], ..Default::default() };
+    let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    assert_eq!(ask(&mut client, 1, &request).await.responses[0].error_code, 0);
+
+    eventually("the topic's delay counts", || server.node.delete_delay().as_secs() == 900).await;
+    server.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broker_knows_its_file_systems_before_its_first_request() {
     let server = Server::start(options(Disk::memory(), &[("log.dirs", "/a,/b")])).await.unwrap();
     let ids = ["/a", "/b"].map(|path| server.node.surveyed.disk(path)?.file_system_id);

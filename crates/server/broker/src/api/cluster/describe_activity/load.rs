@@ -77,14 +77,22 @@ pub(super) async fn balancer(context: &Context) -> Option<Status> {
 fn directory_moves(node: &Node) -> Vec<DirectoryMove> {
     let Some(broker) = &node.broker else { return Vec::new() };
     let path = |index: usize| node.directories.at(index).map(|it| it.path().display().to_string()).unwrap_or_default();
-    let described = broker.moves.of_balancer().into_iter().map(|(partition, target)| DirectoryMove {
-        broker: node.id,
-        topic: partition.topic_name().to_owned(),
-        partition: partition.number(),
-        from: path(partition.directory()),
-        to: path(target),
-        bytes: partition.size_on_disk(),
-        copied_bytes: broker.moves.under_way(&partition).map(|moving| moving.progress.bytes()),
-    });
-    described.collect()
+
+    let mut described = Vec::new();
+    for (partition, target) in broker.moves.of_balancer() {
+        let mut directory_move = DirectoryMove {
+            broker: node.id,
+            topic: partition.topic_name().to_owned(),
+            partition: partition.number(),
+            from: path(partition.directory()),
+            to: path(target),
+            bytes: partition.size_on_disk(),
+            ..DirectoryMove::default()
+        };
+        if let Some(moving) = broker.moves.under_way(&partition) {
+            directory_move.set_progress(moving.progress.bytes(), moving.age);
+        }
+        described.push(directory_move);
+    }
+    described
 }
