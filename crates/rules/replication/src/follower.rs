@@ -112,9 +112,8 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
     /// The next request; `None` if no partition can be fetched now. [`FetchSession::accepted`] or
     /// [`FetchSession::reset`] must follow.
     pub fn next_fetch(&mut self, now: Duration) -> Option<SessionFetch<K>> {
-        for (key, _) in self.delayed.extract_if(.., |_, due| *due <= now) {
-            self.forgotten.remove(&key);
-            self.changed.push(key);
+        if !self.delayed.is_empty() {
+            self.resume_delayed(now);
         }
 
         if self.partitions.len() == self.delayed.len() {
@@ -122,7 +121,10 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
             return None;
         }
 
-        let mut forgotten = Vec::from_iter(std::mem::take(&mut self.forgotten));
+        let mut forgotten = Vec::new();
+        if !self.forgotten.is_empty() {
+            forgotten.extend(std::mem::take(&mut self.forgotten));
+        }
         if self.epoch == 0 {
             // A full fetch names every partition, and replaces the session.
             self.changed.extend(self.partitions.keys().cloned());
@@ -140,6 +142,14 @@ impl<K: Clone + Ord + Hash> FetchSession<K> {
             }
         }
         Some(SessionFetch { session_id: self.id, session_epoch: self.epoch, partitions, forgotten })
+    }
+
+    #[cold]
+    fn resume_delayed(&mut self, now: Duration) {
+        for (key, _) in self.delayed.extract_if(.., |_, due| *due <= now) {
+            self.forgotten.remove(&key);
+            self.changed.push(key);
+        }
     }
 
     /// The leader responded under this session id. With 0 it keeps no session, so the next fetch is a full one.

@@ -3,10 +3,11 @@
 //! All these timeouts share one timer. Requests only record the time, and the deadlines are computed when the timer
 //! expires, so a busy connection does not touch the timer.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::Context;
 use std::time::Duration;
 
+use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::Connection;
@@ -29,6 +30,8 @@ const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// The timer, and the timestamps from which the deadlines are computed.
 pub(super) struct Timeouts {
     timer: Pin<Box<Sleep>>,
+    /// The timer has the connection's waker, which never changes.
+    has_waker: bool,
     /// When the client last sent or read something.
     pub(super) last_active: Instant,
     /// `None` once the client has authenticated, or if it does not have to.
@@ -44,11 +47,32 @@ impl Timeouts {
         let first_check = idle.into_iter().chain(authentication).min().unwrap_or(STALL_CHECK_INTERVAL);
         Timeouts {
             timer: Box::pin(sleep_until(now + first_check)),
+            has_waker: false,
             last_active: now,
             authentication_deadline: authentication.map(|timeout| now + timeout),
             incomplete_since: None,
             last_read: None,
         }
+    }
+
+    /// Returns true if the timer has expired. Otherwise it wakes the task when it does.
+    #[inline]
+    fn has_expired(&mut self, context: &mut Context<'_>) -> bool {
+        // A poll would register the same waker again, which a connection would do twice for each request.
+        if self.has_waker && !self.timer.is_elapsed() {
+            return false;
+        }
+
+        // With tokio's budget used up, a constrained poll would return without registering the waker.
+        let has_expired = pin!(unconstrained(self.timer.as_mut())).poll(context).is_ready();
+        self.has_waker = !has_expired;
+        has_expired
+    }
+
+    /// A timer that has expired has used up its waker, so the next check polls it again.
+    fn reset_timer(&mut self, deadline: Instant) {
+        self.timer.as_mut().reset(deadline);
+        self.has_waker = false;
     }
 
     /// Starts or ends the timeout of the next frame. `is_new` means that a frame was completed since the last call.
@@ -96,30 +120,38 @@ impl Timeouts {
 
     pub(super) fn schedule_check_by(&mut self, latest: Instant) {
         if self.timer.deadline() > latest {
-            self.timer.as_mut().reset(latest);
+            self.reset_timer(latest);
         }
     }
 }
 
 impl<S: Service> Connection<'_, S> {
     /// Fails if a timeout has expired.
+    #[inline]
     pub(super) fn check_timeouts(&mut self, context: &mut Context<'_>) -> Result<(), End> {
-        while self.timeouts.timer.as_mut().poll(context).is_ready() {
-            let now = Instant::now();
-            if self.frame_waits_for_broker() {
-                self.timeouts.restart_frame(now);
-            }
-            self.timeouts.record_sent(self.outbox.total_sent(), now);
-            self.report_unsent_files(now);
-            // The client may have authenticated with its last request.
-            self.update_limits();
-
-            if let Some(end) = self.expired_timeout(now) {
-                return Err(end);
-            }
-            let next_check = self.next_check(now);
-            self.timeouts.timer.as_mut().reset(next_check);
+        while self.timeouts.has_expired(context) {
+            self.check_deadlines()?;
         }
+        Ok(())
+    }
+
+    /// Runs when the timer has expired, and sets it again.
+    #[cold]
+    fn check_deadlines(&mut self) -> Result<(), End> {
+        let now = Instant::now();
+        if self.frame_waits_for_broker() {
+            self.timeouts.restart_frame(now);
+        }
+        self.timeouts.record_sent(self.outbox.total_sent(), now);
+        self.report_unsent_files(now);
+        // The client may have authenticated with its last request.
+        self.update_limits();
+
+        if let Some(end) = self.expired_timeout(now) {
+            return Err(end);
+        }
+        let next_check = self.next_check(now);
+        self.timeouts.reset_timer(next_check);
         Ok(())
     }
 
@@ -132,7 +164,7 @@ impl<S: Service> Connection<'_, S> {
 
         let now = Instant::now();
         self.timeouts.last_active = now;
-        self.timeouts.timer.as_mut().reset(now + LINGER_TIMEOUT);
+        self.timeouts.reset_timer(now + LINGER_TIMEOUT);
         // The poll makes the timer wake this task.
         self.check_timeouts(context).map_err(|_| End::Peer)
     }

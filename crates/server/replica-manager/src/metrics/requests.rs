@@ -33,7 +33,8 @@ pub struct Answered {
 #[derive(Debug)]
 pub struct Requests(Vec<OnceLock<Box<OfApi>>>, FetchKinds);
 
-/// The Fetch metrics again, split into those of clients and those of other nodes.
+/// The Fetch requests of clients, and those of other nodes. The slot of Fetch has only the errors and the late sends,
+/// and a page adds the two kinds to it.
 type FetchKinds = [OnceLock<Box<OfApi>>; 2];
 
 #[derive(Debug)]
@@ -76,10 +77,9 @@ impl Requests {
 
     /// The same for a request of a client or of another node.
     pub fn answered_to(&self, is_peer: bool, api: Api, answered: &Answered) {
-        self.of(api).inspect(|counts| counts.record(answered));
-        if api == Api::Fetch {
-            self.fetches(is_peer).record(answered);
-        }
+        let Some(of_api) = self.of(api) else { return };
+        let counts = if api == Api::Fetch { self.fetches(is_peer) } else { of_api };
+        counts.record(answered);
     }
 
     fn fetches(&self, of_peers: bool) -> &OfApi {
@@ -113,7 +113,8 @@ impl Requests {
     pub fn work_on(&self, apis: &[Api]) -> Summary {
         let all = Summary::default();
         let slots = apis.iter().filter_map(|api| self.0.get(usize::try_from(api.code()).ok()?));
-        for counts in slots.filter_map(OnceLock::get) {
+        let fetches = self.1.iter().filter(|_| apis.contains(&Api::Fetch));
+        for counts in slots.chain(fetches).filter_map(OnceLock::get) {
             let [_, local, _] = &counts.waited;
             all.record_all(&counts.at_once);
             all.record_all(local);
@@ -135,12 +136,20 @@ impl Requests {
     /// Prints the metrics of each API that has been used.
     pub fn print(&self, page: &mut Page) {
         for counts in self.0.iter().filter_map(OnceLock::get) {
-            counts.print(counts.api.name(), page);
-            counts.print_errors(page);
-            if counts.api == Api::Fetch {
-                self.fetches(false).print("FetchConsumer", page);
-                self.fetches(true).print("FetchFollower", page);
+            if counts.api != Api::Fetch {
+                counts.print(counts.api.name(), page);
+                counts.print_errors(page);
+                continue;
             }
+
+            let all = OfApi::new(Api::Fetch);
+            for part in [counts, self.fetches(false), self.fetches(true)] {
+                all.add(part);
+            }
+            all.print(Api::Fetch.name(), page);
+            all.print_errors(page);
+            self.fetches(false).print("FetchConsumer", page);
+            self.fetches(true).print("FetchFollower", page);
         }
     }
 }
@@ -172,6 +181,23 @@ impl OfApi {
         if !answered.pause.is_zero() {
             self.pauses.record(micros(answered.pause));
         }
+    }
+
+    /// Adds the figures of other requests of the same API.
+    fn add(&self, other: &OfApi) {
+        let counters = self.versions.iter().zip(&other.versions).chain(self.errors.iter().zip(&other.errors));
+        for (own, other) in counters {
+            own.add(other.value());
+        }
+        self.faulty.add(other.faulty.value());
+
+        self.bytes.record_all(&other.bytes);
+        self.at_once.record_all(&other.at_once);
+        for (own, other) in self.waited.iter().zip(&other.waited) {
+            own.record_all(other);
+        }
+        self.pauses.record_all(&other.pauses);
+        self.sent_late.record_all(&other.sent_late);
     }
 
     fn new(api: Api) -> OfApi {

@@ -211,6 +211,7 @@ impl Fetcher {
     }
 
     /// After OFFSET_MOVED_TO_TIERED_STORAGE, continues behind the records that only the object store has.
+    #[cold]
     fn skip_remote(&self, key: &Key, (partition, epoch): &Followed) -> Result<(), PartitionError> {
         let directory = self.parts.directories.at(partition.directory()).ok_or(PartitionError::NoProgress)?;
         let write = || tasks::block_in_place(|| Tiered::of(partition).skip_remote(*epoch, directory));

@@ -59,6 +59,7 @@ impl Fetcher {
     }
 
     /// Leaves a partition out of the next fetches, and raises its condition if it keeps failing.
+    #[cold]
     pub(super) fn delay_partition(&mut self, key: Key, (partition, epoch): &Followed, error: &PartitionError) {
         let now = self.parts.clock.monotonic();
         let errors = self.session.delay(&key, partition.position(*epoch), self.parts.options.max_backoff, now);

@@ -25,6 +25,15 @@ pub(super) struct PlannedFetch {
 
 impl Fetcher {
     pub(super) fn apply_changes(&mut self) {
+        let has_changes = !self.mailbox.changes.lock().is_empty();
+        if has_changes {
+            self.take_changes();
+        }
+        self.receiver.set_active(!self.partitions.is_empty());
+    }
+
+    #[cold]
+    fn take_changes(&mut self) {
         let changes = std::mem::take(&mut *self.mailbox.changes.lock());
         for (key, change) in changes {
             // A partition starts without its backoff under a new epoch.
@@ -36,7 +45,6 @@ impl Fetcher {
                 self.partitions.insert(key, (partition, epoch));
             }
         }
-        self.receiver.set_active(!self.partitions.is_empty());
     }
 
     pub(super) fn remove(&mut self, key: &Key) {

@@ -46,7 +46,16 @@ pub(super) fn add_to_produce(context: &Context, response: &mut ProduceResponse) 
     response.node_endpoints = leaders.into_iter().filter_map(|id| endpoint_of(context, id)).map(endpoint).collect();
 }
 
+#[inline]
 pub(super) fn add_to_fetch(context: &Context, response: &mut FetchResponse) {
+    let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    if partitions.any(|partition| has_moved(partition.error_code)) {
+        add_to_moved_partitions(context, response);
+    }
+}
+
+#[cold]
+fn add_to_moved_partitions(context: &Context, response: &mut FetchResponse) {
     let mut leaders = BTreeSet::new();
     for topic in &mut response.responses {
         for partition in topic.partitions.iter_mut().filter(|it| has_moved(it.error_code)) {
