@@ -25,8 +25,53 @@ const ANY: i8 = 1;
 /// The key of the fingerprints of the source's ACLs that have existed here.
 const APPLIED: &str = "state.acls";
 
-/// Resource type, pattern type, operation and permission; resource name, principal and host.
-pub(super) type Fields = ([i8; 4], [Str; 3]);
+/// What identifies an ACL apart from its id.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Fields {
+    pub(super) resource_type: i8,
+    pub(super) pattern_type: i8,
+    pub(super) operation: i8,
+    pub(super) permission_type: i8,
+    pub(super) resource_name: Str,
+    pub(super) principal: Str,
+    pub(super) host: Str,
+}
+
+impl Fields {
+    fn described(resource: &Resource, acl: &wire::describe_acls_response::Acl) -> Fields {
+        Fields {
+            resource_type: resource.resource_type,
+            pattern_type: resource.pattern_type,
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+            resource_name: resource.resource_name.clone(),
+            principal: acl.principal.clone(),
+            host: acl.host.clone(),
+        }
+    }
+
+    fn into_update(self) -> Acl {
+        let Fields { resource_type, pattern_type, operation, permission_type, resource_name, principal, host } = self;
+        Acl {
+            resource_type,
+            resource_name,
+            pattern_type,
+            principal,
+            host,
+            operation,
+            permission_type,
+            ..Acl::default()
+        }
+    }
+
+    /// The result is stored, so the order of the fields must not change.
+    fn fingerprint(&self) -> i64 {
+        let codes = [self.resource_type, self.pattern_type, self.operation, self.permission_type];
+        let names = [&self.resource_name, &self.principal, &self.host];
+        let name_bytes = names.into_iter().flat_map(|name| name.as_str().bytes().chain([0]));
+        super::deleted_groups::hash(codes.into_iter().map(|code| code as u8).chain(name_bytes))
+    }
+}
 
 /// The update that makes the copied ACLs equal to the source's, if they differ.
 pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> Result<Option<MirrorUpdate>> {
@@ -37,71 +82,72 @@ pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> 
     source::check(response.error_code, "Describe on the cluster").map_err(|error| {
         super::invalid(format!("cannot read the ACLs ({}); acls.sync=false skips them", error.message))
     })?;
-    let (mut wanted, topics) = (BTreeSet::<Fields>::new(), Topics::of(view));
+
+    let topics = Topics::of(view);
+    let mut wanted = BTreeSet::<Fields>::new();
     for resource in &response.resources {
-        for it in &resource.acls {
-            let is_denial = it.permission_type == Permission::Deny.code();
-            for (pattern_type, name) in patterns(resource, is_denial, &source.settings, &topics) {
-                let codes = [resource.resource_type, pattern_type, it.operation, it.permission_type];
-                wanted.insert((codes, [name, it.principal.clone(), it.host.clone()]));
+        for acl in &resource.acls {
+            let is_denial = acl.permission_type == Permission::Deny.code();
+            for (pattern_type, resource_name) in patterns(resource, is_denial, &source.settings, &topics) {
+                wanted.insert(Fields { pattern_type, resource_name, ..Fields::described(resource, acl) });
             }
         }
     }
+
     let present = present(view);
+    // The ACLs that the mirror has created or adopted, by their ids.
     let own = view.image.configs_of(&acls_resource(&view.name)).cloned().unwrap_or_default();
+    let is_own = |id: &Uuid| own.contains_key(id.to_string().as_str());
+
     // Applications already depend on the ACLs of a switched topic, whatever happens at the source.
-    let is_frozen = |(codes, names): &Fields| {
-        codes[0] == ResourceType::Topic.code() && !covered(&topics.switched, codes[1], &names[0]).is_empty()
+    let is_frozen = |acl: &Fields| {
+        acl.resource_type == ResourceType::Topic.code()
+            && !covered(&topics.switched, acl.pattern_type, &acl.resource_name).is_empty()
     };
     // An adopted ACL stays while the source has it, also if its copy would now be narrowed or left out. That of a local
     // principal always stays.
     let at_source = fields_of(&response);
-    let is_kept = |id: &Uuid, fields: &Fields| {
-        let (_, [_, principal, _]) = fields;
-        own.get(id.to_string().as_str()).is_some_and(|it| *it == ADOPTED_ACL)
-            && (at_source.contains(fields) || source.settings.local_principals.matches(principal))
+    let is_kept = |id: &Uuid, acl: &Fields| {
+        own.get(id.to_string().as_str()).is_some_and(|origin| *origin == ADOPTED_ACL)
+            && (at_source.contains(acl) || source.settings.local_principals.matches(&acl.principal))
     };
     let is_gone =
-        |id: &Uuid| present.get(id).is_none_or(|it| !wanted.contains(it) && !is_frozen(it) && !is_kept(id, it));
+        |id: &Uuid| present.get(id).is_none_or(|acl| !wanted.contains(acl) && !is_frozen(acl) && !is_kept(id, acl));
     let removed_acl_ids: Vec<Uuid> = own.keys().filter_map(|id| id.parse().ok()).filter(is_gone).collect();
-    let foreign = present.iter().filter(|(id, it)| wanted.contains(*it) && !own.contains_key(id.to_string().as_str()));
-    let mut adopted: BTreeSet<Fields> = foreign.map(|(_, fields)| fields.clone()).collect();
+
+    let foreign = present.iter().filter(|(id, acl)| wanted.contains(*acl) && !is_own(id));
+    let mut adopted: BTreeSet<Fields> = foreign.map(|(_, acl)| acl.clone()).collect();
     // An earlier controller adds a second ACL instead of adopting the first, and must not do so in every round.
-    for (_, fields) in present.iter().filter(|(id, _)| own.contains_key(id.to_string().as_str())) {
-        adopted.remove(fields);
+    for (_, acl) in present.iter().filter(|(id, _)| is_own(id)) {
+        adopted.remove(acl);
     }
     if !adopted.is_empty() && !super::failback::is_failback(source, view, cluster_id).await? {
         adopted.clear();
     }
+
     let stored = MirroredTopic::from_iter(view.stored.iter().map(|(key, value)| (key.as_str(), value.as_str())));
     let applied = BTreeSet::from_iter(stored.offsets(APPLIED));
-    let current: BTreeSet<i64> = wanted.iter().map(fingerprint).collect();
+    let current: BTreeSet<i64> = wanted.iter().map(Fields::fingerprint).collect();
     let mut settings = Vec::new();
     if current != applied {
         let lists = encode_offsets(APPLIED, &Vec::from_iter(current));
-        let gone =
-            view.stored.keys().filter(|key| key.starts_with(APPLIED) && lists.iter().all(|it| it.0 != key.as_str()));
+        let is_listed = |key: &str| lists.iter().any(|(listed, _)| listed == key);
+        let gone = view.stored.keys().filter(|key| key.starts_with(APPLIED) && !is_listed(key));
         settings.extend(gone.map(|key| setting(key, None)));
         settings.extend(lists.iter().map(|(key, list)| setting(key, Some(list.as_str()))));
     }
-    wanted.retain(|fields| !applied.contains(&fingerprint(fields)));
-    for fields in present.values() {
-        wanted.remove(fields);
+
+    // An ACL that has existed here and is missing now was deleted by an operator, so it is not created again.
+    wanted.retain(|acl| !applied.contains(&acl.fingerprint()));
+    for acl in present.values() {
+        wanted.remove(acl);
     }
-    let acls = wanted.into_iter().chain(adopted).map(
-        |([resource_type, pattern_type, operation, permission_type], [resource_name, principal, host])| Acl {
-            resource_type,
-            resource_name,
-            pattern_type,
-            principal,
-            host,
-            operation,
-            permission_type,
-            ..Acl::default()
-        },
-    );
-    let update = MirrorUpdate { acls: acls.collect(), removed_acl_ids, settings, ..MirrorUpdate::default() };
-    Ok(Some(update).filter(|it| !it.acls.is_empty() || !it.removed_acl_ids.is_empty() || !it.settings.is_empty()))
+    let acls: Vec<Acl> = wanted.into_iter().chain(adopted).map(Fields::into_update).collect();
+
+    if acls.is_empty() && removed_acl_ids.is_empty() && settings.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(MirrorUpdate { acls, removed_acl_ids, settings, ..MirrorUpdate::default() }))
 }
 
 /// The caller checks the response's error code.
@@ -122,9 +168,8 @@ pub(super) async fn read(source: &mut Source) -> Result<DescribeAclsResponse> {
 pub(super) fn fields_of(response: &DescribeAclsResponse) -> BTreeSet<Fields> {
     let mut all = BTreeSet::new();
     for resource in &response.resources {
-        for it in &resource.acls {
-            let codes = [resource.resource_type, resource.pattern_type, it.operation, it.permission_type];
-            all.insert((codes, [&resource.resource_name, &it.principal, &it.host].map(Str::clone)));
+        for acl in &resource.acls {
+            all.insert(Fields::described(resource, acl));
         }
     }
     all
@@ -132,25 +177,28 @@ pub(super) fn fields_of(response: &DescribeAclsResponse) -> BTreeSet<Fields> {
 
 /// This cluster's ACLs.
 pub(super) fn present(view: &View) -> BTreeMap<Uuid, Fields> {
-    let acls = view.image.acls().iter().map(|(id, it)| {
-        let codes = [it.resource_type, it.pattern_type, it.operation, it.permission_type];
-        (*id, (codes, [&it.resource_name, &it.principal, &it.host].map(Str::clone)))
+    let acls = view.image.acls().iter().map(|(id, acl)| {
+        let fields = Fields {
+            resource_type: acl.resource_type,
+            pattern_type: acl.pattern_type,
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+            resource_name: acl.resource_name.clone(),
+            principal: acl.principal.clone(),
+            host: acl.host.clone(),
+        };
+        (*id, fields)
     });
     acls.collect()
 }
 
 /// The note for a switch to a cluster with an authorizer.
 pub(super) fn not_carried(view: &View) -> Str {
-    let is_copied = view.stored.get("acls.sync").is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+    let is_copied = view.stored.get("acls.sync").is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
     Str::from_static(match is_copied {
         true => "not carried: ACLs on the cluster resource, which Connect and the console need: add them here",
         false => "not carried: ACLs, because the mirror runs without --acls: add them here",
     })
-}
-
-fn fingerprint((codes, names): &Fields) -> i64 {
-    let names = names.iter().flat_map(|name| name.as_str().bytes().chain([0]));
-    super::deleted_groups::hash(codes.iter().map(|code| *code as u8).chain(names))
 }
 
 /// The names of this cluster's topics, in order.
@@ -167,12 +215,15 @@ impl Topics {
     fn of(view: &View) -> Topics {
         let mut topics = Topics::default();
         for name in view.image.topic_names().filter(|name| !name.starts_with("__")) {
-            let state = view.topics.get(name).map(|it| it.stored.state());
+            let state = view.topics.get(name).map(|topic| topic.stored.state());
             let is_switched = matches!(state, Some(TopicState::Stopping | TopicState::Stopped));
-            topics.switched.extend(is_switched.then(|| name.clone()));
+            if is_switched {
+                topics.switched.push(name.clone());
+            }
             let list = if state.is_none() || is_switched { &mut topics.own } else { &mut topics.mirrored };
             list.push(name.clone());
         }
+
         // One that was deleted here may be created again.
         let left = view.stored.keys().filter_map(|key| key.strip_prefix(super::switched::PREFIX));
         topics.switched.extend(left.map(Str::from));
@@ -183,19 +234,21 @@ impl Topics {
 
 /// The names to which a pattern applies.
 pub(super) fn covered<'a>(names: &'a [Str], pattern_type: i8, pattern: &str) -> &'a [Str] {
-    let (is_prefix, rest) =
-        (pattern_type == PatternType::Prefixed.code(), &names[names.partition_point(|it| it.as_str() < pattern)..]);
+    let is_prefix = pattern_type == PatternType::Prefixed.code();
+    let rest = &names[names.partition_point(|name| name.as_str() < pattern)..];
     if pattern == "*" && !is_prefix {
         return names;
     }
-    &rest[..rest.partition_point(|it| *it == pattern || (is_prefix && it.starts_with(pattern)))]
+    &rest[..rest.partition_point(|name| *name == pattern || (is_prefix && name.starts_with(pattern)))]
 }
 
 /// The patterns under which an ACL is copied. One that would apply to this cluster's own topics is narrowed to the
 /// mirrored names. Denials of other names are copied too, because they limit the copied wildcards.
 fn patterns(resource: &Resource, is_denial: bool, settings: &MirrorSettings, topics: &Topics) -> Vec<(i8, Str)> {
-    let (name, pattern_type) = (&resource.resource_name, resource.pattern_type);
-    let (mirrored, literal) = (covered(&topics.mirrored, pattern_type, name), PatternType::Literal.code());
+    let name = &resource.resource_name;
+    let pattern_type = resource.pattern_type;
+    let mirrored = covered(&topics.mirrored, pattern_type, name);
+    let literal = PatternType::Literal.code();
     let is_copied = match ResourceType::from_code(resource.resource_type) {
         Some(ResourceType::Topic) if !covered(&topics.own, pattern_type, name).is_empty() => {
             return mirrored.iter().map(|name| (literal, name.clone())).collect();
@@ -207,5 +260,5 @@ fn patterns(resource: &Resource, is_denial: bool, settings: &MirrorSettings, top
         Some(ResourceType::TransactionalId) => true,
         _ => false,
     };
-    Vec::from_iter(is_copied.then(|| (pattern_type, name.clone())))
+    if is_copied { vec![(pattern_type, name.clone())] } else { Vec::new() }
 }

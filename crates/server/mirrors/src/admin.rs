@@ -11,6 +11,7 @@ use vltava_client::KeyWarning;
 use wire::mirror_response::{Mirror, Partition, Topic};
 use wire::{MetadataRequest, MirrorRequest, MirrorResponse, MirrorUpdate};
 
+use super::action::Action;
 use super::describe::{describe, describe_topic};
 use super::promote::Selection;
 use super::settings::{self, is_client_key, is_state_key};
@@ -54,38 +55,42 @@ impl Mirrors {
     }
 
     async fn attempt(&self, request: &MirrorRequest) -> Result<MirrorResponse> {
-        let (mut view, name) = (self.view(&request.name), &request.name);
+        let mut view = self.view(&request.name);
+        let name = &request.name;
         let mut response = MirrorResponse::default();
-        match request.action.as_str() {
-            "origins" => response.mirrors.push(self.origins(name)),
-            "passwords" => response.mirrors.push(self.describe_passwords(request)),
-            "describe" if name.is_empty() => {
-                let names: Vec<Str> = view.image.mirrors().map(|it| it.0.into()).collect();
+        let action = Action::of(request);
+
+        match action {
+            Some(Action::Origins) => response.mirrors.push(self.origins(name)),
+            Some(Action::Passwords) => response.mirrors.push(self.describe_passwords(request)),
+            Some(Action::Describe) if name.is_empty() => {
+                let names: Vec<Str> = view.image.mirrors().map(|(name, _)| name.into()).collect();
                 let described: Vec<_> = names.iter().map(|name| self.describe(name)).collect();
                 response.mirrors = tasks::join_all(described).await;
             }
-            "create" => {
+            Some(Action::Create) => {
                 check_new(&view)?;
                 Box::pin(self.check_controllers(&view)).await?;
                 return Box::pin(self.configure(view, request)).await;
             }
+            // A view has the version 0 if no such mirror is stored.
             _ if view.version == 0 => {
                 let message = format!("mirror {name} does not exist: `vltava mirrors list` shows the mirrors");
                 return Err(Refusal::new(ErrorCode::ResourceNotFound, message));
             }
-            "describe" => response.mirrors.push(self.describe(name).await),
-            "rejoin" => return Box::pin(self.configure(view, request)).await,
-            "promote" | "failover" | "rehearse" => {
-                return Box::pin(self.switch(view, request, request.action == "promote")).await;
+            Some(Action::Describe) => response.mirrors.push(self.describe(name).await),
+            Some(Action::Rejoin) => return Box::pin(self.configure(view, request)).await,
+            Some(Action::Promote | Action::Failover | Action::Rehearse) => {
+                return Box::pin(self.switch(view, request, action == Some(Action::Promote))).await;
             }
-            "delete" => {
+            Some(Action::Delete) => {
                 self.try_confirm_cleanup(name).await;
                 view = self.view(name);
                 let update = deletion(&view)?;
                 self.submit(&mut view, MirrorUpdate { validate_only: request.dry_run, ..update }).await?;
                 tracing::info!(mirror = %name, dry_run = request.dry_run, "mirror deleted");
             }
-            "dismiss" => {
+            Some(Action::Dismiss) => {
                 self.dismiss(&mut view, request).await?;
                 response.mirrors.push(self.describe(name).await);
             }
@@ -94,16 +99,16 @@ impl Mirrors {
                     "mirror {name} is stopped: delete it, or run `vltava mirrors rejoin {name}`"
                 )));
             }
-            "alter" => return Box::pin(self.configure(view, request)).await,
-            "resume" => return Box::pin(self.resume(view, request)).await,
-            "pause" => {
+            Some(Action::Alter) => return Box::pin(self.configure(view, request)).await,
+            Some(Action::Resume) => return Box::pin(self.resume(view, request)).await,
+            Some(Action::Pause) => {
                 let since = (view.state() != PAUSED).then(|| setting(PAUSED_MS, Some(&self.now_ms().to_string())));
                 let settings = since.into_iter().chain([setting(key::STATE, Some(PAUSED))]).collect();
                 let validate_only = request.dry_run;
                 self.update(&mut view, MirrorUpdate { settings, validate_only, ..Default::default() }).await?;
                 response.mirrors.push(self.describe(name).await);
             }
-            _ => return Err(Refusal::new(ErrorCode::InvalidRequest, "unknown mirror action: upgrade the brokers")),
+            None => return Err(Refusal::new(ErrorCode::InvalidRequest, "unknown mirror action: upgrade the brokers")),
         }
         Ok(response)
     }
@@ -118,8 +123,10 @@ impl Mirrors {
         let selection = Selection::of(request, view)?;
         let status = self.status(view).await;
         let mut updates = Vec::new();
-        for topic in view.topics.values().filter(|it| selection.includes(&it.image.name)) {
-            updates.extend((topic.stored.number(holes::UNDISMISSED) > 0).then(|| topic.update(holes::dismissal())));
+        for topic in view.topics.values().filter(|topic| selection.includes(&topic.image.name)) {
+            if topic.stored.number(holes::UNDISMISSED) > 0 {
+                updates.push(topic.update(holes::dismissal()));
+            }
             if topic.stored.state() == TopicState::Stopped {
                 let lag = describe_topic(topic, "", &status).lag_records.max(topic.stored.number(DISMISSED_LAG));
                 updates.push(topic.update(vec![entry(DISMISSED_LAG, lag)]));
@@ -138,6 +145,7 @@ impl Mirrors {
             Some(Err(error)) => error.message,
             None => "the source does not respond".into(),
         };
+
         let mut update = MirrorUpdate { validate_only: request.dry_run, ..of_topics(self.retry_failed(&view).await) };
         update.settings.push(setting(key::STATE, Some(ACTIVE)));
         self.update(&mut view, update).await?;
@@ -150,7 +158,7 @@ impl Mirrors {
     async fn retry_failed(&self, view: &View) -> Vec<wire::mirror_update::Topic> {
         let status = self.status(view).await;
         let failed =
-            view.topics.values().filter(|it| describe_topic(it, "", &status).state == TopicState::Failed.name());
+            view.topics.values().filter(|topic| describe_topic(topic, "", &status).state == TopicState::Failed.name());
         let updates = failed.map(|topic| {
             let state =
                 if topic.stored.text(key::REMOVES).is_empty() { TopicState::Mirroring } else { TopicState::Rewinding };
@@ -158,25 +166,31 @@ impl Mirrors {
             entries.extend([removal(key::ERROR), entry(key::RESUMED, view.version)]);
             topic.enter(state, entries)
         });
-        let rewinding = view.topics_in(TopicState::Rewinding).into_iter().map(|it| it.update(vec![it.next_epoch()]));
+        let rewinding =
+            view.topics_in(TopicState::Rewinding).into_iter().map(|topic| topic.update(vec![topic.next_epoch()]));
         updates.chain(rewinding).collect()
     }
 
     /// Creates, alters or resumes a mirror, after checking its settings and permissions at the source. The response
     /// lists the topics that are added. Only a new mirror is rejected for the problems of single topics.
     async fn configure(&self, mut view: View, request: &MirrorRequest) -> Result<MirrorResponse> {
+        let action = Action::of(request);
         let before = view.stored.clone();
-        let rejoining = if request.action == "rejoin" { rejoin::release(&mut view, request)? } else { BTreeSet::new() };
-        let (mut stored, mut response) = (merged(&view, request)?, MirrorResponse::default());
+        let rejoining =
+            if action == Some(Action::Rejoin) { rejoin::release(&mut view, request)? } else { BTreeSet::new() };
+        let mut stored = merged(&view, request)?;
+        let mut response = MirrorResponse::default();
+
         let mut source = self.source(&view.name, &stored)?;
         if stored.iter().any(|(key, value)| is_client_key(key) && before.get(key) != Some(value)) {
             let allowed = self.parts.logs.settings.get_list(settings::ALLOWED_LOCATIONS);
             super::token_login::check_new(&source.settings.client, &stored, allowed)?;
         }
-        if let Some(unknown) = source.settings.warnings.iter().find(|it| is_misspelled(it)) {
+        if let Some(unknown) = source.settings.warnings.iter().find(|warning| is_misspelled(warning)) {
             return Err(invalid(unknown.to_string()));
         }
-        response.notes.extend(source.settings.warnings.iter().map(|it| Str::from(it.to_string())));
+        response.notes.extend(source.settings.warnings.iter().map(|warning| Str::from(warning.to_string())));
+
         let topics = topics::list(&mut source, &view).await?;
         if source.cluster_id == self.parts.cluster_id {
             return Err(invalid("the source has this cluster's id: name another cluster in its `bootstrap.servers`"));
@@ -186,40 +200,54 @@ impl Mirrors {
         let truncated = self.adopt(&mut source, &view, &mut plan, &topics, &ends, request).await?;
         response.notes.append(&mut plan.notes);
         check_read_rights(&mut source, &topics, &mut plan).await;
+
         let groups = source_groups::read(&mut source, &ends, false).await;
         let group_count = groups.count();
         let flags = if view.version == 0 { super::group_state::initial_flags(&groups) } else { Vec::new() };
         response.notes.extend(groups.notes);
-        response.notes.extend(topics.is_empty().then(|| "no topic that the mirror may describe matches yet".into()));
+        if topics.is_empty() {
+            response.notes.push("no topic that the mirror may describe matches yet".into());
+        }
         response.notes.extend(settings::comment_warnings(&stored));
+
         let mut unmatched = source.unmatched.clone();
         if groups.problems.is_empty() {
             unmatched.extend(source.settings.unmatched_groups(&groups.listed));
         }
         response.notes.extend(unmatched.iter().map(|(key, pattern)| uncopied::pattern_warning(key, pattern)));
-        let acl_error = acls::plan(&mut source, &view, &self.parts.cluster_id).await.err().map(|it| it.message);
-        let mut left = Vec::new();
+
+        let acl_error = acls::plan(&mut source, &view, &self.parts.cluster_id).await.err().map(|error| error.message);
+        let mut leftover_topics = Vec::new();
         let mut revoked = Vec::new();
         if !truncated.is_empty() && Box::pin(failback::is_failback(&mut source, &view, &self.parts.cluster_id)).await? {
             // A leftover topic does no harm before the switch, but a revoked principal could already read the copy.
-            left = leftovers::topics(&source, &view, &topics);
-            let names = left.iter().chain(topics.keys()).cloned().collect();
+            leftover_topics = leftovers::topics(&source, &view, &topics);
+            let names = leftover_topics.iter().chain(topics.keys()).cloned().collect();
             revoked = Box::pin(self.extra_permissions(&mut source, &view, names)).await?;
         }
-        let is_rejoining = |it: &mut Problem| matches!(&it.about, About::Topic(name) if rejoining.contains(name));
-        response.blockers.extend(plan.problems.extract_if(.., is_rejoining).map(|it| it.text));
+
+        let is_rejoining =
+            |problem: &mut Problem| matches!(&problem.about, About::Topic(name) if rejoining.contains(name));
+        response.blockers.extend(plan.problems.extract_if(.., is_rejoining).map(|problem| problem.text));
         for name in rejoining.iter().filter(|name| !topics.contains_key(*name)) {
             let cause = "the source lacks it, or the mirror no longer selects it";
             response.notes.push(format!("topic {name} stays writable, because {cause}").into());
         }
+
         let problems = if view.version == 0 { &mut response.blockers } else { &mut response.notes };
-        problems
-            .extend(plan.problems.into_iter().map(|it| it.text).chain(groups.problems).chain(acl_error).chain(revoked));
+        problems.extend(
+            plan.problems
+                .into_iter()
+                .map(|problem| problem.text)
+                .chain(groups.problems)
+                .chain(acl_error)
+                .chain(revoked),
+        );
         let mirror_exists = view.version != 0 || (response.blockers.is_empty() && !request.dry_run);
-        response.notes.extend(leftovers::describe_topics(&view, &left, mirror_exists));
+        response.notes.extend(leftovers::describe_topics(&view, &leftover_topics, mirror_exists));
 
         stored.insert(key::SOURCE_CLUSTER.into(), source.cluster_id.clone());
-        let keeps_state = request.action == "alter" || (request.action == "rejoin" && view.state() == PAUSED);
+        let keeps_state = action == Some(Action::Alter) || (action == Some(Action::Rejoin) && view.state() == PAUSED);
         let state = if keeps_state { view.state() } else { ACTIVE };
         stored.insert(key::STATE.into(), state.into());
         response.mirrors.push(Mirror {
@@ -230,22 +258,25 @@ impl Mirrors {
             topics: plan
                 .updates
                 .iter()
-                .filter(|it| !view.topics.contains_key(&it.name))
-                .map(|it| added(it, &ends, &truncated))
+                .filter(|update| !view.topics.contains_key(&update.name))
+                .map(|update| added(update, &ends, &truncated))
                 .collect(),
             ..Mirror::default()
         });
+
         if !response.blockers.is_empty() {
             return Ok(response);
         }
+
         let mut update = MirrorUpdate { validate_only: request.dry_run, groups: flags, ..of_topics(plan.updates) };
         let names = before.keys().chain(stored.keys()).filter(|name| **name != key::VERSION);
         update.settings = names.map(|name| setting(name, stored.get(name).map(Str::as_str))).collect();
-        if request.action == "resume" {
+        if action == Some(Action::Resume) {
             update.topics.extend(self.retry_failed(&view).await);
         }
         self.update(&mut view, update).await?;
         tracing::info!(mirror = %view.name, action = %request.action, dry_run = request.dry_run, "mirror configured");
+
         // Returns when every broker has the change.
         self.status(&view).await;
         Ok(response)
@@ -285,9 +316,12 @@ fn is_misspelled(warning: &KeyWarning) -> bool {
 /// The client's keys are replaced together, so that stored credentials are never sent to a new address.
 fn merged(view: &View, request: &MirrorRequest) -> Result<Configs> {
     let mut stored = Configs::clone(&view.stored);
-    if let Some(first) = request.settings.iter().find(|it| is_client_key(&it.name)) {
+    if let Some(first) = request.settings.iter().find(|setting| is_client_key(&setting.name)) {
         if view.version != 0
-            && request.settings.iter().all(|it| !it.name.contains("bootstrap") && !it.name.contains("broker.list"))
+            && request
+                .settings
+                .iter()
+                .all(|setting| !setting.name.contains("bootstrap") && !setting.name.contains("broker.list"))
         {
             return Err(invalid(format!(
                 "`{}` is not a key of a mirror: replace the client's keys together, with --source",
@@ -296,12 +330,14 @@ fn merged(view: &View, request: &MirrorRequest) -> Result<Configs> {
         }
         stored.retain(|name, _| !is_client_key(name));
     }
-    for it in &request.settings {
-        let is_pinned = it.name == key::SOURCE_CLUSTER && view.stored.get(&it.name).is_some_and(|id| *id != it.value);
-        if is_pinned || is_state_key(&it.name) {
-            return Err(invalid(format!("`{}` of a mirror cannot be changed", it.name)));
+
+    for setting in &request.settings {
+        let is_pinned = setting.name == key::SOURCE_CLUSTER
+            && view.stored.get(&setting.name).is_some_and(|id| *id != setting.value);
+        if is_pinned || is_state_key(&setting.name) {
+            return Err(invalid(format!("`{}` of a mirror cannot be changed", setting.name)));
         }
-        settings::apply(&mut stored, &it.name, &it.value);
+        settings::apply(&mut stored, &setting.name, &setting.value);
     }
     Ok(stored)
 }
@@ -338,13 +374,14 @@ fn added(
 
 /// The topics keep their offsets of the switch, which a failback needs.
 fn deletion(view: &View) -> Result<MirrorUpdate> {
-    if let Some(topic) = view.topics.values().find(|it| it.stored.state() != TopicState::Stopped) {
-        let (topic, mirror) = (&topic.image.name, &view.name);
+    if let Some(topic) = view.topics.values().find(|topic| topic.stored.state() != TopicState::Stopped) {
+        let topic = &topic.image.name;
+        let mirror = &view.name;
         return Err(invalid(format!(
             "topic {topic} is still read-only: run `vltava mirrors promote {mirror}` or `failover` first"
         )));
     }
-    if view.topics.values().any(|it| rejoin::is_rehearsal(&it.stored)) {
+    if view.topics.values().any(|topic| rejoin::is_rehearsal(&topic.stored)) {
         let mirror = &view.name;
         return Err(invalid(format!(
             "a rehearsal is in progress: run `vltava mirrors rejoin {mirror}` or `failover` first"
@@ -353,5 +390,5 @@ fn deletion(view: &View) -> Result<MirrorUpdate> {
     if let Some(warning) = cleanup::suspension_warning(view) {
         return Err(invalid(warning));
     }
-    Ok(of_topics(view.topics.values().map(|it| it.update(vec![removal(key::MIRROR)])).collect()))
+    Ok(of_topics(view.topics.values().map(|topic| topic.update(vec![removal(key::MIRROR)])).collect()))
 }

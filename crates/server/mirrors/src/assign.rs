@@ -29,7 +29,9 @@ struct Started {
 }
 
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source: Source) {
-    let (mut fetchers, trouble) = (BTreeMap::<Address, Started>::new(), Arc::new(Notify::new()));
+    // A fetcher signals `trouble` when the source's metadata may have changed.
+    let mut fetchers = BTreeMap::<Address, Started>::new();
+    let trouble = Arc::new(Notify::new());
     let mut assigned = Vec::new();
     let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
     let mut refresh_at = tasks::now();
@@ -42,14 +44,16 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
             changed.await;
             continue;
         }
+
         if led != assigned || tasks::now() >= refresh_at {
-            let mut names: Vec<Str> = led.iter().map(|it| it.key.0.clone()).collect();
+            let mut names: Vec<Str> = led.iter().map(|assigned| assigned.key.0.clone()).collect();
             names.dedup();
             match source.metadata(Some(&names)).await {
                 Ok(topics) => {
                     let routes = route(&led, &source, topics, &trouble);
-                    fetchers
-                        .retain(|address, it| !it.ended.is_cancelled() && routes.get(address) == Some(&it.partitions));
+                    fetchers.retain(|address, fetcher| {
+                        !fetcher.ended.is_cancelled() && routes.get(address) == Some(&fetcher.partitions)
+                    });
                     for (address, partitions) in routes {
                         fetchers.entry(address.clone()).or_insert_with(|| {
                             let fetcher =
@@ -65,12 +69,16 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
                         ErrorCode::InconsistentClusterId => Stop::Fail(error.message),
                         _ => Stop::from(error),
                     };
-                    led.iter().for_each(|it| it.note_error(&stop, true));
+                    for assigned in led.iter() {
+                        assigned.note_error(&stop, true);
+                    }
                     trouble.notify_one();
                 }
             }
-            (assigned, refresh_at) = (led, tasks::now() + METADATA_MAX_AGE);
+            assigned = led;
+            refresh_at = tasks::now() + METADATA_MAX_AGE;
         }
+
         tokio::select! {
             biased;
             () = trouble.notified() => {
@@ -85,14 +93,19 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
 
 /// The partitions to fetch. Also drops the progress of those that have moved away or are no longer mirrored.
 fn led_partitions(mirrors: &Mirrors, running: &Running, view: &View) -> Vec<Assigned> {
-    let (logs, mut all, mut led) = (&mirrors.parts.logs, running.progress.lock(), Vec::new());
+    let logs = &mirrors.parts.logs;
+    let mut all = running.progress.lock();
+    let mut led = Vec::new();
     let mut before = std::mem::take(&mut *all);
     for topic in view.topics_in(TopicState::Mirroring) {
         let Some(local) = logs.partitions.topic_by_id(topic.image.id) else { continue };
-        for (number, registration) in topic.image.partitions.iter().filter(|(_, it)| it.leader == logs.node) {
+        for (number, registration) in
+            topic.image.partitions.iter().filter(|(_, partition)| partition.leader == logs.node)
+        {
             let Some(partition) = local.partition(*number) else { continue };
-            let (key, epoch) = ((topic.image.name.clone(), *number), registration.leader_epoch);
-            let progress = match before.remove(&key).filter(|it| it.0 == local.id()) {
+            let key = (topic.image.name.clone(), *number);
+            let epoch = registration.leader_epoch;
+            let progress = match before.remove(&key).filter(|(topic_id, _)| *topic_id == local.id()) {
                 Some((_, known)) if !known.lock().is_outdated(&topic.stored) => known,
                 Some((_, known)) => Arc::new(Mutex::new(known.lock().resume(&topic.stored, *number))),
                 None => Arc::new(Mutex::new(Progress::new(&topic.stored, *number))),
@@ -112,7 +125,9 @@ fn route(
     mut topics: SourceTopics,
     trouble: &Notify,
 ) -> BTreeMap<Address, Vec<Assigned>> {
-    topics.values_mut().for_each(|topic| topic.partitions.shared_sort_by_key(|it| it.partition_index));
+    for topic in topics.values_mut() {
+        topic.partitions.shared_sort_by_key(|partition| partition.partition_index);
+    }
     let mut routes: BTreeMap<Address, Vec<Assigned>> = BTreeMap::new();
     for assigned in led {
         match leader_of(assigned, source, &topics) {
@@ -130,9 +145,12 @@ fn route(
 
 pub(super) fn leader_of(assigned: &Assigned, source: &Source, topics: &SourceTopics) -> Result<(Address, i32), Stop> {
     let topic = check_identity(topics.get(&assigned.key.0), assigned.source_topic_id)?;
-    let partition = topic.partitions.get(assigned.key.1 as usize).filter(|it| it.partition_index == assigned.key.1);
-    let found = partition.and_then(|it| Some((source.brokers.get(&it.leader_id)?.clone(), it.leader_epoch)));
+    let partition =
+        topic.partitions.get(assigned.key.1 as usize).filter(|partition| partition.partition_index == assigned.key.1);
+    let found = partition
+        .and_then(|partition| Some((source.brokers.get(&partition.leader_id)?.clone(), partition.leader_epoch)));
     let (leader, epoch) = found.ok_or_else(|| Stop::Retry("the source partition has no leader".into()))?;
+
     // A deposed leader lacks the newer records, which would look like a divergence.
     if epoch != NO_EPOCH && assigned.partition.log().latest_epoch() > Some(epoch) {
         let message = "the source's leader epoch is lower than that of the copied records; if the source was restored or \

@@ -23,15 +23,19 @@ const LIMIT_KEYS: [&str; 4] = ["retention.ms", "retention.bytes", "delete.retent
 /// Removes the copied retention limits from a log's options, and leaves those that were set here. Returns the options
 /// for the records that the source has deleted.
 pub fn defer_retention(image: &ClusterImage, topic: &str, options: &mut LogOptions) -> Option<Arc<LogOptions>> {
-    let stored =
-        image.mirrored_topic(topic).filter(|it| it.state() != TopicState::Stopped || it.is_cleanup_suspended())?;
+    let stored = image
+        .mirrored_topic(topic)
+        .filter(|stored| stored.state() != TopicState::Stopped || stored.is_cleanup_suspended())?;
     let is_copied = |name: &str| {
-        image.config(&ConfigResource::topic(topic), name).is_some_and(|it| it.as_str() == stored.copied_config(name))
+        image
+            .config(&ConfigResource::topic(topic), name)
+            .is_some_and(|value| value.as_str() == stored.copied_config(name))
     };
     // Only this cluster deletes, so the source's log start offset does not move.
     if !stored.copied_config("cleanup.policy").contains("delete") {
         return None;
     }
+
     let complete = Arc::new(options.clone());
     if is_copied("retention.ms") {
         options.retention_ms = -1;
@@ -46,13 +50,13 @@ pub fn defer_retention(image: &ClusterImage, topic: &str, options: &mut LogOptio
 pub(super) fn suspended(view: &View) -> Vec<LocalTopic> {
     view.topics
         .values()
-        .filter(|it| it.stored.is_cleanup_suspended() && !super::rejoin::is_rehearsal(&it.stored))
+        .filter(|topic| topic.stored.is_cleanup_suspended() && !super::rejoin::is_rehearsal(&topic.stored))
         .cloned()
         .collect()
 }
 
 pub(super) fn suspension_cause(topics: &[LocalTopic]) -> String {
-    let first = topics.first().map_or("", |it| it.image.name.as_str());
+    let first = topics.first().map_or("", |topic| topic.image.name.as_str());
     let more = if topics.len() > 1 { format!(" and {} more", topics.len() - 1) } else { String::new() };
     format!(
         "retention and compaction of topic {first}{more} are suspended, because the source may have changed their \
@@ -61,7 +65,7 @@ pub(super) fn suspension_cause(topics: &[LocalTopic]) -> String {
 }
 
 pub(super) fn suspension_warning(view: &View) -> Option<Str> {
-    let topics = Some(suspended(view)).filter(|it| !it.is_empty())?;
+    let topics = Some(suspended(view)).filter(|topics| !topics.is_empty())?;
     // Without the flag, the command would switch the other topics too.
     let flag = if view.state() == super::view::STOPPED { "" } else { " --topics TOPICS" };
     let command = format!("vltava mirrors failover {}{flag} --accept-retention", view.name);
@@ -71,10 +75,12 @@ pub(super) fn suspension_warning(view: &View) -> Option<Str> {
 impl Mirrors {
     /// Ends the suspension after a failover, if the source responds.
     pub(super) async fn confirm_cleanup(&self, source: &mut Source, view: &mut View) -> Result<()> {
-        let (topics, mut updates) = (suspended(view), Vec::new());
+        let topics = suspended(view);
+        let mut updates = Vec::new();
         if topics.is_empty() {
             return Ok(());
         }
+
         let described = source.metadata(Some(&names_of(&topics))).await?;
         let found = configs::read(source, &Vec::from_iter(same_topics(view, &described).into_keys())).await?;
         for topic in &topics {
@@ -91,13 +97,17 @@ fn confirmation(source: &Source, view: &View, topic: &LocalTopic, configs: &Conf
     if configs.get("cleanup.policy")?.as_str() != topic.stored.copied_config("cleanup.policy") {
         return None;
     }
-    let (mut update, own) =
-        (topic.update(Vec::new()), view.image.configs_of(&ConfigResource::topic(&topic.image.name)));
+
+    let mut update = topic.update(Vec::new());
+    let own = view.image.configs_of(&ConfigResource::topic(&topic.image.name));
     configs::merge(&mut update, &source.settings, configs, Some((&topic.stored, &own.cloned().unwrap_or_default())));
-    let kept = |value: &str| value.parse::<i64>().map_or(0, |it| u64::try_from(it).unwrap_or(u64::MAX));
-    update.configs.retain(|it| {
-        let is_raised = it.value.as_ref().is_some_and(|new| kept(new) > kept(topic.stored.copied_config(&it.name)));
-        is_raised && LIMIT_KEYS.contains(&it.name.as_str())
+
+    // How much a limit keeps. A negative one keeps everything.
+    let kept = |value: &str| value.parse::<i64>().map_or(0, |limit| u64::try_from(limit).unwrap_or(u64::MAX));
+    update.configs.retain(|config| {
+        let is_raised =
+            config.value.as_ref().is_some_and(|new| kept(new) > kept(topic.stored.copied_config(&config.name)));
+        is_raised && LIMIT_KEYS.contains(&config.name.as_str())
     });
     Some(TopicUpdate { entries: vec![removal(key::CLEANUP_SUSPENDED)], ..update })
 }
@@ -118,9 +128,9 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
 /// One partition's error does not stop the others.
 fn expire(mirrors: &Mirrors, name: &str) -> Result<()> {
     let topics = mirrors.view(name).topics.into_values();
-    let topics = topics.filter_map(|it| mirrors.parts.logs.partitions.topic_by_id(it.image.id));
+    let topics = topics.filter_map(|topic| mirrors.parts.logs.partitions.topic_by_id(topic.image.id));
     let mut result = Ok(());
-    for partition in topics.flat_map(|it| it.partitions()) {
+    for partition in topics.flat_map(|topic| topic.partitions()) {
         if let Err(error) = super::writes::expire(&partition, mirrors.parts.logs.clock.now_ms()) {
             result = Err(unavailable(format!("cannot apply the retention of {partition}: {error}")));
         }
@@ -133,21 +143,30 @@ async fn release(mirrors: &Mirrors, name: &str, source: &mut Source) -> Result<(
     let mut waiting = Vec::new();
     for topic in mirrors.view(name).topics_in(TopicState::Mirroring) {
         let replicas =
-            mirrors.parts.logs.partitions.topic_by_id(topic.image.id).into_iter().flat_map(|it| it.partitions());
-        let due = replicas.filter(|it| it.log().options().compact && it.compactable_end() < it.high_watermark());
+            mirrors.parts.logs.partitions.topic_by_id(topic.image.id).into_iter().flat_map(|local| local.partitions());
+        let due = replicas
+            .filter(|replica| replica.log().options().compact && replica.compactable_end() < replica.high_watermark());
         for partition in due {
             // A local run ends at a segment boundary. A tiered log has no local runs.
-            let (released, committed) = (partition.compactable_end(), partition.high_watermark());
-            let cleanable = tasks::block_in_place(|| partition.log().cleanable(Some(released), mirrors.now_ms()));
-            let end = cleanable.map_or(released, |it| it.map_or(committed, |it| it.first_uncleanable));
-            waiting.extend((end > released).then(|| (topic.clone(), end, partition)));
+            let released = partition.compactable_end();
+            let committed = partition.high_watermark();
+            let end = match tasks::block_in_place(|| partition.log().cleanable(Some(released), mirrors.now_ms())) {
+                Ok(Some(cleanable)) => cleanable.first_uncleanable,
+                Ok(None) => committed,
+                Err(_) => released,
+            };
+            if end > released {
+                waiting.push((topic.clone(), end, partition));
+            }
         }
     }
-    let mut names: Vec<Str> = waiting.iter().map(|it| it.0.image.name.clone()).collect();
+
+    let mut names: Vec<Str> = waiting.iter().map(|(topic, ..)| topic.image.name.clone()).collect();
     names.dedup();
     if names.is_empty() {
         return Ok(());
     }
+
     source.metadata(Some(&[])).await?;
     let found = configs::read(source, &names).await?;
     for (topic, end, partition) in waiting {

@@ -63,11 +63,11 @@ impl Reader {
 
     /// Removes the first record if it has this offset.
     pub(super) fn take(&mut self, offset: Offset) -> bool {
-        self.records.front().is_some_and(|it| it.offset == offset) && self.records.pop_front().is_some()
+        self.records.front().is_some_and(|record| record.offset == offset) && self.records.pop_front().is_some()
     }
 
     pub(super) fn skip_to(&mut self, offset: Offset) {
-        self.records.drain(..self.records.partition_point(|it| it.offset < offset));
+        self.records.drain(..self.records.partition_point(|record| record.offset < offset));
         self.next = self.next.max(offset);
     }
 
@@ -88,25 +88,35 @@ fn decode(
     mut aborted: Vec<(i64, Offset)>,
     from: Offset,
 ) -> Result<(VecDeque<Keyed>, Offset), BatchError> {
-    aborted.shared_sort_by_key(|it| it.1);
-    let (mut aborted, mut aborting) = (aborted.into_iter().peekable(), BTreeSet::new());
-    let (mut buffer, mut records, mut next) = (UnpackedRecords::default(), VecDeque::new(), from);
-    for batch in Batches::stored(bytes).take_while(|it| !matches!(it, Err(BatchError::Incomplete { .. }))) {
+    aborted.shared_sort_by_key(|(_, first_offset)| *first_offset);
+    let mut aborted = aborted.into_iter().peekable();
+    let mut aborting = BTreeSet::new();
+    let mut buffer = UnpackedRecords::default();
+    let mut records = VecDeque::new();
+    let mut next = from;
+
+    for batch in Batches::stored(bytes).take_while(|batch| !matches!(batch, Err(BatchError::Incomplete { .. }))) {
         let batch = batch?;
         batch.check_crc()?;
         next = batch.next_offset().max(next);
         let limit = DecompressionLimit::for_stored(batch.bytes().len());
         let upgraded = batch.upgraded(limit)?;
         let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
-        while let Some((producer, _)) = aborted.next_if(|it| it.1 <= batch.last_offset()) {
+
+        // As in a `read_committed` consumer: a producer's batches are aborted from the transaction's start to its
+        // marker.
+        while let Some((producer, _)) = aborted.next_if(|(_, first_offset)| *first_offset <= batch.last_offset()) {
             aborting.insert(producer);
         }
+
         let is_transactional = batch.is_transactional();
         if batch.is_control() {
             aborting.remove(&batch.producer_id());
         } else if batch.count() > 0 && !(is_transactional && aborting.contains(&batch.producer_id())) {
             walk_keys(batch.header(), buffer.of(&batch, limit)?, |record, _| {
-                let (offset, has_value, mut hasher) = (record.offset, record.has_value, DefaultHasher::new());
+                let offset = record.offset;
+                let has_value = record.has_value;
+                let mut hasher = DefaultHasher::new();
                 if let Some(key) = record.key.filter(|_| offset >= from) {
                     hasher.write(key);
                     records.push_back(Keyed { offset, key_hash: hasher.finish(), has_value, is_transactional });
@@ -153,11 +163,13 @@ impl<'a> Logs<'a> {
             if reader.next >= end {
                 break;
             }
-            let (started, side) = (failing_since.take().unwrap_or_else(tasks::now), reader.side);
+            let started = failing_since.take().unwrap_or_else(tasks::now);
+            let side = reader.side;
             let read = if side == Side::Copy { self.read_copy(reader).await } else { self.read_source(reader).await };
-            failing_since = self.recover(read, started).await?.is_none().then_some(started);
+            let must_repeat = self.recover(read, started).await?.is_none();
+            failing_since = must_repeat.then_some(started);
         }
-        Ok(reader.records.front().copied().filter(|it| it.offset < end))
+        Ok(reader.records.front().copied().filter(|record| record.offset < end))
     }
 
     pub(super) async fn pop(&mut self, reader: &mut Reader, end: Offset) -> Result<Option<Keyed>, Stop> {
@@ -177,7 +189,8 @@ impl<'a> Logs<'a> {
     }
 
     async fn try_catch_up(&mut self, deadline: Instant) -> Result<Offset, Stop> {
-        let (partition, gaps) = (&self.copy.partition, self.copy.progress.lock().gaps.count);
+        let partition = &self.copy.partition;
+        let gap_count = self.copy.progress.lock().gaps.count;
         let source = self.fetch(partition.log_end(), 0).await?;
         // The high watermark of that response may be older than its last stable offset.
         let end = self.source_offset(LATEST).await?.max(source.last_stable_offset);
@@ -188,10 +201,12 @@ impl<'a> Logs<'a> {
             }
             tasks::sleep(POLL_INTERVAL).await;
         }
+
         // The successors of a new gap's records may be beyond that end offset.
-        if self.copy.progress.lock().gaps.count != gaps {
+        if self.copy.progress.lock().gaps.count != gap_count {
             return Err(retry("the source still compacts records before they are copied"));
         }
+
         // Unlike `last_stable_offset`, a read cannot see the new high watermark with an older last stable offset.
         let read = partition.log().read(partition.log_end(), 0, false, storage::Isolation::LastStable);
         let stable = read.map_err(retry)?.last_stable_offset;
@@ -226,16 +241,19 @@ impl<'a> Logs<'a> {
     }
 
     fn check_active(&self) -> Result<(), Stop> {
-        let (image, resource) = (self.mirrors.image(), settings_resource(&self.running.name));
-        let is_active = image.config(&resource, key::STATE).is_some_and(|it| it.as_str() == ACTIVE)
-            && image.mirrored_topic(&self.copy.key.0).is_some_and(|it| it.state() == TopicState::Mirroring)
+        let image = self.mirrors.image();
+        let resource = settings_resource(&self.running.name);
+        let is_active = image.config(&resource, key::STATE).is_some_and(|state| state.as_str() == ACTIVE)
+            && image.mirrored_topic(&self.copy.key.0).is_some_and(|topic| topic.state() == TopicState::Mirroring)
             && self.copy.partition.check_leader(self.copy.epoch).is_ok();
         if is_active { Ok(()) } else { Err(retry("a pause or a change of leader has interrupted the check")) }
     }
 
     async fn find_source(&mut self) -> Result<(), Stop> {
         let mut topics = self.source.metadata(Some(std::slice::from_ref(&self.copy.key.0))).await?;
-        topics.values_mut().for_each(|topic| topic.partitions.shared_sort_by_key(|it| it.partition_index));
+        for topic in topics.values_mut() {
+            topic.partitions.shared_sort_by_key(|partition| partition.partition_index);
+        }
         self.leader = leader_of(self.copy, self.source, &topics)?;
         self.source_start = self.source_offset(EARLIEST).await?.max(self.source_start);
         Ok(())
@@ -264,15 +282,21 @@ impl<'a> Logs<'a> {
         {
             tasks::sleep(owed).await;
         }
+
         let max_bytes = max_bytes_by_rate(&self.source.settings).clamp(1, READ_BYTES.into());
         let fetched = self.fetch(reader.next, max_bytes as i32).await?;
-        let aborted = fetched.aborted_transactions.iter().flatten().map(|it| (it.producer_id, it.first_offset));
+        let aborted = fetched
+            .aborted_transactions
+            .iter()
+            .flatten()
+            .map(|transaction| (transaction.producer_id, transaction.first_offset));
         reader.add(records_of(&fetched), aborted.collect())
     }
 
     /// With a limit of zero, the source responds at once.
     async fn fetch(&mut self, offset: Offset, max_bytes: i32) -> Result<fetch_response::Partition, Stop> {
-        let ((address, epoch), (topic, partition)) = (self.leader.clone(), self.copy.key.clone());
+        let (address, epoch) = self.leader.clone();
+        let (topic, partition) = self.copy.key.clone();
         let partitions = vec![fetch_request::Partition {
             partition,
             current_leader_epoch: epoch,
@@ -287,13 +311,16 @@ impl<'a> Logs<'a> {
             topics: vec![fetch_request::Topic { topic, partitions, ..Default::default() }],
             ..Default::default()
         };
-        let (mut connection, failure) = (self.source.connect(&address).await?, |it| source::failure(&address, &it));
+
+        let mut connection = self.source.connect(&address).await?;
+        let failure = |error| source::failure(&address, &error);
         let version = connection.version(Api::Fetch).map_err(failure)?.min(FETCH_VERSION);
         let response = exchange(&mut connection, version, &request, &Alarm::default()).await.map_err(failure)?;
         self.source.release(&address, connection);
+
         source::check(response.error_code, "Read on the topic")?;
         tasks::sleep(tasks::millis(response.throttle_time_ms)).await;
-        let fetched = response.responses.into_iter().flat_map(|it| it.partitions).next();
+        let fetched = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let fetched = fetched.ok_or_else(|| retry("the source has throttled the fetch"))?;
         source::check(fetched.error_code, "Read on the topic")?;
         self.charge(records_of(&fetched).len());
@@ -301,7 +328,9 @@ impl<'a> Logs<'a> {
     }
 
     async fn read_copy(&mut self, reader: &mut Reader) -> Result<(), Stop> {
-        let (partition, from, deadline) = (&self.copy.partition, reader.next, tasks::now() + REQUEST_TIMEOUT);
+        let partition = &self.copy.partition;
+        let from = reader.next;
+        let deadline = tasks::now() + REQUEST_TIMEOUT;
         let request = ReadRequest {
             offset: from,
             max_bytes: READ_BYTES,
@@ -314,6 +343,7 @@ impl<'a> Logs<'a> {
         };
         // Lets a shutdown cancel a long scan.
         tasks::sleep(Duration::from_millis(1)).await;
+
         let (data, aborted) = loop {
             let was_remote = partition.is_remote(from);
             let read = partition.read(&request).map_err(|error| retry(format!("cannot read the copy: {error:?}")))?;

@@ -46,17 +46,24 @@ pub(super) async fn run(
     source: &mut Source,
     copy: &Assigned,
 ) -> Result<Offset, Stop> {
-    let (end, limit) = (copy.partition.log_end(), max_suspects(mirrors));
+    let end = copy.partition.log_end();
+    let limit = max_suspects(mirrors);
     let mut logs = Logs::open(mirrors, running, source, copy).await?;
     // The source does not compact past the start of an open transaction.
     let until = end.min(logs.catch_up().await?);
+
     let mut comparison = Comparison { logs, suspects: BTreeMap::new() };
-    let (mut own, mut other) = (Reader::new(Side::Copy, 0), Reader::new(Side::Source, 0));
+    let mut own = Reader::new(Side::Copy, 0);
+    let mut other = Reader::new(Side::Source, 0);
     loop {
         let next = [comparison.logs.peek(&mut own, until).await?, comparison.logs.peek(&mut other, until).await?];
-        let Some(record) = next.into_iter().flatten().min_by_key(|it| it.offset) else { break };
-        let (offset, key, suspects) = (record.offset, record.key_hash, &mut comparison.suspects);
+        let Some(record) = next.into_iter().flatten().min_by_key(|record| record.offset) else { break };
+
+        let offset = record.offset;
+        let key = record.key_hash;
+        let suspects = &mut comparison.suspects;
         let deleted = |side| Suspect { side, value: NO_OFFSET, tombstone: offset };
+        // Which sides have a record at this offset: the copy, and the source.
         match (own.take(offset), other.take(offset)) {
             (true, false) if record.has_value => {
                 suspects.insert(key, Suspect { side: Side::Copy, value: offset, tombstone: NO_OFFSET })
@@ -66,6 +73,7 @@ pub(super) async fn run(
             (false, _) if record.has_value => None,
             (false, _) => suspects.insert(key, deleted(Side::Copy)),
         };
+
         if suspects.len() >= limit {
             comparison.reduce_to(limit / 2, offset + 1).await?;
         }
@@ -79,12 +87,14 @@ impl Comparison<'_> {
         if self.suspects.is_empty() {
             return Ok(());
         }
-        let (end, mut reader) = (self.logs.catch_up().await?, Reader::new(Side::Copy, next));
+        let end = self.logs.catch_up().await?;
+        let mut reader = Reader::new(Side::Copy, next);
         while !self.suspects.is_empty()
             && let Some(record) = self.logs.pop(&mut reader, end).await?
         {
             self.suspects.remove(&record.key_hash);
         }
+
         for side in [Side::Copy, Side::Source] {
             if self.suspects.len() > count {
                 self.find_values(side).await?;
@@ -96,11 +106,18 @@ impl Comparison<'_> {
 
     /// Finds this side's values that the other side's tombstones have deleted.
     async fn find_values(&mut self, side: Side) -> Result<(), Stop> {
-        let end = self.suspects.values().filter(|it| it.side == side).map(|it| it.tombstone + 1).max().unwrap_or(0);
+        let end = self
+            .suspects
+            .values()
+            .filter(|suspect| suspect.side == side)
+            .map(|suspect| suspect.tombstone + 1)
+            .max()
+            .unwrap_or(0);
         let mut reader = Reader::new(side, 0);
         while let Some(record) = self.logs.pop(&mut reader, end).await? {
             let suspect = self.suspects.get_mut(&record.key_hash);
-            if let Some(suspect) = suspect.filter(|it| it.side == side && record.offset <= it.tombstone) {
+            if let Some(suspect) = suspect.filter(|suspect| suspect.side == side && record.offset <= suspect.tombstone)
+            {
                 suspect.value = if record.has_value { record.offset } else { NO_OFFSET };
             }
         }
@@ -109,7 +126,8 @@ impl Comparison<'_> {
 
     /// Reads the values again, because compaction may have removed one and its tombstone between the reads of the two.
     async fn check_values(&mut self, side: Side) -> Result<(), Stop> {
-        let mut offsets = Vec::from_iter(self.suspects.values().filter(|it| it.side == side).map(|it| it.value));
+        let mut offsets =
+            Vec::from_iter(self.suspects.values().filter(|suspect| suspect.side == side).map(|suspect| suspect.value));
         offsets.sort_unstable();
         let mut reader = Reader::new(side, 0);
         for offset in offsets {
@@ -120,7 +138,7 @@ impl Comparison<'_> {
                 return Err(missed_tombstones(&cause));
             }
         }
-        self.suspects.retain(|_, it| it.side != side);
+        self.suspects.retain(|_, suspect| suspect.side != side);
         Ok(())
     }
 }

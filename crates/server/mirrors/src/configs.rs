@@ -94,21 +94,22 @@ fn is_valid(name: &str, value: &str) -> bool {
 /// Other versions and vendors have keys and values that mean nothing here. The result is always valid.
 fn translate(described: &[describe_configs_response::Config], warn: &mut impl FnMut(String)) -> Configs {
     let mut configs = Configs::default();
-    for it in described.iter().filter(|it| is_wanted(it)) {
-        let Some(value) = &it.value else { continue };
-        if is_valid(&it.name, value) {
-            configs.insert(it.name.detached(), value.detached());
+    for config in described.iter().filter(|config| is_wanted(config)) {
+        let Some(value) = &config.value else { continue };
+        if is_valid(&config.name, value) {
+            configs.insert(config.name.detached(), value.detached());
         } else {
-            warn(format!("the source's {} is not copied, because the key or its value is not supported", it.name));
+            warn(format!("the source's {} is not copied, because the key or its value is not supported", config.name));
         }
     }
+
     for (name, keep_all) in ALWAYS {
-        let value = described.iter().find(|it| it.name == *name).and_then(|it| it.value.as_deref());
+        let value = described.iter().find(|config| config.name == *name).and_then(|config| config.value.as_deref());
         let own = match value {
             Some(value) if is_valid(name, value) => value.to_owned(),
             Some(value) if *name == "cleanup.policy" => {
                 let policies = ["compact", "delete"].into_iter();
-                policies.filter(|it| value.to_ascii_lowercase().contains(it)).collect::<Vec<_>>().join(",")
+                policies.filter(|policy| value.to_ascii_lowercase().contains(policy)).collect::<Vec<_>>().join(",")
             }
             _ => (*keep_all).to_owned(),
         };
@@ -119,7 +120,8 @@ fn translate(described: &[describe_configs_response::Config], warn: &mut impl Fn
         }
         configs.insert((*name).into(), own.into());
     }
-    let lag = |name: &str| configs.get(name).and_then(|it| it.trim().parse::<i64>().ok());
+
+    let lag = |name: &str| configs.get(name).and_then(|value| value.trim().parse::<i64>().ok());
     if lag("max.compaction.lag.ms").is_some_and(|max| lag("min.compaction.lag.ms") > Some(max)) {
         warn("the source's max.compaction.lag.ms is not copied, because it is below min.compaction.lag.ms".to_owned());
         configs.remove("max.compaction.lag.ms");
@@ -128,13 +130,13 @@ fn translate(described: &[describe_configs_response::Config], warn: &mut impl Fn
 }
 
 /// Whether a config is copied, apart from [`ALWAYS`].
-fn is_wanted(it: &describe_configs_response::Config) -> bool {
-    let name = it.name.as_str();
+fn is_wanted(config: &describe_configs_response::Config) -> bool {
+    let name = config.name.as_str();
     let is_kafkas_default = || {
         let default = config::find(Scope::Topic, name).and_then(|key| key.default_text());
-        it.config_source == DEFAULT && it.value.as_deref() == default
+        config.config_source == DEFAULT && config.value.as_deref() == default
     };
-    let is_set = it.config_source == SET_FOR_TOPIC || (INHERITED.contains(&name) && !is_kafkas_default());
+    let is_set = config.config_source == SET_FOR_TOPIC || (INHERITED.contains(&name) && !is_kafkas_default());
     (is_set || name == MAX_MESSAGE_BYTES)
         && ALWAYS.iter().all(|(always, _)| *always != name)
         && (name.starts_with(TABLE_KEYS) || !NEVER.iter().any(|start| name.starts_with(start)))
@@ -151,12 +153,14 @@ pub(super) fn merge(
     source: &Configs,
     before: Option<(&MirroredTopic, &Configs)>,
 ) {
-    let entries = before.iter().flat_map(|it| it.0.entries());
+    let entries = before.iter().flat_map(|(stored, _)| stored.entries());
     let seen: BTreeMap<&str, &Str> =
-        entries.filter_map(|(name, it)| Some((name.strip_prefix(key::COPIED_PREFIX)?, it))).collect();
+        entries.filter_map(|(name, value)| Some((name.strip_prefix(key::COPIED_PREFIX)?, value))).collect();
     let names: BTreeSet<&str> = source.keys().map(Str::as_str).chain(seen.keys().copied()).collect();
+
     for name in names {
-        let (new, old) = (source.get(name), seen.get(name).copied());
+        let new = source.get(name);
+        let old = seen.get(name).copied();
         if new == old {
             continue;
         }

@@ -18,12 +18,13 @@ impl Mirrors {
         let listener = logs.settings.listeners().controller_names.first().map(ToString::to_string).unwrap_or_default();
         let others = view.image.controllers().iter().filter(|(id, _)| **id != logs.node);
         let addresses = others.filter_map(|(id, node)| {
-            let endpoint = node.endpoints.iter().find(|it| it.listener == listener.as_str())?;
+            let endpoint = node.endpoints.iter().find(|endpoint| endpoint.listener == listener.as_str())?;
             Some((*id, Address { host: endpoint.host.clone(), port: endpoint.port }))
         });
         let addresses: Vec<_> = addresses.collect();
-        let checks: Vec<_> = addresses.iter().map(|it| self.is_apache_kafka(&it.1)).collect();
-        let Some(index) = tasks::join_all(checks).await.iter().position(|it| *it) else { return Ok(()) };
+
+        let checks: Vec<_> = addresses.iter().map(|(_, address)| self.is_apache_kafka(address)).collect();
+        let Some(index) = tasks::join_all(checks).await.iter().position(|is_kafka| *is_kafka) else { return Ok(()) };
         Err(invalid(format!(
             "controller {} runs Apache Kafka, whose snapshots lose the state of mirrors: run Vltava on all nodes",
             addresses[index].0

@@ -59,7 +59,7 @@ pub(super) fn check_identity(
     topic: Option<&metadata_response::Topic>,
     id: Uuid,
 ) -> Result<&metadata_response::Topic, Stop> {
-    let Some(topic) = topic.filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition.code()) else {
+    let Some(topic) = topic.filter(|topic| topic.error_code != ErrorCode::UnknownTopicOrPartition.code()) else {
         let message =
             "the source does not have the topic: keep the copy with `vltava mirrors failover --topics`, or delete it";
         return Err(Stop::Retry(message.into()));
@@ -140,25 +140,31 @@ impl Progress {
 
     /// A first copy may take longer than `delete.retention.ms`, because the comparison finds missed tombstones. It
     /// cannot find every missed marker, so the time still counts from the fetch of the oldest open transaction.
-    fn advance_first_copy(&mut self, open: Option<Offset>, end: Offset, sent_ms: TimestampMs) {
+    /// `oldest_open` is the first offset of the oldest open transaction.
+    fn advance_first_copy(&mut self, oldest_open: Option<Offset>, end: Offset, sent_ms: TimestampMs) {
         let Some((offset, since_ms)) = self.first_copy else { return };
-        if open.is_none_or(|start| start >= offset) {
-            self.complete_ms = self.complete_ms.max(if open.is_some() { since_ms } else { sent_ms });
+        if oldest_open.is_none_or(|start| start >= offset) {
+            self.complete_ms = self.complete_ms.max(if oldest_open.is_some() { since_ms } else { sent_ms });
             self.first_copy = Some((end, sent_ms));
         }
     }
 
+    /// Notes the source's high watermark in a response to a fetch that was sent at `at_ms`.
     fn observe(&mut self, source_end: Offset, log_end: Offset, at_ms: TimestampMs) {
         if std::mem::replace(&mut self.source_end, source_end) != source_end {
             self.moved_at = tasks::now();
         }
+
         let reached = self.pending.take_if(|(end, _)| *end <= log_end).map(|(_, at_ms)| at_ms);
         if let Some(at_ms) = (log_end >= source_end).then_some(at_ms).or(reached) {
-            (self.caught_up_ms, self.has_started) = (Some(at_ms), true);
+            self.caught_up_ms = Some(at_ms);
+            self.has_started = true;
             if log_end >= source_end || self.first_copy.is_none() {
-                (self.complete_ms, self.first_copy) = (at_ms, None);
+                self.complete_ms = at_ms;
+                self.first_copy = None;
             }
         }
+
         self.pending.get_or_insert((source_end, at_ms));
         if !self.has_failed {
             self.error = Str::EMPTY;
@@ -192,7 +198,9 @@ pub(super) struct Assigned {
 
 impl PartialEq for Assigned {
     fn eq(&self, other: &Assigned) -> bool {
-        let numbers = |it: &Assigned| (it.epoch, it.source_epoch, it.first_local_epoch, it.tombstone_ms);
+        let numbers = |assigned: &Assigned| {
+            (assigned.epoch, assigned.source_epoch, assigned.first_local_epoch, assigned.tombstone_ms)
+        };
         Arc::ptr_eq(&self.progress, &other.progress) && numbers(self) == numbers(other)
     }
 }
@@ -206,8 +214,10 @@ impl Assigned {
         stored: &MirroredTopic,
         progress: SharedProgress,
     ) -> Assigned {
-        let (first_local_epoch, source_topic_id) = (stored.first_local_epoch(), stored.source_topic_id());
-        let (source_epoch, tombstone_ms) = (NO_EPOCH, tombstones::retention_ms(stored));
+        let first_local_epoch = stored.first_local_epoch();
+        let source_topic_id = stored.source_topic_id();
+        let source_epoch = NO_EPOCH;
+        let tombstone_ms = tombstones::retention_ms(stored);
         Assigned {
             key,
             partition,
@@ -278,7 +288,9 @@ impl Cursor {
     /// Continues at the log end, and compares the last batch first.
     pub(super) fn reset(&mut self) {
         let partition = &self.assigned.partition;
-        (self.end, self.starts_at, self.confirmed) = (partition.log_end(), None, None);
+        self.end = partition.log_end();
+        self.starts_at = None;
+        self.confirmed = None;
         self.unverified = tasks::block_in_place(|| Mirrored::of(partition).last_header());
         self.assigned.progress.lock().newest_ms = self.unverified.map_or(-1, |last| last.max_timestamp());
     }
@@ -316,7 +328,8 @@ impl Cursor {
         if self.end > end {
             Err(self.diverged(format!("the source ends at {end}")))
         } else if self.end <= start && self.starts_at != Some(start) {
-            (self.starts_at, self.unverified) = (Some(start), None);
+            self.starts_at = Some(start);
+            self.unverified = None;
             Ok(())
         } else {
             Err(Stop::Retry(
@@ -339,17 +352,20 @@ impl Cursor {
                 _ => self.diverged(detail),
             });
         }
+
         let records = match &fetched.records {
             Some(Records::Bytes(records)) => records.clone(),
             _ => Bytes::new(),
         };
         let (mut batches, count) = self.select(round, records)?;
         if fetched.high_watermark < self.end {
-            let (own, source) = (self.end, fetched.high_watermark);
+            let own = self.end;
+            let source = fetched.high_watermark;
             return Err(Stop::Retry(
                 format!("the source ends at offset {source} and the copy at {own}; if that persists, {REMEDY}").into(),
             ));
         }
+
         let size = batches.records.len();
         if let Some(start) = batches.restart_at {
             // Only its first batch shows where the source's records begin.
@@ -360,12 +376,14 @@ impl Cursor {
         } else if size > 0 {
             self.append(round, &batches)?;
         }
+
         if size > 0 {
             let counts = self.assigned.topic.counts();
             counts.messages_in.add(count);
             counts.bytes_in.add(size as u64);
             self.assigned.partition.count_written(size);
         }
+
         self.confirmed = self.unverified.is_none().then_some((fetched.log_start_offset, fetched.high_watermark));
         self.confirm(round);
         Ok(size)
@@ -373,7 +391,8 @@ impl Cursor {
 
     /// Appends batches that begin at another offset than the log end, because the source's log starts there.
     fn skip_to(&mut self, round: &Round<'_>, batches: &mut SourceBatches, start: Offset) -> Result<(), Stop> {
-        let (is_new, count) = (self.is_new(), start - self.end);
+        let is_new = self.is_new();
+        let count = start - self.end;
         let starts_at = self.starts_at.filter(|_| batches.records.is_empty());
         if !is_new {
             holes::bridge(&self.assigned, round.settings, batches, start)?;
@@ -389,9 +408,15 @@ impl Cursor {
 
     /// The batches that continue the copy, and the number of their records.
     fn select(&mut self, round: &Round<'_>, records: Bytes) -> Result<(SourceBatches, u64), Stop> {
-        let (is_new, mut bytes, mut count, mut has_gap, mut newest_ms) = (self.is_new(), 0..0, 0, false, None);
+        // `bytes` is the part of `records` to append, and `next` is the offset after it.
+        let is_new = self.is_new();
+        let mut bytes = 0..0;
+        let mut count = 0;
+        let mut has_gap = false;
+        let mut newest_ms = None;
         let mut start = self.starts_at.unwrap_or(self.end);
         let mut next = start;
+
         for batch in Batches::stored(&records) {
             let (header, size) = match batch {
                 Ok(batch) => (*batch.header(), batch.bytes().len()),
@@ -402,6 +427,7 @@ impl Cursor {
                     ));
                 }
             };
+
             // Some sources start their response before the batch that has the fetch offset.
             if bytes.is_empty() && header.next_offset() <= next {
                 let own = self.unverified.take_if(|_| header.next_offset() == next);
@@ -411,26 +437,33 @@ impl Cursor {
                 bytes = bytes.end + size..bytes.end + size;
                 continue;
             }
+
             if header.base_offset() < next {
                 // DeleteRecords can leave the source's log start offset inside a batch.
-                if !bytes.is_empty() || header.base_offset() < if is_new { 0 } else { self.end } {
+                let lowest_start = if is_new { 0 } else { self.end };
+                if !bytes.is_empty() || header.base_offset() < lowest_start {
                     return Err(self.diverged(format!("a batch starts at {}", header.base_offset())));
                 }
                 start = header.base_offset();
             }
+
             if header.leader_epoch() >= self.assigned.first_local_epoch {
                 if bytes.is_empty() {
                     return Err(Stop::Retry("waiting for a leader epoch above the source's".into()));
                 }
                 break;
             }
+
             // Compaction may have removed the batch that was to be compared.
             self.unverified = None;
+            // Compaction leaves gaps between batches, and inside them.
             has_gap |= header.base_offset() > next || header.count() <= header.last_offset_delta();
-            (next, newest_ms) = (header.next_offset(), Some(header.max_timestamp()));
+            next = header.next_offset();
+            newest_ms = Some(header.max_timestamp());
             bytes.end += size;
             count += header.count().max(0) as u64;
         }
+
         // No missed tombstone matters if all earlier records are deleted.
         self.note_first_copy(round, is_new || (start > self.end && round.settings.follows_log_start));
         let mut progress = self.assigned.progress.lock();
@@ -440,9 +473,15 @@ impl Cursor {
                 return Err(missed_tombstones("the copy was behind for longer than the source's delete.retention.ms"));
             }
             if !progress.gaps.admit(self.assigned.epoch, next, round.sent_ms) {
-                (self.needs_mark, bytes, next, count, newest_ms) = (true, 0..0, start, 0, None);
+                // Nothing is appended until the gap has its mark.
+                self.needs_mark = true;
+                bytes = 0..0;
+                next = start;
+                count = 0;
+                newest_ms = None;
             }
         }
+
         progress.newest_ms = newest_ms.unwrap_or(progress.newest_ms);
         let restart_at = Some(start).filter(|start| *start != self.end);
         Ok((SourceBatches { records: records.slice(bytes), from: self.end, to: next, restart_at, log_start: 0 }, count))
@@ -452,20 +491,23 @@ impl Cursor {
         let Assigned { partition, progress, tombstone_ms, .. } = &self.assigned;
         if is_new {
             let mut progress = progress.lock();
-            (progress.complete_ms, progress.first_copy) = (round.sent_ms, Some((0, round.sent_ms)));
+            progress.complete_ms = round.sent_ms;
+            progress.first_copy = Some((0, round.sent_ms));
         } else if !round.settings.follows_log_start && partition.log().options().delete {
             // The comparison cannot check the values before the source's log start offset.
             progress.lock().first_copy = None;
         } else if tombstone_ms.is_some() && progress.lock().first_copy.is_some() {
             let Ok(producers) = partition.log().active_producers() else { return };
-            let open = producers.iter().filter_map(|it| it.transaction_start).min();
-            progress.lock().advance_first_copy(open, self.end, round.sent_ms);
+            let oldest_open = producers.iter().filter_map(|producer| producer.transaction_start).min();
+            progress.lock().advance_first_copy(oldest_open, self.end, round.sent_ms);
         }
     }
 
     /// Compaction changes a batch's records, but not its offsets, leader epoch and producer.
     fn is_same(&self, own: &Header, source: &Header) -> bool {
-        let identity = |it: &Header| (it.base_offset(), it.leader_epoch(), it.producer_id(), it.base_sequence());
+        let identity = |header: &Header| {
+            (header.base_offset(), header.leader_epoch(), header.producer_id(), header.base_sequence())
+        };
         let is_compacted = self.assigned.tombstone_ms.is_some() || self.assigned.partition.log().options().compact;
         own.is_legacy() || (identity(own) == identity(source) && (is_compacted || own.crc() == source.crc()))
     }
@@ -477,7 +519,9 @@ impl Cursor {
         let appended = writes::append(partition, *epoch, directory, batches);
         appended.map_err(|error| Stop::Retry(format!("cannot append the source's batches: {error}").into()))?;
         self.end = batches.to;
-        self.starts_at.take_if(|_| !batches.records.is_empty());
+        if !batches.records.is_empty() {
+            self.starts_at = None;
+        }
         Ok(())
     }
 
@@ -488,7 +532,8 @@ impl Cursor {
         let partition = &self.assigned.partition;
         Mirrored::of(partition).with(|state| state.set_source_start(log_start));
         if round.settings.follows_log_start && log_start.min(partition.high_watermark()) > partition.log_start() {
-            let (from, to) = (self.end, self.end);
+            let from = self.end;
+            let to = self.end;
             // The next round tries again.
             let _ = self.append(round, &SourceBatches { records: Bytes::new(), from, to, restart_at: None, log_start });
         }

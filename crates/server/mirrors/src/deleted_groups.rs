@@ -37,7 +37,7 @@ fn fingerprints(found: &SourceGroups) -> BTreeMap<Str, BTreeSet<i64>> {
     let mut by_topic: BTreeMap<Str, BTreeSet<i64>> = BTreeMap::new();
     for group in found.groups.iter().chain(&found.shares) {
         for commits in group.commits.chunk_by(|a, b| a.topic == b.topic) {
-            let partitions = hash(commits.iter().flat_map(|it| it.partition.to_be_bytes())) & PARTITION_BITS;
+            let partitions = hash(commits.iter().flat_map(|commit| commit.partition.to_be_bytes())) & PARTITION_BITS;
             by_topic.entry(commits[0].topic.clone()).or_default().insert(group_bits(&group.group_id) | partitions);
         }
     }
@@ -49,14 +49,16 @@ pub fn mirror_of_group(image: &ClusterImage, id: &str, topic: Option<&str>) -> O
     let bits = group_bits(id);
     let topics: Vec<MirroredTopic> = match topic {
         Some(name) => image.mirrored_topic(name).into_iter().collect(),
-        None => image.mirrored_topics().map(|it| it.1).collect(),
+        None => image.mirrored_topics().map(|(_, topic)| topic).collect(),
     };
-    let has_group = |it: &MirroredTopic| it.offsets(key::GROUPS).iter().any(|it| it & !PARTITION_BITS == bits);
-    let mirrors: BTreeSet<&str> = topics.iter().filter(|it| has_group(it)).map(MirroredTopic::mirror).collect();
+    let has_group = |topic: &MirroredTopic| {
+        topic.offsets(key::GROUPS).iter().any(|fingerprint| fingerprint & !PARTITION_BITS == bits)
+    };
+    let mirrors: BTreeSet<&str> = topics.iter().filter(|topic| has_group(topic)).map(MirroredTopic::mirror).collect();
     // The fingerprints follow an exclusion only with the next round.
     let is_excluded = |mirror: &str| {
         let list = image.config(&settings_resource(mirror), "groups.exclude");
-        list.and_then(|it| Patterns::parse("groups.exclude", it).ok()).is_some_and(|it| it.matches(id))
+        list.and_then(|list| Patterns::parse("groups.exclude", list).ok()).is_some_and(|patterns| patterns.matches(id))
     };
     mirrors.into_iter().find(|mirror| !is_excluded(mirror)).map(Str::from)
 }
@@ -70,24 +72,35 @@ impl Mirrors {
         copied: &BTreeMap<Key, Offset>,
         found: &mut SourceGroups,
     ) -> Result<()> {
-        let (mut by_topic, mut changed) = (fingerprints(found), Vec::new());
+        let mut by_topic = fingerprints(found);
+        let mut changed = Vec::new();
         let mut missing: BTreeMap<i64, BTreeSet<Str>> = BTreeMap::new();
         for topic in view.topics_in(TopicState::Mirroring) {
             let stored = BTreeSet::from_iter(topic.stored.offsets(key::GROUPS));
             let mut current = by_topic.remove(&topic.image.name).unwrap_or_default();
+            // The groups of a partition that is not copied were not read, so their absence means nothing.
             if !topic.keys().iter().all(|key| copied.contains_key(key)) {
                 current.extend(&stored);
             }
             for fingerprint in stored.difference(&current) {
                 missing.entry(fingerprint & !PARTITION_BITS).or_default().insert(topic.image.name.clone());
             }
-            changed.extend((stored != current).then_some((topic, stored, current)));
+            if stored != current {
+                changed.push((topic, stored, current));
+            }
         }
-        if found.problems.is_empty() && !missing.is_empty() {
-            found.problems.extend(self.delete_missing(source, view, copied, &missing).await.err().map(|it| it.message));
+
+        if found.problems.is_empty()
+            && !missing.is_empty()
+            && let Err(error) = self.delete_missing(source, view, copied, &missing).await
+        {
+            found.problems.push(error.message);
         }
-        let (is_complete, mut updates) = (found.problems.is_empty(), Vec::new());
+
+        let is_complete = found.problems.is_empty();
+        let mut updates = Vec::new();
         for (topic, stored, mut current) in changed {
+            // After a problem the old fingerprints stay, so that the next round checks them again.
             if !is_complete {
                 current.extend(&stored);
             }
@@ -101,6 +114,7 @@ impl Mirrors {
                 updates.push(topic.update(topic.replace_offsets(key::GROUPS, &current)));
             }
         }
+
         if updates.is_empty() { Ok(()) } else { self.update(view, of_topics(updates)).await }
     }
 
@@ -119,6 +133,7 @@ impl Mirrors {
             let shares = self.gather_from_coordinators(view, &task(view, LIST_SHARES, Vec::new())).await?.group_ids;
             groups.extend(shares.into_iter().map(|id| (id, DELETE_SHARES)));
         }
+
         for (id, kind) in groups {
             let Some(topics) = missing.get(&group_bits(&id)).filter(|_| source.settings.selects_group(&id)) else {
                 continue;
@@ -133,6 +148,7 @@ impl Mirrors {
             };
             let read = Box::pin(read).await;
             let (group, described) = read.map_err(|error| unavailable(format!("group {id}: {}", error.message)))?;
+
             // The offsets of a deleted or hidden topic disappear too, but its copy must keep them.
             if same_topics(view, &described).len() < topics.len() {
                 return Err(unavailable(format!("group {id}: the source no longer shows one of its topics")));

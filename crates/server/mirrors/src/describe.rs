@@ -11,7 +11,7 @@ use super::{Key, cleanup, holes, settings};
 pub(super) fn describe(view: &View, status: &Gathered) -> Mirror {
     let shown = settings::without_state(&view.stored).into_iter();
     let (sync_age_ms, group_count) = status.synced.unwrap_or((-1, 0));
-    let problems = status.errors.iter().map(|it| &it.message).chain(&status.problems);
+    let problems = status.errors.iter().map(|error| &error.message).chain(&status.problems);
     let mut mirror = Mirror {
         name: view.name.clone(),
         state: view.state().into(),
@@ -31,19 +31,23 @@ pub(super) fn describe(view: &View, status: &Gathered) -> Mirror {
 
 /// See [`key::DIVERGED_AT`]. It is empty if no partition has diverged.
 pub(super) fn divergence(topic: &LocalTopic, status: &Gathered) -> Vec<Offset> {
-    let found = |key: Key| status.leaders.get(&key).filter(|it| it.has_failed).map_or(NO_OFFSET, |it| it.committed_end);
+    let found = |key: Key| {
+        status.leaders.get(&key).filter(|leader| leader.has_failed).map_or(NO_OFFSET, |leader| leader.committed_end)
+    };
     let found: Vec<Offset> = topic.keys().into_iter().map(found).collect();
     let is_new = topic.stored.state() == TopicState::Mirroring && found.iter().any(|offset| *offset >= 0);
     if is_new { found } else { topic.stored.offsets(key::DIVERGED_AT) }
 }
 
 pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Gathered) -> Topic {
-    let (stored, keys) = (&topic.stored, topic.keys());
+    let stored = &topic.stored;
+    let keys = topic.keys();
     let leaders: Vec<_> = keys.iter().map(|key| status.leaders.get(key)).collect();
     let is_stopped = stored.state() == TopicState::Stopped;
     let [common_ends, source_ends, aborted] =
         [key::COMMON_ENDS, key::SOURCE_ENDS, key::ABORTED].map(|key| stored.offsets(key));
     let at = |values: &[Offset], index: usize| values.get(index).copied().unwrap_or(NO_OFFSET);
+
     // Partitions that were added after the switch were never mirrored.
     let partitions =
         keys.iter().enumerate().take(if is_stopped { common_ends.len() } else { keys.len() }).map(|(index, key)| {
@@ -52,7 +56,7 @@ pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Ga
                 end_offset: if is_stopped {
                     at(&common_ends, index)
                 } else {
-                    leaders[index].map_or(NO_OFFSET, |it| it.high_watermark)
+                    leaders[index].map_or(NO_OFFSET, |leader| leader.high_watermark)
                 },
                 source_end_offset: status
                     .source_ends
@@ -65,17 +69,26 @@ pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Ga
             }
         });
     let partitions: Vec<_> = partitions.collect();
+
     let diverged = divergence(topic, status);
-    let lag = |it: &Partition| {
-        let common = Some(at(&diverged, it.partition_index as usize)).filter(|at| *at >= 0).unwrap_or(it.end_offset);
-        (common.min(it.source_end_offset) >= 0).then(|| (it.source_end_offset - common).max(0))
+    let lag = |partition: &Partition| {
+        // After a divergence, the copy's records from that offset on do not count.
+        let common = Some(at(&diverged, partition.partition_index as usize))
+            .filter(|at| *at >= 0)
+            .unwrap_or(partition.end_offset);
+        (common.min(partition.source_end_offset) >= 0).then(|| (partition.source_end_offset - common).max(0))
     };
-    let lag_ms =
-        leaders.iter().try_fold(0, |most, it| it.map(|it| it.lag_ms).filter(|ms| *ms >= 0).map(|ms| ms.max(most)));
-    let troubled = leaders.iter().flatten().filter(|it| !it.error.is_empty()).min_by_key(|it| !it.has_failed);
-    let error = troubled.map(|it| Str::from(format!("partition {}: {}", it.partition, it.error)));
+    // The largest lag in time, or `None` if that of any partition is unknown.
+    let lag_ms = leaders.iter().try_fold(0, |largest, leader| {
+        let lag_ms = leader.as_ref()?.lag_ms;
+        (lag_ms >= 0).then(|| lag_ms.max(largest))
+    });
+
+    let troubled =
+        leaders.iter().flatten().filter(|leader| !leader.error.is_empty()).min_by_key(|leader| !leader.has_failed);
+    let error = troubled.map(|leader| Str::from(format!("partition {}: {}", leader.partition, leader.error)));
     let (state, error) = match stored.state() {
-        TopicState::Mirroring if troubled.is_some_and(|it| it.has_failed) => (TopicState::Failed.name(), error),
+        TopicState::Mirroring if troubled.is_some_and(|leader| leader.has_failed) => (TopicState::Failed.name(), error),
         TopicState::Mirroring if mirror_state == PAUSED => (PAUSED, None),
         TopicState::Mirroring if error.is_some() => ("stalled", error),
         TopicState::Mirroring if leaders.contains(&None) => {
@@ -83,12 +96,16 @@ pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Ga
         }
         state => (state.name(), Some(stored.text(key::ERROR).into())),
     };
+
     let mut described = Topic {
         name: topic.image.name.clone(),
         state: Str::from_static(state),
         error: error.unwrap_or_default(),
         source_topic_id: stored.source_topic_id(),
-        lag_records: partitions.iter().try_fold(0, |sum: i64, it| Some(sum.saturating_add(lag(it)?))).unwrap_or(-1),
+        lag_records: partitions
+            .iter()
+            .try_fold(0, |sum: i64, partition| Some(sum.saturating_add(lag(partition)?)))
+            .unwrap_or(-1),
         lag_ms: lag_ms.filter(|_| stored.state() == TopicState::Mirroring).unwrap_or(stored.number(key::LAG_MS)),
         stopped_at_ms: if is_stopped { stored.number(key::COMPLETE_MS) } else { -1 },
         partitions,

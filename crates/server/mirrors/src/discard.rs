@@ -20,12 +20,13 @@ pub(super) const REHEARSAL_MS: &str = "rehearsal.ms";
 impl Mirrors {
     /// Runs before the offsets are clamped, because a clamped offset looks like a commit of the rehearsal.
     pub(super) async fn discard_rehearsal(&self, view: &mut View, mut topics: Vec<LocalTopic>) -> Result<()> {
-        topics.retain(|it| it.stored.number(REHEARSAL_MS) >= 0);
+        topics.retain(|topic| topic.stored.number(REHEARSAL_MS) >= 0);
         if topics.is_empty() {
             return Ok(());
         }
         self.gather_from_coordinators(view, &task(view, DISCARD, names_of(&topics))).await?;
-        self.update(view, of_topics(topics.iter().map(|it| it.update(vec![removal(REHEARSAL_MS)])).collect())).await
+        self.update(view, of_topics(topics.iter().map(|topic| topic.update(vec![removal(REHEARSAL_MS)])).collect()))
+            .await
     }
 
     /// Does the task for the groups whose coordinator is on this broker.
@@ -35,23 +36,26 @@ impl Mirrors {
         if self.parts.groups.is_loading() {
             return Err(loading());
         }
+
         let mut topics = self.view(&task.mirror).topics;
         topics.retain(|name, _| task.topics.contains(name));
         for id in self.group_ids() {
             let mut found = None;
             self.parts.groups.read(&id, self.offsets_partitions(), &mut |ledger, soft| {
                 let rehearsed = ledger.committed_offsets(soft, &id).filter(|(topic, _, own)| {
-                    topics.get(*topic).is_some_and(|it| own.commit_timestamp > it.stored.number(REHEARSAL_MS))
+                    topics.get(*topic).is_some_and(|topic| own.commit_timestamp > topic.stored.number(REHEARSAL_MS))
                 });
                 let keys: Vec<_> = rehearsed.map(|(topic, number, _)| (topic.clone(), number)).collect();
-                let has_members = ledger.overview(soft, &id).is_some_and(|it| it.1 > 0);
+                let has_members = ledger.overview(soft, &id).is_some_and(|(_, member_count)| member_count > 0);
                 let commands = ledger.share_group(&id).map(|group| share_commands(group, topics.values()));
                 found = Some((keys, has_members, commands.unwrap_or_default()));
             });
             let (keys, has_members, commands) = found.ok_or_else(loading)?;
+
             if has_members && !keys.is_empty() {
                 return Err(unavailable(still_running(&id)));
             }
+
             let mut pending = Pending::new();
             self.begin_delete(&id, &keys, &mut pending);
             if let Some(problem) = finish_commits(pending).await.pop() {
@@ -100,6 +104,7 @@ fn share_commands<'a>(group: &ShareGroup, topics: impl Iterator<Item = &'a Local
             deleted.insert(id);
         }
     }
+
     let restore = (!restored.is_empty()).then_some(ShareCommand::CarryOffsets(restored));
     let delete = (!deleted.is_empty()).then_some(ShareCommand::DeleteOffsets(Some(deleted)));
     restore.into_iter().chain(delete).collect()

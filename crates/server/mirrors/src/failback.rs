@@ -11,6 +11,7 @@ use wire::mirror_response::{Mirror, Topic as Described};
 use wire::mirror_update::Topic as TopicUpdate;
 use wire::{DescribeActivityRequest, MirrorRequest};
 
+use super::action::Action;
 use super::describe::describe_topic;
 use super::gather::{Gathered, task};
 use super::local::STATUS;
@@ -29,11 +30,11 @@ pub(super) async fn is_failback(source: &mut Source, view: &View, cluster_id: &S
 /// The mirror's topics that the source has taken over from this cluster, in order.
 pub(super) async fn returning_topics(source: &mut Source, view: &View, cluster_id: &Str) -> Result<Vec<Str>> {
     let mut origins = read_origins(source, cluster_id).await?;
-    origins.retain(|it| {
-        view.image.topic_id(&it.name) == Some(it.source_topic_id)
-            && (view.topics.contains_key(&it.name) || source.settings.selects_topic(&it.name))
+    origins.retain(|origin| {
+        view.image.topic_id(&origin.name) == Some(origin.source_topic_id)
+            && (view.topics.contains_key(&origin.name) || source.settings.selects_topic(&origin.name))
     });
-    let mut names: Vec<Str> = origins.into_iter().map(|it| it.name).collect();
+    let mut names: Vec<Str> = origins.into_iter().map(|origin| origin.name).collect();
     names.sort();
     Ok(names)
 }
@@ -45,7 +46,7 @@ async fn read_origins(source: &mut Source, cluster_id: &Str) -> Result<Vec<Descr
     match source.ask(&source.any.clone(), &request).await {
         Ok(response) => {
             let mirrors = response.mirror_response().unwrap_or_default().mirrors;
-            Ok(mirrors.into_iter().flat_map(|it| it.topics).collect())
+            Ok(mirrors.into_iter().flat_map(|mirror| mirror.topics).collect())
         }
         Err(error) if error.code == ErrorCode::UnsupportedVersion => Ok(Vec::new()),
         Err(error) => Err(error),
@@ -56,9 +57,9 @@ impl Mirrors {
     /// The stopped topics that were mirrored from this cluster id.
     pub(super) fn origins(&self, cluster_id: &str) -> Mirror {
         let image = self.image();
-        let stopped = image
-            .mirrored_topics()
-            .filter(|(_, it)| it.state() == TopicState::Stopped && it.text(key::SOURCE_CLUSTER) == cluster_id);
+        let stopped = image.mirrored_topics().filter(|(_, stored)| {
+            stored.state() == TopicState::Stopped && stored.text(key::SOURCE_CLUSTER) == cluster_id
+        });
         let topics = stopped.map(|(topic, stored)| {
             describe_topic(&LocalTopic { image: topic.clone(), stored }, "", &Gathered::default())
         });
@@ -77,35 +78,44 @@ impl Mirrors {
     ) -> Result<BTreeMap<Str, i64>> {
         let truncates = request.truncate;
         // A routine `alter` or `resume` must not undo a switch.
-        let may_rejoin = truncates || ["create", "rejoin"].contains(&request.action.as_str());
-        let names = plan.conflicts.iter().map(|it| it.name.clone()).collect();
+        let may_rejoin = truncates || matches!(Action::of(request), Some(Action::Create | Action::Rejoin));
+        let names = plan.conflicts.iter().map(|conflict| conflict.name.clone()).collect();
         // This also shows that every broker supports mirrors.
         let status = self.gather(view, &task(view, STATUS, names)).await.complete()?;
         let origins =
             if plan.conflicts.is_empty() { Vec::new() } else { read_origins(source, &self.parts.cluster_id).await? };
         let starts =
             if plan.conflicts.is_empty() { BTreeMap::new() } else { source.offsets_at(topics, EARLIEST).await };
+
         let mut truncated = BTreeMap::new();
         for mut update in std::mem::take(&mut plan.conflicts) {
-            let origin = origins.iter().find(|it| it.name == update.name && it.source_topic_id == update.topic_id);
+            // The origin says where the copy between the two topics ended. Either the source has recorded it (a
+            // failback), or this cluster has (a rejoin).
+            let origin =
+                origins.iter().find(|origin| origin.name == update.name && origin.source_topic_id == update.topic_id);
             let former = FormerCopy::find(view, &update.name, (source, topics), &status, &starts)
-                .filter(|it| may_rejoin && origin.is_none_or(|origin| it.is_later_than(origin)));
-            let own_origin = former.as_ref().map(|it| describe_topic(&it.topic, "", &Gathered::default()));
+                .filter(|former| may_rejoin && origin.is_none_or(|origin| former.is_later_than(origin)));
+            let own_origin = former.as_ref().map(|former| describe_topic(&former.topic, "", &Gathered::default()));
             let origin = own_origin.as_ref().or(origin);
-            let mut copied = origin.iter().flat_map(|it| &it.partitions);
-            if copied.any(|it| source_ends.get(&(update.name.clone(), it.partition_index)) < Some(&it.end_offset)) {
+
+            let mut copied = origin.iter().flat_map(|origin| &origin.partitions);
+            if copied.any(|partition| {
+                source_ends.get(&(update.name.clone(), partition.partition_index)) < Some(&partition.end_offset)
+            }) {
                 plan.add_problem(
                     &update.name,
                     "the source does not serve all that it had copied: run `vltava cluster health` there",
                 );
                 continue;
             }
-            let (name, follows) = (update.name.clone(), source.settings.follows_log_start);
+
+            let name = update.name.clone();
+            let follows = source.settings.follows_log_start;
             if let Some(former) = &former {
                 match self.rewind(view, &mut update, origin, Some(former), &status, truncates) {
                     Ok(_) => {
-                        let removes = update.entries.iter().find(|it| it.name == key::REMOVES);
-                        if removes.and_then(|it| it.value.as_ref()).is_some_and(|it| it.ends_with("all")) {
+                        let removes = update.entries.iter().find(|entry| entry.name == key::REMOVES);
+                        if removes.and_then(|entry| entry.value.as_ref()).is_some_and(|value| value.ends_with("all")) {
                             let cause = "compaction or a deletion here has removed copied records";
                             plan.notes.push(format!("{name} is copied again from its start, because {cause}").into());
                         }
@@ -117,13 +127,16 @@ impl Mirrors {
                 }
                 continue;
             }
-            let partitions = || origin.iter().flat_map(|it| &it.partitions);
-            let only_here = partitions().filter(|_| follows).filter_map(|it| {
-                let key = (name.clone(), it.partition_index);
-                let start = starts.get(&key).map_or(it.end_offset, |start| it.end_offset.min(*start));
+
+            // The records before the source's log start offsets, which this cluster would delete to follow it.
+            let partitions = || origin.iter().flat_map(|origin| &origin.partitions);
+            let only_here = partitions().filter(|_| follows).filter_map(|partition| {
+                let key = (name.clone(), partition.partition_index);
+                let start = starts.get(&key).map_or(partition.end_offset, |start| partition.end_offset.min(*start));
                 Some((start - status.leaders.get(&key)?.log_start_offset).max(0))
             });
             let only_here: i64 = only_here.sum();
+
             let checked =
                 origin.map_or(Ok(()), |_| check_history(&self.options_of(view, &name), &update, follows, only_here));
             match checked.and_then(|()| self.rewind(view, &mut update, origin, None, &status, truncates)) {
@@ -134,7 +147,7 @@ impl Mirrors {
                         );
                         plan.notes.push(note.into());
                     }
-                    if count > 0 && partitions().any(|it| it.aborted_transactions > 0) {
+                    if count > 0 && partitions().any(|partition| partition.aborted_transactions > 0) {
                         let note = format!(
                             "the failover aborted transactions in {name} that may have committed here; their records are saved, and then aborted here too"
                         );
@@ -150,12 +163,13 @@ impl Mirrors {
     }
 
     fn options_of(&self, view: &View, topic: &str) -> config::TopicOptions {
-        let (logs, set) =
-            (&self.parts.logs, controller_client::live_config::set_for(&view.image, &ConfigResource::topic(topic)));
+        let logs = &self.parts.logs;
+        let set = controller_client::live_config::set_for(&view.image, &ConfigResource::topic(topic));
         let live = controller_client::live_config::LiveConfig::of(&view.image, logs.node);
         config::TopicOptions::resolve(&set, |name| live.layers(&logs.settings).value(name))
     }
 
+    /// Adds to `update` where each partition is truncated. Returns the number of offsets that the source lacks.
     fn rewind(
         &self,
         view: &View,
@@ -165,16 +179,18 @@ impl Mirrors {
         status: &Gathered,
         truncates: bool,
     ) -> std::result::Result<i64, String> {
-        let count = view.image.topic(&update.name).map_or(0, |it| it.partitions.len());
+        let count = view.image.topic(&update.name).map_or(0, |topic| topic.partitions.len());
         if count as i32 > update.partition_count {
             return Err(conflict(view, &update.name, "it exists here with more partitions than at the source"));
         }
+
         let common_end = |number| {
             origin
-                .and_then(|it| it.partitions.get(number))
-                .map_or(0, |it: &wire::mirror_response::Partition| it.end_offset.max(0))
+                .and_then(|origin| origin.partitions.get(number))
+                .map_or(0, |partition: &wire::mirror_response::Partition| partition.end_offset.max(0))
         };
-        let (ends, mut excess): (Vec<Offset>, i64) = ((0..count).map(common_end).collect(), 0);
+        let ends: Vec<Offset> = (0..count).map(common_end).collect();
+        let mut excess = 0;
         for (number, end) in (0..).zip(&ends) {
             let leader = status.leaders.get(&(update.name.clone(), number));
             let leader = leader.ok_or_else(|| {
@@ -188,6 +204,7 @@ impl Mirrors {
             }
             excess += (leader.log_end_offset - end).max(0);
         }
+
         let options = self.options_of(view, &update.name);
         // An earlier version would upload the mirrored batches to WAL objects.
         if status.lacks_conditions
@@ -195,26 +212,29 @@ impl Mirrors {
         {
             return Err("it exists here as a diskless topic: upgrade all nodes to this Vltava".to_owned());
         }
+
+        // What the replicas remove: nothing, the records after the common end, or their whole logs.
         let removes = match excess {
             0 => "nothing",
             _ if origin.is_none() => return Err(conflict(view, &update.name, "it exists here with other records")),
-            _ if !truncates && former.is_none_or(|it| it.written > 0) => {
-                let count = former.map_or(excess, |it| it.written);
-                let is_rehearsal = former.is_some_and(|it| rejoin::is_rehearsal(&it.topic.stored));
+            _ if !truncates && former.is_none_or(|former| former.written > 0) => {
+                let count = former.map_or(excess, |former| former.written);
+                let is_rehearsal = former.is_some_and(|former| rejoin::is_rehearsal(&former.topic.stored));
                 let effect = if is_rehearsal { "discards" } else { "saves and removes" };
                 return Err(format!("it has {count} records that the source lacks: --truncate {effect} them"));
             }
-            _ if former.is_some_and(|it| it.is_intact(options.cleanup_policy.compact)) => "tail",
+            _ if former.is_some_and(|former| former.is_intact(options.cleanup_policy.compact)) => "tail",
             // Compaction may have removed older values in favour of the truncated ones.
             _ if options.cleanup_policy.compact || former.is_some() => "all",
             _ => "tail",
         };
+
         let first_step = if options.remote_storage_enable && excess > 0 { key::AFTER_DOWNLOAD } else { "" };
         let removes = format!("{first_step}{removes}");
         update
             .entries
             .splice(0..0, offset_entries(key::COMMON_ENDS, &ends).into_iter().chain([entry(key::REMOVES, removes)]));
-        update.entries.extend(origin.map(|it| entry(key::COMPLETE_MS, it.stopped_at_ms)));
+        update.entries.extend(origin.map(|origin| entry(key::COMPLETE_MS, origin.stopped_at_ms)));
         Ok(excess)
     }
 }
@@ -231,7 +251,8 @@ fn check_history(
         let Some((name, value)) = entry.name.strip_prefix(key::COPIED_PREFIX).zip(entry.value.as_ref()) else {
             continue;
         };
-        let is_below = |own: i64| policy.delete && value.parse().is_ok_and(|it: i64| it >= 0 && (own < 0 || it < own));
+        let is_below =
+            |own: i64| policy.delete && value.parse().is_ok_and(|limit: i64| limit >= 0 && (own < 0 || limit < own));
         let keeps_less = match name {
             "retention.ms" => is_below(own.retention_ms),
             "retention.bytes" => is_below(own.retention_bytes),
@@ -240,13 +261,14 @@ fn check_history(
             }
             _ => false,
         };
-        if keeps_less && (follows_log_start || update.configs.iter().any(|it| it.name == name)) {
+        if keeps_less && (follows_log_start || update.configs.iter().any(|config| config.name == name)) {
             return Err(format!(
                 "the source's {name}={value} would delete records here: keep them with log.start.follow=false and \
                  topic.properties.exclude={name}, or set the same value here first"
             ));
         }
     }
+
     if only_here > 0 && policy.delete && own.retention_ms < 0 && own.retention_bytes < 0 {
         return Err(format!(
             "it has {only_here} old records that the source has deleted: keep them with log.start.follow=false, or \

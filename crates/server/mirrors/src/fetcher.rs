@@ -72,7 +72,7 @@ impl Fetcher {
             source,
             address,
             cursors: partitions.iter().cloned().map(Cursor::new).collect(),
-            names: partitions.iter().map(|it| (it.source_topic_id, it.key.0.clone())).collect(),
+            names: partitions.iter().map(|partition| (partition.source_topic_id, partition.key.0.clone())).collect(),
             session: FetchSession::default(),
             trouble: trouble.clone(),
             memory_bytes: mirrors.parts.logs.settings.get_long("vltava.mirror.memory.bytes"),
@@ -86,7 +86,9 @@ impl Fetcher {
     pub(super) async fn run(mut self, ended: CancellationToken) {
         let Err(error) = self.keep_fetching().await;
         let stop = Stop::from(error);
-        self.cursors.iter().for_each(|cursor| cursor.assigned.note(&stop));
+        for cursor in self.cursors.iter() {
+            cursor.assigned.note(&stop);
+        }
         ended.cancel();
         self.trouble.notify_one();
     }
@@ -97,7 +99,7 @@ impl Fetcher {
 
     /// The source may have begun to remove tombstones earlier while nothing was copied.
     async fn read_tombstone_retention(&mut self) -> Result<()> {
-        let mut names: Vec<Str> = self.cursors.iter().map(|it| it.assigned.key.0.clone()).collect();
+        let mut names: Vec<Str> = self.cursors.iter().map(|cursor| cursor.assigned.key.0.clone()).collect();
         names.dedup();
         self.source.any = self.address.clone();
         let found = configs::read(&mut self.source, &names).await?;
@@ -111,11 +113,14 @@ impl Fetcher {
 
     async fn keep_fetching(&mut self) -> Result<Infallible> {
         self.read_tombstone_retention().await?;
-        let (mut connection, alarm) = (self.source.connect(&self.address).await?, Alarm::default());
+        let mut connection = self.source.connect(&self.address).await?;
+        let alarm = Alarm::default();
         let newest = connection.version(Api::Fetch).map_err(|error| source::failure(&self.address, &error))?;
+        // Without topic ids at the source, only the versions that name topics work.
         let version = if self.names.contains_key(&Uuid::ZERO) { newest.min(TOPIC_IDS_SINCE - 1) } else { newest };
         self.reset_all();
         let mut responded_at = self.now();
+
         loop {
             let now = self.now();
             if version < TOPIC_IDS_SINCE && now - responded_at > MAX_UNVERIFIED_PAUSE {
@@ -125,17 +130,21 @@ impl Fetcher {
                 tasks::sleep(self.session.deadline().map_or(MAX_BACKOFF, |due| due.saturating_sub(now))).await;
                 continue;
             };
+
             if connection.is_expiring() {
                 connection = self.source.connect(&self.address).await?;
             }
-            let (request, sent_ms) = (self.request(fetch, version, now), self.mirrors.now_ms());
+            let request = self.request(fetch, version, now);
+            let sent_ms = self.mirrors.now_ms();
             let response = exchange(&mut connection, version, &request, &alarm).await;
             let response = response.map_err(|error| source::failure(&self.address, &error))?;
             responded_at = self.now();
+            // The source has lost the fetch session.
             if response.error_code != 0 && request.session_epoch != 0 {
                 self.session.reset();
                 continue;
             }
+
             // `assign` stops this fetcher only later, because it may be waiting for the source.
             if is_paused(&self.mirrors.image(), &self.running.name) {
                 drop(response);
@@ -143,6 +152,7 @@ impl Fetcher {
                 self.session.reset();
                 continue;
             }
+
             source::check(response.error_code, "Read on the topic")?;
             self.session.accepted(response.session_id);
             let (bytes, out_of_range) = self.apply(&response, sent_ms);
@@ -152,6 +162,7 @@ impl Fetcher {
             if bytes == 0 {
                 connection.release_buffer();
             }
+
             if !out_of_range.is_empty() {
                 self.move_into_range(out_of_range).await?;
             }
@@ -186,8 +197,8 @@ impl Fetcher {
 
     /// Returns how long `bytes.per.second` delays the next fetch. Batches that were not appended count too.
     fn charge(&self, response: &FetchResponse) -> Duration {
-        let partitions = response.responses.iter().flat_map(|it| &it.partitions);
-        let bytes: u64 = partitions.map(|it| records_of(it).len() as u64).sum();
+        let partitions = response.responses.iter().flat_map(|response| &response.partitions);
+        let bytes: u64 = partitions.map(|partition| records_of(partition).len() as u64).sum();
         let rate = self.source.settings.bytes_per_second as f64;
         if rate == 0.0 || bytes == 0 {
             return Duration::ZERO;
@@ -202,30 +213,38 @@ impl Fetcher {
             fetch.partitions.rotate_left(first);
             self.fetches = self.fetches.wrapping_add(1);
         }
-        let of = |index: usize| &self.cursors[index].assigned;
-        let topics = fetch.partitions.chunk_by(|a, b| of(a.0).key.0 == of(b.0).key.0).map(|of_topic| {
-            let partitions = of_topic.iter().map(|(index, position)| Partition {
-                partition: of(*index).key.1,
-                current_leader_epoch: position.leader_epoch,
-                fetch_offset: position.fetch_offset,
-                last_fetched_epoch: if version >= LAST_EPOCH_SINCE { position.last_fetched_epoch } else { NO_EPOCH },
-                partition_max_bytes: MAX_PARTITION_BYTES,
-                ..Default::default()
+
+        let assigned_at = |index: usize| &self.cursors[index].assigned;
+        let topics =
+            fetch.partitions.chunk_by(|a, b| assigned_at(a.0).key.0 == assigned_at(b.0).key.0).map(|of_topic| {
+                let partitions = of_topic.iter().map(|(index, position)| Partition {
+                    partition: assigned_at(*index).key.1,
+                    current_leader_epoch: position.leader_epoch,
+                    fetch_offset: position.fetch_offset,
+                    last_fetched_epoch: if version >= LAST_EPOCH_SINCE {
+                        position.last_fetched_epoch
+                    } else {
+                        NO_EPOCH
+                    },
+                    partition_max_bytes: MAX_PARTITION_BYTES,
+                    ..Default::default()
+                });
+                let first = assigned_at(of_topic[0].0);
+                Topic {
+                    topic: first.key.0.clone(),
+                    topic_id: first.source_topic_id,
+                    partitions: partitions.collect(),
+                    ..Default::default()
+                }
             });
-            let first = of(of_topic[0].0);
-            Topic {
-                topic: first.key.0.clone(),
-                topic_id: first.source_topic_id,
-                partitions: partitions.collect(),
-                ..Default::default()
-            }
-        });
-        let forgotten = fetch.forgotten.iter().map(|index| of(*index)).map(|it| ForgottenTopicsData {
-            topic: it.key.0.clone(),
-            topic_id: it.source_topic_id,
-            partitions: vec![it.key.1],
+
+        let forgotten = fetch.forgotten.iter().map(|index| assigned_at(*index)).map(|assigned| ForgottenTopicsData {
+            topic: assigned.key.0.clone(),
+            topic_id: assigned.source_topic_id,
+            partitions: vec![assigned.key.1],
             ..Default::default()
         });
+
         let by_memory = self.memory_bytes / self.mirrors.fetchers.load(Ordering::Relaxed).max(1) as i64;
         let by_rate = max_bytes_by_rate(&self.source.settings);
         let max_wait = self.session.deadline().map_or(MAX_WAIT, |due| due.saturating_sub(now).min(MAX_WAIT));
@@ -243,20 +262,25 @@ impl Fetcher {
 
     /// Returns the appended bytes, and the partitions whose offsets are out of range.
     fn apply(&mut self, response: &FetchResponse, sent_ms: i64) -> (u64, Vec<usize>) {
-        let (settings, mirrors) = (self.source.settings.clone(), self.mirrors.clone());
+        let settings = self.source.settings.clone();
+        let mirrors = self.mirrors.clone();
         let round = Round { settings: &settings, directories: &mirrors.parts.logs.directories, sent_ms };
-        let (mut bytes, mut out_of_range) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut out_of_range = Vec::new();
         for topic in &response.responses {
             let name =
                 self.names.get(&topic.topic_id).filter(|_| topic.topic.is_empty()).unwrap_or(&topic.topic).clone();
             for fetched in &topic.partitions {
                 let wanted = (&name, fetched.partition_index);
-                let found = self.cursors.binary_search_by(|it| (&it.assigned.key.0, it.assigned.key.1).cmp(&wanted));
+                let found = self
+                    .cursors
+                    .binary_search_by(|cursor| (&cursor.assigned.key.0, cursor.assigned.key.1).cmp(&wanted));
                 let Ok(index) = found else { continue };
                 if fetched.error_code == ErrorCode::OffsetOutOfRange.code() {
                     out_of_range.push(index);
                     continue;
                 }
+
                 let result = self.cursors[index].apply(&round, fetched);
                 if std::mem::take(&mut self.cursors[index].needs_mark) {
                     self.unmarked.push(self.cursors[index].assigned.clone());
@@ -267,9 +291,12 @@ impl Fetcher {
                 self.note_result(index, result.map(|appended| bytes += appended as u64));
             }
         }
+
         // A throttled response is empty, whatever the source has.
         if self.now() >= self.confirm_at && response.throttle_time_ms == 0 && out_of_range.is_empty() {
-            self.cursors.iter_mut().for_each(|cursor| cursor.confirm(&round));
+            for cursor in self.cursors.iter_mut() {
+                cursor.confirm(&round);
+            }
             self.confirm_at = self.now() + MAX_WAIT;
         }
         (bytes, out_of_range)
@@ -280,7 +307,7 @@ impl Fetcher {
         let partitions: Vec<_> = indexes
             .iter()
             .map(|index| &self.cursors[*index].assigned)
-            .map(|it| (it.key.clone(), it.source_epoch))
+            .map(|assigned| (assigned.key.clone(), assigned.source_epoch))
             .collect();
         let starts = self.source.list_offsets(&self.address, &partitions, EARLIEST).await?;
         let ends = self.source.list_offsets(&self.address, &partitions, LATEST).await?;
@@ -298,7 +325,9 @@ impl Fetcher {
 
     fn note_result(&mut self, index: usize, result: std::result::Result<(), Stop>) {
         let Err(stop) = result else { return self.session.set(index, self.cursors[index].position()) };
-        let (now, cursor) = (self.now(), &mut self.cursors[index]);
+
+        let now = self.now();
+        let cursor = &mut self.cursors[index];
         cursor.assigned.note(&stop);
         cursor.reset();
         match stop {

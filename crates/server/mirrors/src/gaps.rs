@@ -41,12 +41,14 @@ pub(super) struct Gaps {
 impl Gaps {
     /// Records a response with a gap. Returns whether it may be appended.
     pub(super) fn admit(&mut self, epoch: LeaderEpoch, end: Offset, now_ms: TimestampMs) -> bool {
-        (self.end, self.seen_ms, self.count) = (end, now_ms, self.count + 1);
+        self.end = end;
+        self.seen_ms = now_ms;
+        self.count += 1;
         self.marked_in == Some(epoch)
     }
 
     fn are_checked(&self, epoch: LeaderEpoch) -> bool {
-        self.compared.is_some_and(|it| it.0 == epoch && it.1 >= self.end)
+        self.compared.is_some_and(|(compared_in, compared_end)| compared_in == epoch && compared_end >= self.end)
     }
 }
 
@@ -78,20 +80,24 @@ pub(super) fn cause(topic: &str, partition: i32, error: &str) -> String {
 
 /// The blocker of a promotion, and the warning of a failover.
 pub(super) fn warning(topic: &LocalTopic) -> Option<Str> {
-    let (name, number) = (&topic.image.name, marked(topic).next()?);
+    let name = &topic.image.name;
+    let number = marked(topic).next()?;
     let cause = format!("the source compacted {name}-{number} before it was copied");
     Some(format!("{cause}, and the check for missed tombstones has not finished").into())
 }
 
 /// Also for an existing mark, this raises the mirror's version. The controller then rejects a removal in flight.
 pub(super) async fn mark(mirrors: &Mirrors, name: &str, partitions: &[Assigned]) -> Result<()> {
-    let (mut view, mut updates) = (mirrors.view(name), Vec::new());
-    for it in partitions {
-        let topic = view.topics.get(&it.key.0).ok_or_else(|| unavailable("a topic has left the mirror"))?;
-        updates.push(topic.update(vec![entry(&mark_of(it), true)]));
+    let mut view = mirrors.view(name);
+    let mut updates = Vec::new();
+    for partition in partitions {
+        let topic = view.topics.get(&partition.key.0).ok_or_else(|| unavailable("a topic has left the mirror"))?;
+        updates.push(topic.update(vec![entry(&mark_of(partition), true)]));
     }
     mirrors.update(&mut view, of_topics(updates)).await?;
-    partitions.iter().for_each(|it| it.progress.lock().gaps.marked_in = Some(it.epoch));
+    for partition in partitions.iter() {
+        partition.progress.lock().gaps.marked_in = Some(partition.epoch);
+    }
     Ok(())
 }
 
@@ -99,9 +105,10 @@ pub(super) async fn mark(mirrors: &Mirrors, name: &str, partitions: &[Assigned])
 fn led(mirrors: &Mirrors, running: &Running, view: &View, topics: &[LocalTopic]) -> Vec<Assigned> {
     let logs = &mirrors.parts.logs;
     let assigned = |topic: &LocalTopic, number: i32| {
-        let epoch = topic.image.partitions.get(&number).filter(|it| it.leader == logs.node)?.leader_epoch;
-        let (key, local) = ((topic.image.name.clone(), number), logs.partitions.topic_by_id(topic.image.id)?);
-        let progress = running.progress.lock().get(&key).filter(|it| it.0 == topic.image.id)?.1.clone();
+        let epoch = topic.image.partitions.get(&number).filter(|partition| partition.leader == logs.node)?.leader_epoch;
+        let key = (topic.image.name.clone(), number);
+        let local = logs.partitions.topic_by_id(topic.image.id)?;
+        let (_, progress) = running.progress.lock().get(&key).filter(|(id, _)| *id == topic.image.id)?.clone();
         Some(Assigned::new(key, local.partition(number)?, local, epoch, &topic.stored, progress))
     };
     let topics = topics.iter().filter(|_| view.state() == ACTIVE);
@@ -113,29 +120,34 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
     let mut backoff = Backoff::constant(ERROR_BACKOFF);
     loop {
         tasks::sleep(INTERVAL).await;
-        let (changed, view) = (mirrors.next_image(), mirrors.view(&running.name));
+        let changed = mirrors.next_image();
+        let view = mirrors.view(&running.name);
         let topics = view.topics_in(TopicState::Mirroring);
         if topics.iter().flat_map(marked).next().is_none() {
             changed.await;
             continue;
         }
-        let (mut has_error, mut unmark_at) = (false, tasks::now() + UNMARK_INTERVAL);
-        for it in led(&mirrors, &running, &view, &topics) {
-            let is_checked = are_allowed || it.progress.lock().gaps.are_checked(it.epoch);
-            if is_checked || !it.progress.lock().has_passed_gaps() {
+
+        let mut has_error = false;
+        let mut unmark_at = tasks::now() + UNMARK_INTERVAL;
+        for partition in led(&mirrors, &running, &view, &topics) {
+            let is_checked = are_allowed || partition.progress.lock().gaps.are_checked(partition.epoch);
+            if is_checked || !partition.progress.lock().has_passed_gaps() {
                 continue;
             }
-            match compare::run(&mirrors, &running, &mut source, &it).await {
-                Ok(end) => it.progress.lock().gaps.compared = Some((it.epoch, end)),
+            match compare::run(&mirrors, &running, &mut source, &partition).await {
+                Ok(end) => partition.progress.lock().gaps.compared = Some((partition.epoch, end)),
                 Err(Stop::Retry(error) | Stop::Blocked(error)) => {
-                    (has_error, it.progress.lock().gaps.error) = (true, Some(error));
+                    has_error = true;
+                    partition.progress.lock().gaps.error = Some(error);
                 }
-                Err(stop) => it.note(&stop),
+                Err(stop) => partition.note(&stop),
             }
             if tasks::now() >= unmark_at && unmark(&mirrors, &running, are_allowed).await.is_ok() {
                 unmark_at = tasks::now() + UNMARK_INTERVAL;
             }
         }
+
         // The next round tries again.
         let _ = unmark(&mirrors, &running, are_allowed).await;
         if has_error {
@@ -145,12 +157,16 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
 }
 
 async fn unmark(mirrors: &Mirrors, running: &Running, are_allowed: bool) -> Result<()> {
-    let (mut view, mut updates) = (mirrors.view(&running.name), Vec::new());
-    for it in led(mirrors, running, &view, &view.topics_in(TopicState::Mirroring)) {
-        let gaps = &mut it.progress.lock().gaps;
-        if are_allowed || gaps.are_checked(it.epoch) {
-            (gaps.marked_in, gaps.error) = (None, None);
-            updates.extend(view.topics.get(&it.key.0).map(|topic| topic.update(vec![removal(&mark_of(&it))])));
+    let mut view = mirrors.view(&running.name);
+    let mut updates = Vec::new();
+    for partition in led(mirrors, running, &view, &view.topics_in(TopicState::Mirroring)) {
+        let gaps = &mut partition.progress.lock().gaps;
+        if are_allowed || gaps.are_checked(partition.epoch) {
+            gaps.marked_in = None;
+            gaps.error = None;
+            updates.extend(
+                view.topics.get(&partition.key.0).map(|topic| topic.update(vec![removal(&mark_of(&partition))])),
+            );
         }
     }
     if updates.is_empty() { Ok(()) } else { mirrors.update(&mut view, of_topics(updates)).await }

@@ -46,21 +46,26 @@ impl Gathered {
 
     pub(super) fn add(&mut self, view: &View, node: NodeId, report: MirrorReport) {
         self.lacks_conditions |= !report.raises_conditions();
-        let polled = report.source_ends.iter().map(|it| (&it.topic, it.partition, it.offset));
-        let fetched = report.replicas.iter().map(|it| (&it.topic, it.partition, it.source_end_offset));
-        for (topic, number, offset) in polled.chain(fetched).filter(|it| it.2 >= 0) {
+        let polled = report.source_ends.iter().map(|end| (&end.topic, end.partition, end.offset));
+        let fetched =
+            report.replicas.iter().map(|replica| (&replica.topic, replica.partition, replica.source_end_offset));
+        for (topic, number, offset) in polled.chain(fetched).filter(|(_, _, offset)| *offset >= 0) {
             let highest = self.source_ends.entry((topic.clone(), number)).or_default();
             *highest = offset.max(*highest);
         }
+
         for replica in report.replicas {
             let key = (replica.topic.clone(), replica.partition);
             let log_end = if replica.error == NOT_REWOUND { Offset::MAX } else { replica.log_end_offset };
             self.log_ends.insert((node, key.clone()), log_end);
-            self.downloaded.extend((replica.error == DOWNLOADED).then(|| (node, key.clone())));
+            if replica.error == DOWNLOADED {
+                self.downloaded.insert(node, key.clone());
+            }
             if replica.is_leader && view.image.leader_of(&key.0, key.1) == Some(node) {
                 self.leaders.insert(key, replica);
             }
         }
+
         self.problems.extend(report.problems);
         self.notes.extend(report.notes);
         self.group_ids.extend(report.group_ids);
@@ -85,9 +90,12 @@ impl Mirrors {
     }
 
     pub(super) async fn gather(&self, view: &View, task: &MirrorTask) -> Gathered {
-        let nodes: Vec<NodeId> = view.image.brokers().values().filter(|it| !it.fenced).map(|it| it.id).collect();
+        let nodes: Vec<NodeId> =
+            view.image.brokers().values().filter(|broker| !broker.fenced).map(|broker| broker.id).collect();
         let sent: Vec<_> = nodes.iter().map(|node| self.send(*node, task)).collect();
-        let (reports, mut gathered) = (tasks::join_all(sent).await, Gathered::default());
+        let reports = tasks::join_all(sent).await;
+
+        let mut gathered = Gathered::default();
         for (node, report) in nodes.into_iter().zip(reports) {
             match report {
                 Ok(report) => gathered.add(view, node, report),

@@ -47,10 +47,11 @@ impl Mirrors {
         is_full: bool,
     ) -> Result<Vec<Str>> {
         let offsets = self.copy_share_offsets(view, CARRY, &[], &found.shares).await;
-        let copied = offsets.iter().flat_map(|it| it.group_ids.iter().cloned()).collect();
-        let offsets = offsets.map(|it| it.problems);
+        let copied = offsets.iter().flat_map(|gathered| gathered.group_ids.iter().cloned()).collect();
+        let offsets = offsets.map(|gathered| gathered.problems);
         let flags = self.flag_missing_offsets(view, found, &copied).await.map(|()| Vec::new());
         let configs = self.copy_group_configs(source, view, found, is_full).await;
+
         let mut problems = Vec::new();
         for result in [offsets, flags, configs] {
             match result {
@@ -72,7 +73,12 @@ impl Mirrors {
         is_dry_run: bool,
         response: &mut wire::MirrorResponse,
     ) -> Result<()> {
-        for id in found.shares.iter().filter(|it| it.is_active && !it.commits.is_empty()).map(|it| &it.group_id) {
+        for id in found
+            .shares
+            .iter()
+            .filter(|share| share.is_active && !share.commits.is_empty())
+            .map(|share| &share.group_id)
+        {
             let blocker = format!("share group {id} has members at the source: stop them, or add it to groups.exclude");
             response.blockers.push(blocker.into());
         }
@@ -91,7 +97,7 @@ impl Mirrors {
 
     async fn flag_missing_offsets(&self, view: &mut View, found: &SourceGroups, copied: &BTreeSet<Str>) -> Result<()> {
         let mut updates = Vec::new();
-        for id in found.shares.iter().filter(|it| !it.commits.is_empty()).map(|it| &it.group_id) {
+        for id in found.shares.iter().filter(|share| !share.commits.is_empty()).map(|share| &share.group_id) {
             let flag = (!copied.contains(id)).then(|| Str::from_static("true"));
             if stored(view, id).get(LACKS_OFFSETS) != flag.as_ref() {
                 updates.push(Group {
@@ -114,20 +120,24 @@ impl Mirrors {
         found: &SourceGroups,
         is_full: bool,
     ) -> Result<Vec<Str>> {
+        // The configs to read are those of groups that have had some, and of all share groups.
         let known: BTreeSet<Str> = view.image.mirrored_groups(&view.name).map(|(id, _)| id.into()).collect();
         let has_configs = |id: &&Str| has_seen_configs(&stored(view, id));
         let mut ids: BTreeSet<Str> = known.iter().filter(has_configs).cloned().collect();
-        ids.extend(found.shares.iter().map(|it| it.group_id.clone()));
+        ids.extend(found.shares.iter().map(|share| share.group_id.clone()));
         if is_full {
             ids.extend(list_configured(source).await?);
         }
         ids.retain(|id| source.settings.selects_group(id));
+
         let mut problems = Vec::new();
         if ids.len() > MAX_GROUPS {
             problems.push(format!("over {MAX_GROUPS} groups have configs: add some to groups.exclude").into());
         }
+
         let configs = read_configs(source, &Vec::from_iter(ids.into_iter().take(MAX_GROUPS))).await?;
         let omitted = omitted_topics(source, view, found, &configs).await?;
+
         let mut updates = Vec::new();
         for id in known.iter().chain(configs.keys()).chain(omitted.keys()).collect::<BTreeSet<_>>() {
             let stored = stored(view, id);
@@ -135,19 +145,22 @@ impl Mirrors {
             if !source.settings.selects_group(id) {
                 changes.extend(stored.keys().map(|name| entry(name, None)));
             } else {
-                changes.extend(configs.get(id).into_iter().flat_map(|it| config_changes(view, id, it)));
+                changes.extend(configs.get(id).into_iter().flat_map(|config| config_changes(view, id, config)));
                 // While the group's offsets cannot be read, what is known of it stays.
                 let is_gone = found.problems.is_empty() && !found.listed.contains(id);
-                changes.extend(is_gone.then(|| entry(LACKS_OFFSETS, None)));
+                if is_gone {
+                    changes.push(entry(LACKS_OFFSETS, None));
+                }
                 if omitted.contains_key(id) || is_gone {
-                    changes.push(entry(OMITTED_TOPICS, omitted.get(id).filter(|it| !it.is_empty()).cloned()));
+                    changes.push(entry(OMITTED_TOPICS, omitted.get(id).filter(|topics| !topics.is_empty()).cloned()));
                 }
             }
-            changes.retain(|it| it.is_config || stored.get(&it.name) != it.value.as_ref());
+            changes.retain(|change| change.is_config || stored.get(&change.name) != change.value.as_ref());
             if !changes.is_empty() {
                 updates.push(Group { group_id: id.clone(), changes, ..Group::default() });
             }
         }
+
         for groups in updates.chunks(GROUPS_AT_ONCE) {
             if self.update_groups(view, groups.to_vec()).await?.is_some() {
                 for group in groups {
@@ -171,18 +184,20 @@ impl Mirrors {
     /// One value that this cluster's limits reject must not keep the others out.
     async fn update_by_key(&self, view: &mut View, group: &Group) -> Result<()> {
         let with = |changes: Vec<Change>| vec![Group { changes, ..group.clone() }];
-        let mut rest: Vec<Change> = group.changes.iter().filter(|it| !it.is_config).cloned().collect();
-        for config in group.changes.iter().filter(|it| it.is_config) {
+        // A config travels with the entry that records its copy. `rest` keeps the entries that belong to no config.
+        let mut rest: Vec<Change> = group.changes.iter().filter(|change| !change.is_config).cloned().collect();
+        for config in group.changes.iter().filter(|change| change.is_config) {
             let name = format!("{}{}", key::COPIED_PREFIX, config.name);
-            let mut changes: Vec<Change> = rest.extract_if(.., |it| it.name == name.as_str()).collect();
+            let mut changes: Vec<Change> = rest.extract_if(.., |change| change.name == name.as_str()).collect();
             changes.push(config.clone());
             if let Some(reason) = self.update_groups(view, with(changes)).await? {
-                rest.retain(|it| it.name != CONFIG_ERROR && it.name != REJECTED_KEY);
+                rest.retain(|change| change.name != CONFIG_ERROR && change.name != REJECTED_KEY);
                 rest.extend([entry(CONFIG_ERROR, Some(reason)), entry(REJECTED_KEY, Some(config.name.clone()))]);
             }
         }
+
         let stored = stored(view, &group.group_id);
-        rest.retain(|it| stored.get(&it.name) != it.value.as_ref());
+        rest.retain(|change| stored.get(&change.name) != change.value.as_ref());
         if !rest.is_empty() {
             self.update_groups(view, with(rest)).await?;
         }
@@ -197,7 +212,13 @@ pub(super) fn initial_flags(found: &SourceGroups) -> Vec<Group> {
         changes: vec![entry(LACKS_OFFSETS, Some(Str::from_static("true")))],
         ..Group::default()
     };
-    found.shares.iter().filter(|it| !it.commits.is_empty()).take(MAX_GROUPS).map(|it| flag(&it.group_id)).collect()
+    found
+        .shares
+        .iter()
+        .filter(|share| !share.commits.is_empty())
+        .take(MAX_GROUPS)
+        .map(|share| flag(&share.group_id))
+        .collect()
 }
 
 fn stored(view: &View, id: &str) -> std::sync::Arc<Configs> {
@@ -221,12 +242,13 @@ fn config_changes(view: &View, id: &Str, at_source: &std::result::Result<Configs
         Err(reason) => {
             // Configs that the operator has set by hand stand in for the source's.
             let is_set_here =
-                own.iter().any(|(name, it)| stored.get(&*format!("{}{name}", key::COPIED_PREFIX)) != Some(it));
+                own.iter().any(|(name, value)| stored.get(&*format!("{}{name}", key::COPIED_PREFIX)) != Some(value));
             return vec![entry(CONFIG_ERROR, (!is_set_here).then(|| reason.clone())), entry(REJECTED_KEY, None)];
         }
     };
+
     let seen: BTreeMap<&str, &Str> =
-        stored.iter().filter_map(|(name, it)| Some((name.strip_prefix(key::COPIED_PREFIX)?, it))).collect();
+        stored.iter().filter_map(|(name, value)| Some((name.strip_prefix(key::COPIED_PREFIX)?, value))).collect();
     let mut changes = vec![entry(CONFIG_ERROR, None), entry(REJECTED_KEY, None)];
     for name in at_source.keys().map(Str::as_str).chain(seen.keys().copied()).collect::<BTreeSet<_>>() {
         let new = at_source.get(name);
@@ -255,7 +277,7 @@ async fn list_configured(source: &mut Source) -> Result<Vec<Str>> {
     let request =
         ListConfigResourcesRequest { resource_types: vec![ConfigResourceType::GROUP.0], ..Default::default() };
     let listed = source.ask(&address, &request).await?.config_resources;
-    Ok(listed.iter().map(|it| it.resource_name.detached()).collect())
+    Ok(listed.iter().map(|resource| resource.resource_name.detached()).collect())
 }
 
 async fn read_configs(source: &mut Source, ids: &[Str]) -> Result<SourceConfigs> {
@@ -270,10 +292,12 @@ async fn read_configs(source: &mut Source, ids: &[Str]) -> Result<SourceConfigs>
         let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
         for result in source.ask(&source.any.clone(), &request).await?.results {
             // Other versions and vendors have keys that mean nothing here.
-            let set = result.configs.iter().filter(|it| {
-                it.config_source == config::Source::Group.code() && config::find(Scope::Group, &it.name).is_some()
+            let set = result.configs.iter().filter(|config| {
+                config.config_source == config::Source::Group.code()
+                    && config::find(Scope::Group, &config.name).is_some()
             });
-            let configs = set.filter_map(|it| Some((it.name.detached(), it.value.as_ref()?.detached()))).collect();
+            let configs =
+                set.filter_map(|config| Some((config.name.detached(), config.value.as_ref()?.detached()))).collect();
             let checked = source::check(result.error_code, "DescribeConfigs on the group");
             found.insert(result.resource_name.detached(), checked.map(|()| configs).map_err(|error| error.message));
         }
@@ -289,8 +313,14 @@ async fn omitted_topics(
     found: &SourceGroups,
     configs: &SourceConfigs,
 ) -> Result<BTreeMap<Str, Str>> {
-    let groups: Vec<&Str> =
-        found.groups.iter().chain(&found.shares).filter(|it| !it.commits.is_empty()).map(|it| &it.group_id).collect();
+    let groups: Vec<&Str> = found
+        .groups
+        .iter()
+        .chain(&found.shares)
+        .filter(|group| !group.commits.is_empty())
+        .map(|group| &group.group_id)
+        .collect();
+
     let has_patterns = ["topics.include", "topics.exclude"].iter().any(|name| view.stored.contains_key(*name));
     let mut left_out = Vec::new();
     if has_patterns && !groups.is_empty() {
@@ -299,16 +329,17 @@ async fn omitted_topics(
     }
     let state_topics: Vec<(&Str, StateTopic)> =
         left_out.iter().filter_map(|name| Some((name, StateTopic::named(name)?))).collect();
+
     let mut omitted = BTreeMap::new();
     for id in groups {
         let needed = state_topics.iter().filter(|(name, kind)| match kind {
             StateTopic::ConnectConfigs | StateTopic::ConnectOffsets => id.starts_with("connect-"),
             _ => kind.is_of_streams() && name.strip_prefix(id.as_str()).is_some_and(|rest| rest.starts_with('-')),
         });
-        let dead_letters = configs.get(id).and_then(|it| it.as_ref().ok()?.get(DEAD_LETTER_TOPIC));
+        let dead_letters = configs.get(id).and_then(|config| config.as_ref().ok()?.get(DEAD_LETTER_TOPIC));
         let dead_letters = dead_letters.filter(|name| left_out.binary_search(*name).is_ok());
         let names: Vec<&str> =
-            dead_letters.into_iter().chain(needed.map(|it| it.0)).map(Str::as_str).take(MAX_OMITTED).collect();
+            dead_letters.into_iter().chain(needed.map(|(name, _)| *name)).map(Str::as_str).take(MAX_OMITTED).collect();
         omitted.insert(id.clone(), names.join(",").into());
     }
     Ok(omitted)

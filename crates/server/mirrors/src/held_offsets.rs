@@ -39,13 +39,13 @@ pub(super) struct Waiting(BTreeMap<Str, Reading>);
 /// The mirrored topics with this group's state, until they are switched.
 pub(super) fn state_topics<'v>(view: &'v View, id: &str) -> Vec<&'v LocalTopic> {
     let mirrored = topics_of_group(&view.image, id).into_iter().filter_map(|name| view.topics.get(&name));
-    mirrored.filter(|it| it.stored.state() != TopicState::Stopped).collect()
+    mirrored.filter(|topic| topic.stored.state() != TopicState::Stopped).collect()
 }
 
 impl Waiting {
     /// When the oldest offsets that still wait were read.
     pub(super) fn since(&self) -> Option<Instant> {
-        self.0.values().map(|it| it.at).min()
+        self.0.values().map(|reading| reading.at).min()
     }
 
     /// Returns the groups with the offsets to commit. The source had `groups`, then `ends`, and then the copy had
@@ -60,7 +60,8 @@ impl Waiting {
         let mut released = Vec::new();
         for group in groups {
             let id = group.group_id.clone();
-            let is_of_streams = state_topics(view, &id).iter().any(|it| it.image.name.starts_with(&format!("{id}-")));
+            let is_of_streams =
+                state_topics(view, &id).iter().any(|topic| topic.image.name.starts_with(&format!("{id}-")));
             // A promotion has copied the final offsets of a stopped group, which no earlier reading may replace.
             let awaits_output = is_of_streams && group.is_active;
             let latest = Reading { group, ends: ends.clone(), at: tasks::now(), awaits_output };
@@ -68,8 +69,10 @@ impl Waiting {
                 released.push(latest.into_group());
                 continue;
             }
+
             // Offsets that the source has deleted meanwhile must not return.
-            let earlier = before.remove(&id).filter(|it| it.group.commits.iter().all(|it| latest.has(it)));
+            let earlier =
+                before.remove(&id).filter(|earlier| earlier.group.commits.iter().all(|commit| latest.has(commit)));
             let waiting = match earlier {
                 Some(earlier) if earlier.is_copied(view, ends, status) => {
                     released.push(earlier.into_group());
@@ -90,23 +93,25 @@ impl Reading {
     fn has(&self, commit: &Commit) -> bool {
         self.group
             .commits
-            .binary_search_by_key(&(&commit.topic, commit.partition), |it| (&it.topic, it.partition))
+            .binary_search_by_key(&(&commit.topic, commit.partition), |own| (&own.topic, own.partition))
             .is_ok()
     }
 
     fn is_copied(&self, view: &View, latest_ends: &BTreeMap<Key, Offset>, status: &Gathered) -> bool {
         // A later end offset stands in for one that could not be read, or that the source has truncated.
-        let end = |key: &Key| [&*self.ends, latest_ends].iter().filter_map(|it| it.get(key).copied()).min();
+        let end = |key: &Key| [&*self.ends, latest_ends].iter().filter_map(|ends| ends.get(key).copied()).min();
         // Until a leader has compared its last batch, the source's offsets may refer to other records.
         let leader = |key: &Key| -> Option<&Replica> {
-            status.leaders.get(key).filter(|it| it.source_end_offset >= 0 && it.error.is_empty())
+            status.leaders.get(key).filter(|leader| leader.source_end_offset >= 0 && leader.error.is_empty())
         };
         // The marker of a committed transaction can follow its offsets, and a failover would abort it.
-        let is_stable = |key: &Key| end(key).zip(leader(key)).is_some_and(|(end, it)| it.last_stable_offset >= end);
-        let has_input = |it: &Commit| {
-            let key = (it.topic.clone(), it.partition);
-            leader(&key).is_some_and(|own| own.high_watermark >= it.offset.min(end(&key).unwrap_or(Offset::MAX)))
+        let is_stable =
+            |key: &Key| end(key).zip(leader(key)).is_some_and(|(end, replica)| replica.last_stable_offset >= end);
+        let has_input = |commit: &Commit| {
+            let key = (commit.topic.clone(), commit.partition);
+            leader(&key).is_some_and(|own| own.high_watermark >= commit.offset.min(end(&key).unwrap_or(Offset::MAX)))
         };
+
         let awaits_output = self.awaits_output && tasks::now() < self.at + MAX_OUTPUT_WAIT;
         self.group.commits.iter().all(has_input)
             && state_topics(view, &self.group.group_id)
@@ -117,8 +122,11 @@ impl Reading {
     }
 
     fn into_group(mut self) -> Group {
-        for it in &mut self.group.commits {
-            it.offset = self.ends.get(&(it.topic.clone(), it.partition)).map_or(it.offset, |end| it.offset.min(*end));
+        for commit in &mut self.group.commits {
+            commit.offset = self
+                .ends
+                .get(&(commit.topic.clone(), commit.partition))
+                .map_or(commit.offset, |end| commit.offset.min(*end));
         }
         self.group
     }

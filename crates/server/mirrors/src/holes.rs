@@ -74,10 +74,12 @@ pub(super) fn bridge(
     batches: &mut SourceBatches,
     start: Offset,
 ) -> Result<(), Stop> {
-    let (log, end) = (copy.partition.log(), batches.from);
+    let log = copy.partition.log();
+    let end = batches.from;
     debug_assert!(end < start && start <= batches.to);
     let mut open = log.active_producers().map_err(|error| Stop::Retry(error.to_string().into()))?;
-    open.retain(|it| it.transaction_start.is_some());
+    open.retain(|producer| producer.transaction_start.is_some());
+
     let fail = |cause: &str, remedy: &str| {
         let hole = format!("the source deleted offsets {end} to {} before they were copied", start - 1);
         Err(Stop::Fail(format!("{hole}, and {cause}: {remedy}").into()))
@@ -94,21 +96,25 @@ pub(super) fn bridge(
             return fail("they may have had tombstones for keys of the copy", remedy);
         }
     }
+
     // A producer that continues after the hole ends its transaction there.
     let fetched = Batches::stored(&batches.records).map_while(Result::ok);
-    let continuing: BTreeSet<i64> = fetched.filter(|it| it.is_transactional()).map(|it| it.producer_id()).collect();
-    open.retain(|it| !continuing.contains(&it.producer_id));
+    let continuing: BTreeSet<i64> =
+        fetched.filter(|batch| batch.is_transactional()).map(|batch| batch.producer_id()).collect();
+    open.retain(|producer| !continuing.contains(&producer.producer_id));
     if open.len() as i64 > start - end {
         // Not all of them can have ended in the hole, so later batches or deletions free offsets for the markers.
         return Err(Stop::Retry(format!("waiting for the source to end its transactions after offset {start}").into()));
     }
+
     // The records of these transactions are deleted. Later records of one that continues get its real outcome.
-    let aborts = open.iter().map(|it| (it.producer_id, it.epoch, it.coordinator_epoch.max(0)));
+    let aborts = open.iter().map(|producer| (producer.producer_id, producer.epoch, producer.coordinator_epoch.max(0)));
     let mut markers: Vec<_> = (end..).zip(aborts).collect();
     if batches.records.is_empty() && end + (markers.len() as i64) < start {
         // Only a batch moves the log end offset. Consumers skip this one.
         markers.push((start - 1, (RESET_PRODUCER_ID, 0, 0)));
     }
+
     // A later time would mislead the search by timestamp.
     let timestamp_ms = tasks::block_in_place(|| Mirrored::of(&copy.partition).last_header())
         .map_or(0, |last| last.max_timestamp().max(0));
@@ -121,6 +127,7 @@ pub(super) fn bridge(
         batch[LEADER_EPOCH].copy_from_slice(&log.latest_epoch().unwrap_or(NO_EPOCH).to_be_bytes());
         bytes.extend(batch);
     }
+
     if !bytes.is_empty() {
         bytes.extend_from_slice(&batches.records);
         batches.records = bytes.into();
@@ -138,7 +145,9 @@ fn entries(stored: &MirroredTopic, count: Count, now_ms: i64) -> Vec<Entry> {
     let mut entries = vec![sum(SKIPPED, count.all)];
     if count.unexpected > 0 {
         entries.push(sum(UNDISMISSED, count.unexpected));
-        entries.extend((stored.number(UNDISMISSED_MS) < 0).then(|| entry(UNDISMISSED_MS, now_ms)));
+        if stored.number(UNDISMISSED_MS) < 0 {
+            entries.push(entry(UNDISMISSED_MS, now_ms));
+        }
     }
     entries
 }
@@ -153,7 +162,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
         }
         let mut view = mirrors.view(&running.name);
         let updates = counts.iter().filter_map(|((name, id), count)| {
-            let topic = view.topics.get(name).filter(|it| it.image.id == *id)?;
+            let topic = view.topics.get(name).filter(|topic| topic.image.id == *id)?;
             Some(topic.update(entries(&topic.stored, *count, mirrors.now_ms())))
         });
         let updates: Vec<_> = updates.collect();

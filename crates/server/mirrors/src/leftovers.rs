@@ -103,6 +103,7 @@ impl Mirrors {
         {
             return Ok(Vec::new());
         }
+
         let response = acls::read(source).await?;
         if ErrorCode::from_code(response.error_code) == ErrorCode::SecurityDisabled {
             return Ok(Vec::new());
@@ -113,6 +114,7 @@ impl Mirrors {
                 format!("cannot check for revoked permissions ({}); to skip that, {skip}", error.message).into(),
             ]);
         }
+
         topics.sort();
         let here: BTreeSet<Fields> = acls::present(view).into_values().collect();
         let there = acls::fields_of(&response);
@@ -134,55 +136,63 @@ fn lacking<'a>(
     settings: &MirrorSettings,
 ) -> Vec<(&'a Fields, String)> {
     // A topic's ACL may have been copied under a narrower pattern, so they are compared by topic.
-    let resources = |(codes, [name, ..]): &Fields| -> Vec<String> {
-        let is_prefix = codes[1] == PatternType::Prefixed.code();
-        let noun = match ResourceType::from_code(codes[0]) {
-            _ if codes[3] != permission.code() => return Vec::new(),
-            Some(ResourceType::Topic) => return covered(topics, codes[1], name).iter().map(Str::to_string).collect(),
+    let resources = |acl: &Fields| -> Vec<String> {
+        let name = &acl.resource_name;
+        let is_prefix = acl.pattern_type == PatternType::Prefixed.code();
+        let noun = match ResourceType::from_code(acl.resource_type) {
+            _ if acl.permission_type != permission.code() => return Vec::new(),
+            Some(ResourceType::Topic) => {
+                return covered(topics, acl.pattern_type, name).iter().map(Str::to_string).collect();
+            }
             Some(ResourceType::Group) if is_prefix || *name == "*" || settings.selects_group(name) => "group",
             Some(ResourceType::TransactionalId) => "transactional id",
             _ => return Vec::new(),
         };
         vec![format!("{noun} {}{name}", if is_prefix { "prefix " } else { "" })]
     };
+
     let mut known = BTreeSet::new();
-    for fields @ (codes, [_, principal, host]) in others {
-        known.extend(
-            resources(fields).into_iter().map(|resource| (principal.clone(), host.clone(), codes[2], resource)),
-        );
+    for acl in others {
+        for resource in resources(acl) {
+            known.insert((acl.principal.clone(), acl.host.clone(), acl.operation, resource));
+        }
     }
+
     let mut found = Vec::new();
-    for fields @ (codes, [_, principal, host]) in acls {
+    for acl in acls.iter().filter(|acl| !settings.local_principals.matches(&acl.principal)) {
         let is_known = |resource: &String| {
-            let has = |operation: i8| known.contains(&(principal.clone(), host.clone(), operation, resource.clone()));
-            has(codes[2]) || has(Granted::All.code())
+            let has =
+                |operation: i8| known.contains(&(acl.principal.clone(), acl.host.clone(), operation, resource.clone()));
+            has(acl.operation) || has(Granted::All.code())
         };
-        if !settings.local_principals.matches(principal) {
-            found.extend(resources(fields).into_iter().find(|it| !is_known(it)).map(|resource| (fields, resource)));
+        if let Some(resource) = resources(acl).into_iter().find(|resource| !is_known(resource)) {
+            found.push((acl, resource));
         }
     }
     found
 }
 
-fn describe_acl(view: &View, (codes, [name, principal, host]): &Fields, resource: &str) -> String {
-    let flag = match ResourceType::from_code(codes[0]) {
+fn describe_acl(view: &View, acl: &Fields, resource: &str) -> String {
+    let Fields { resource_name: name, principal, host, .. } = acl;
+    let flag = match ResourceType::from_code(acl.resource_type) {
         Some(ResourceType::Topic) => "topic",
         Some(ResourceType::Group) => "group",
         _ => "transactional-id",
     };
-    let operation = match Granted::from_code(codes[2]) {
+    let operation = match Granted::from_code(acl.operation) {
         Some(Granted::One(operation)) => operation.name().to_lowercase(),
         _ => "all".to_owned(),
     };
-    let prefixed = if codes[1] == PatternType::Prefixed.code() { " --prefixed" } else { "" };
+    let prefixed = if acl.pattern_type == PatternType::Prefixed.code() { " --prefixed" } else { "" };
     let flags = format!(
         "--principal {} --host {} --operation {operation} --{flag}={}{prefixed}",
         shell_word(principal),
         shell_word(host),
         shell_word(name)
     );
+
     let keep = add_pattern(view, view.version != 0, LOCAL_PRINCIPALS, &patterns::literal(principal));
-    if codes[3] == Permission::Deny.code() {
+    if acl.permission_type == Permission::Deny.code() {
         format!(
             "{principal} has a denial on {resource} only at the source: run \
              `vltava acls add --deny {flags}`; to leave it out, {keep}"

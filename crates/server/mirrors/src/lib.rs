@@ -13,6 +13,7 @@
 #![allow(missing_docs, reason = "the items are public only for the broker's other crates")]
 
 mod acls;
+mod action;
 mod admin;
 mod assign;
 mod cleanup;
@@ -80,6 +81,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use types::{Backoff, ErrorCode, Str, Uuid};
 use wire::MirrorUpdate;
 
+pub use action::Action;
 pub use cleanup::defer_retention;
 use copy::Progress;
 pub use deleted_groups::mirror_of_group;
@@ -111,7 +113,7 @@ fn unavailable(message: impl Into<Str>) -> Refusal {
 
 /// The rehearsal of a restore has the production cluster's mirrors and their credentials, and must not use them.
 fn rehearses_restore(image: &ClusterImage) -> bool {
-    image.store_claim().is_some_and(|it| it.is_read_only)
+    image.store_claim().is_some_and(|claim| claim.is_read_only)
 }
 
 /// An error that the operator must correct.
@@ -165,7 +167,7 @@ impl Running {
     fn set_local_problem(&self, task: &'static str, problem: Option<Problem>) {
         let mut problems = self.local_problems.lock();
         problems.remove(task);
-        problems.extend(problem.map(|it| (task, it)));
+        problems.extend(problem.map(|problem| (task, problem)));
     }
 }
 
@@ -187,12 +189,14 @@ impl Mirrors {
     pub async fn run(self: Arc<Self>) {
         let mut started: BTreeMap<Str, (Configs, DropGuard)> = BTreeMap::new();
         loop {
-            let (changed, image) = (self.next_image(), self.image());
+            let changed = self.next_image();
+            let image = self.image();
             let is_running = !rehearses_restore(&image);
             let mirrors = image.mirrors().filter(|_| is_running);
             let wanted: BTreeMap<Str, Configs> =
                 mirrors.map(|(name, stored)| (name.into(), settings::without_state(stored))).collect();
             drop(image);
+
             started.retain(|name, (settings, _)| wanted.get(name) == Some(settings));
             self.running.lock().retain(|name, _| wanted.contains_key(name));
             for (name, settings) in wanted {
@@ -207,6 +211,7 @@ impl Mirrors {
         let running = self.running.lock().entry(name.clone()).or_insert_with(new).clone();
         running.raiser.lock().get_or_insert_with(|| self.parts.logs.conditions.raiser());
         running.local_problems.lock().clear();
+
         let stop = CancellationToken::new();
         self.spawn(&stop, Box::pin(watch::run(self.clone(), running.clone())));
         self.spawn(&stop, Box::pin(reach::run(self.clone(), running.clone())));
@@ -231,6 +236,7 @@ impl Mirrors {
             }
             tasks::sleep(backoff.next_delay(self.parts.random.next_u64())).await;
         };
+
         running.set_local_problem("settings", None);
         self.spawn(&stop, Box::pin(assign::run(self.clone(), running.clone(), source.fork())));
         self.spawn(&stop, Box::pin(cleanup::run(self.clone(), running.clone(), source.fork())));
@@ -279,7 +285,11 @@ impl Mirrors {
 
     /// The active broker with the lowest id coordinates all mirrors.
     fn is_coordinator(&self, image: &ClusterImage) -> bool {
-        image.brokers().values().find(|it| it.is_active()).is_some_and(|it| it.id == self.parts.logs.node)
+        image
+            .brokers()
+            .values()
+            .find(|broker| broker.is_active())
+            .is_some_and(|broker| broker.id == self.parts.logs.node)
     }
 
     /// Applies a change that was decided on this view, and moves the view past it.
@@ -289,9 +299,11 @@ impl Mirrors {
     }
 
     async fn submit(&self, view: &mut View, update: MirrorUpdate) -> Result<()> {
-        let (seed, validate_only) = (Uuid::from_random(self.parts.random.next_16()), update.validate_only);
+        let seed = Uuid::from_random(self.parts.random.next_16());
+        let validate_only = update.validate_only;
         let update = MirrorUpdate { mirror: view.name.clone(), expected_version: view.version, seed, ..update };
         let new_version = update.new_version;
+
         match self.parts.controller.ask(Command::UpdateMirror(Box::new(update))).await {
             Ok(Answer::NoOp(result)) => result?,
             Err(ErrorCode::UnsupportedVersion) => {
@@ -304,6 +316,7 @@ impl Mirrors {
         if validate_only {
             return Ok(());
         }
+
         let is_applied = self.parts.logs.cluster.wait_for(|image| image.mirror_version(&view.name) != view.version);
         tasks::timeout(METADATA_TIMEOUT, is_applied)
             .await

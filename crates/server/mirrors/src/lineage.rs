@@ -16,13 +16,13 @@ const MAX_VALUE_BYTES: usize = 1_024;
 impl Mirrors {
     pub(super) async fn inherit_lineage(&self, source: &mut Source, view: &mut View) -> Result<()> {
         let address = source.any.clone();
-        let is_due = |it: &&LocalTopic| view.image.read_only_topic(&it.image.name).is_some();
+        let is_due = |topic: &&LocalTopic| view.image.read_only_topic(&topic.image.name).is_some();
         let topics: Vec<&LocalTopic> = view.topics.values().filter(is_due).collect();
         let mut updates = Vec::new();
         for topics in topics.chunks(TOPICS_AT_ONCE) {
-            let resources = topics.iter().map(|it| describe_configs_request::Resource {
+            let resources = topics.iter().map(|topic| describe_configs_request::Resource {
                 resource_type: ConfigResourceType::TOPIC.0,
-                resource_name: it.image.name.clone(),
+                resource_name: topic.image.name.clone(),
                 configuration_keys: Some(KEYS.map(Str::from_static).to_vec()),
                 ..Default::default()
             });
@@ -30,15 +30,15 @@ impl Mirrors {
             // The copy of the configs reports a topic with an error.
             for result in source.ask(&address, &request).await?.results {
                 let Some(topic) = view.topics.get(&result.resource_name) else { continue };
-                let changed = result.configs.iter().filter_map(|it| {
-                    let value = it.value.as_ref().filter(|value| value.len() <= MAX_VALUE_BYTES)?;
-                    (KEYS.contains(&it.name.as_str()) && topic.stored.text(&it.name) != value.as_str())
-                        .then(|| entry(&it.name, value))
+                let changed = result.configs.iter().filter_map(|config| {
+                    let value = config.value.as_ref().filter(|value| value.len() <= MAX_VALUE_BYTES)?;
+                    (KEYS.contains(&config.name.as_str()) && topic.stored.text(&config.name) != value.as_str())
+                        .then(|| entry(&config.name, value))
                 });
                 updates.push(topic.update(changed.collect()));
             }
         }
-        updates.retain(|it| !it.entries.is_empty());
+        updates.retain(|update| !update.entries.is_empty());
         if updates.is_empty() { Ok(()) } else { self.update(view, of_topics(updates)).await }
     }
 }

@@ -60,16 +60,21 @@ impl Mirrors {
         let is_known = logs.cluster.wait_for(|image| image.mirror_version(&task.mirror) >= task.version);
         let behind = || unavailable(format!("the metadata of broker {} is behind", logs.node));
         tasks::timeout(METADATA_TIMEOUT, is_known).await.ok_or_else(behind)?;
+
         let running = self.running.lock().get(&task.mirror).cloned().unwrap_or_default();
-        let partitions: Vec<_> =
-            task.topics.iter().filter_map(|name| logs.partitions.topic(name)).flat_map(|it| it.partitions()).collect();
+        let partitions: Vec<_> = task
+            .topics
+            .iter()
+            .filter_map(|name| logs.partitions.topic(name))
+            .flat_map(|topic| topic.partitions())
+            .collect();
         let mut report = MirrorReport::default();
         match task.kind.as_str() {
             STATUS => {
-                report.replicas = partitions.iter().map(|it| self.replica(&running, it)).collect();
+                report.replicas = partitions.iter().map(|partition| self.replica(&running, partition)).collect();
                 running.sync.lock().add_to(&mut report);
                 report.problems.extend(gaps::problem(&running));
-                report.problems.extend(running.local_problems.lock().values().map(|it| it.text.clone()));
+                report.problems.extend(running.local_problems.lock().values().map(|problem| problem.text.clone()));
                 // Every command ends with this task, so its effect on the conditions is visible when it returns.
                 self.review(&running);
                 report.set_raises_conditions(true);
@@ -110,20 +115,25 @@ impl Mirrors {
             log_end_offset: partition.log_end(),
             ..Replica::default()
         };
+
         let found = running.progress.lock().get(&(replica.topic.clone(), replica.partition)).cloned();
-        if let Some((_, progress)) = found.filter(|it| it.0 == partition.topic_id()) {
+        if let Some((_, progress)) = found.filter(|(topic_id, _)| *topic_id == partition.topic_id()) {
             let progress = progress.lock();
-            (replica.source_end_offset, replica.complete_ms) = (progress.source_end, progress.complete_ms);
-            let is_resumed =
-                || self.image().mirrored_topic(partition.topic_name()).is_some_and(|it| progress.is_outdated(&it));
+            replica.source_end_offset = progress.source_end;
+            replica.complete_ms = progress.complete_ms;
+            let is_resumed = || {
+                self.image().mirrored_topic(partition.topic_name()).is_some_and(|stored| progress.is_outdated(&stored))
+            };
             if progress.has_failed && is_resumed() {
                 return Replica { source_end_offset: NO_OFFSET, ..replica };
             }
-            (replica.error, replica.has_failed) = (progress.error.clone(), progress.has_failed);
+            replica.error = progress.error.clone();
+            replica.has_failed = progress.has_failed;
             replica.committed_end = progress.diverged_at;
             replica.lag_ms = progress.lag_ms(replica.log_end_offset, self.now_ms());
             replica.idle_ms = (tasks::now() - progress.moved_at).as_millis() as i64;
         }
+
         if super::rewind::awaits_rewind(partition) {
             replica.error = NOT_REWOUND.into();
         } else if let Some(step) = super::rewind::finished_store_step(partition) {
@@ -143,19 +153,31 @@ impl Mirrors {
         if task.kind == SEAL {
             self.checkpoint_log_starts(&led)?;
         }
+
         led.retain(|partition| partition.is_leader());
-        let (seals, now_ms) = (task.kind == SEAL, self.now_ms());
+        let seals = task.kind == SEAL;
+        let now_ms = self.now_ms();
         let write = move || {
-            led.into_iter()
-                .map(|it| (if seals { Mirrored::of(&it).seal() } else { whole_log(&it, now_ms) }, it))
-                .collect()
+            let write_one = |partition: Arc<Partition>| {
+                let written = if seals { Mirrored::of(&partition).seal() } else { whole_log(&partition, now_ms) };
+                (written, partition)
+            };
+            led.into_iter().map(write_one).collect()
         };
         let written: Vec<(Written, Arc<Partition>)> =
             self.parts.background.blocking(write).await.map_err(|_| unavailable("a broker is stopping"))?;
+
+        // All fsyncs begin before the first wait, so that they run together.
         for (written, partition) in &written {
-            written.iter().filter(|it| it.1.needs_disk).for_each(|it| partition.begin_sync_up_to(it.1.end));
+            if let Ok((_, records)) = written
+                && records.needs_disk
+            {
+                partition.begin_sync_up_to(records.end);
+            }
         }
-        let (deadline, mut replicas) = (tasks::now() + COMMIT_TIMEOUT, Vec::new());
+
+        let deadline = tasks::now() + COMMIT_TIMEOUT;
+        let mut replicas = Vec::new();
         for (written, partition) in written {
             let (committed_end, error) = match written {
                 Err(error) => (NO_OFFSET, error.to_string()),
@@ -173,7 +195,7 @@ impl Mirrors {
     /// After a switch, no fetch restores a log start offset that a crash has lost.
     fn checkpoint_log_starts(&self, replicas: &[Arc<Partition>]) -> Result<()> {
         let logs = &self.parts.logs;
-        if replicas.iter().any(|it| it.log_start() > 0) {
+        if replicas.iter().any(|replica| replica.log_start() > 0) {
             logs.partitions.store().uploads.log_start_moved.notify_one();
             for (directory, all) in logs.directories.grouped(&logs.partitions.all()) {
                 // The replicas in a failed directory are offline, and must not stop the others.
@@ -194,7 +216,8 @@ impl Mirrors {
     pub fn print(&self, page: &mut Page) {
         let all: Vec<_> = self.running.lock().values().cloned().collect();
         for running in all {
-            let (view, mirror) = (self.view(&running.name), ("mirror", running.name.as_str()));
+            let view = self.view(&running.name);
+            let mirror = ("mirror", running.name.as_str());
             page.counter("vltava_mirror_bytes_total", &[mirror], running.bytes.load(Ordering::Relaxed));
             let uncopied = if view.state() == STOPPED { 0 } else { uncopied::count(&view) };
             let failed = view.topics_in(TopicState::Failed).len() + uncopied;
@@ -202,21 +225,24 @@ impl Mirrors {
             if let Some(age) = running.sync.lock().age() {
                 page.gauge("vltava_mirror_sync_age_seconds", &[mirror], age.as_secs_f64());
             }
+
             let mut by_topic: BTreeMap<Str, (i64, i64, u32)> = BTreeMap::new();
             for ((topic, number), (id, progress)) in running.progress.lock().iter() {
-                let Some(partition) = self.parts.logs.partitions.topic_by_id(*id).and_then(|it| it.partition(*number))
+                let Some(partition) =
+                    self.parts.logs.partitions.topic_by_id(*id).and_then(|local| local.partition(*number))
                 else {
                     continue;
                 };
-                let (progress, (records, ms, stalled)) = (progress.lock(), by_topic.entry(topic.clone()).or_default());
-                *records = records.saturating_add((progress.source_end - partition.high_watermark()).max(0));
-                *ms = progress.lag_ms(partition.log_end(), self.now_ms()).max(*ms);
+                let progress = progress.lock();
+                let (lag_records, lag_ms, stalled) = by_topic.entry(topic.clone()).or_default();
+                *lag_records = lag_records.saturating_add((progress.source_end - partition.high_watermark()).max(0));
+                *lag_ms = progress.lag_ms(partition.log_end(), self.now_ms()).max(*lag_ms);
                 *stalled += u32::from(!progress.error.is_empty());
             }
-            for (topic, (records, ms, stalled)) in &by_topic {
+            for (topic, (lag_records, lag_ms, stalled)) in &by_topic {
                 let labels = [mirror, ("topic", topic.as_str())];
-                page.gauge("vltava_mirror_lag_records", &labels, *records as f64);
-                page.gauge("vltava_mirror_lag_seconds", &labels, *ms as f64 / 1_000.0);
+                page.gauge("vltava_mirror_lag_records", &labels, *lag_records as f64);
+                page.gauge("vltava_mirror_lag_seconds", &labels, *lag_ms as f64 / 1_000.0);
                 page.gauge("vltava_mirror_stalled_partitions", &labels, f64::from(*stalled));
             }
         }
@@ -224,13 +250,15 @@ impl Mirrors {
 }
 
 fn whole_log(partition: &Partition, now_ms: i64) -> Written {
-    let ((term, _), end) = (partition.term_to_append(None, true)?, partition.log_end());
+    let (term, _) = partition.term_to_append(None, true)?;
+    let end = partition.log_end();
     Ok((end, Unacknowledged { term, end, needs_isr: true, needs_disk: partition.awaits_disk(true, now_ms) }))
 }
 
 /// A follower that has not fetched from this leader yet may still have further mirrored batches.
 fn has_equal_isr(partition: &Partition, end: Offset) -> bool {
-    let is_equal =
-        partition.as_leader(|it| it.followers().iter().all(|f| f.log_end >= end || !it.in_sync().contains(&f.node)));
+    let is_equal = partition.as_leader(|leader| {
+        leader.followers().iter().all(|follower| follower.log_end >= end || !leader.in_sync().contains(&follower.node))
+    });
     is_equal.unwrap_or(false)
 }

@@ -32,7 +32,7 @@ pub(super) async fn watch(mirrors: Arc<Mirrors>, name: Str) {
 fn omitted(view: &View) -> BTreeMap<&str, &str> {
     let mut topics = BTreeMap::new();
     for (id, stored) in view.image.mirrored_groups(&view.name) {
-        topics.extend(stored.get(OMITTED_TOPICS).into_iter().flat_map(|it| it.split(',')).map(|name| (name, id)));
+        topics.extend(stored.get(OMITTED_TOPICS).into_iter().flat_map(|list| list.split(',')).map(|name| (name, id)));
     }
     topics.retain(|name, _| !view.topics.contains_key(*name));
     topics
@@ -46,12 +46,14 @@ fn conditions(view: &View) -> Vec<Condition> {
     let excluded = view.stored.get("topics.exclude").and_then(|list| Patterns::parse("topics.exclude", list).ok());
     let mut topics = omitted(view);
     topics.retain(|name, _| excluded.as_ref().is_none_or(|patterns| !patterns.matches(name)));
+
     let mut all = Vec::new();
     for (name, id) in topics {
         let pattern = super::patterns::literal(name);
         let cause = format!("group {id} needs it, so after a switch {}", effect(name));
         all.push(STATE_NOT_MIRRORED.because(cause).mirror(&view.name).topic(name).with("pattern", pattern));
     }
+
     for (id, stored) in view.image.mirrored_groups(&view.name) {
         let Some(error) = stored.get(CONFIG_ERROR) else { continue };
         let setting = match stored.get(REJECTED_KEY).and_then(|name| config::find(Scope::Group, name)) {
@@ -69,6 +71,7 @@ pub(super) fn notes(view: &View, topics: &[LocalTopic], is_planned: bool) -> Vec
     for (name, id) in omitted(view) {
         notes.push(format!("not carried: topic {name} of group {id}: {}", effect(name)));
     }
+
     for (id, stored) in view.image.mirrored_groups(&view.name) {
         let note = |error| format!("not carried: configs of group {id}, so this cluster's apply: {error}");
         notes.extend(stored.get(CONFIG_ERROR).map(note));
@@ -79,7 +82,8 @@ pub(super) fn notes(view: &View, topics: &[LocalTopic], is_planned: bool) -> Vec
             ));
         }
     }
-    for name in topics.iter().map(|it| &it.image.name).filter(|_| !is_planned) {
+
+    for name in topics.iter().map(|topic| &topic.image.name).filter(|_| !is_planned) {
         let configs = view.image.configs_of(&ConfigResource::topic(name)).cloned().unwrap_or_default();
         let effect = match StateTopic::of(name, &configs) {
             Some(StateTopic::Schemas) => "a schema that was not copied yet is lost, and new schemas skip its id",

@@ -130,7 +130,8 @@ impl Mirrors {
             self.update(view, of_topics(vec![internal_topic(&self.parts.offsets_topic)])).await?;
         }
         let count = view.image.topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len());
-        let (mut by_coordinator, mut reports) = (BTreeMap::<NodeId, Vec<Group>>::new(), Gathered::default());
+        let mut by_coordinator = BTreeMap::<NodeId, Vec<Group>>::new();
+        let mut reports = Gathered::default();
         for group in groups {
             match view.image.leader_of(CONSUMER_OFFSETS, partition_of(&group.group_id, count)) {
                 Some(node) => by_coordinator.entry(node).or_default().push(group),
@@ -161,10 +162,13 @@ impl Mirrors {
 
     /// Fails unless the coordinator of every group has done the task.
     pub(super) async fn gather_from_coordinators(&self, view: &View, task: &MirrorTask) -> Result<Gathered> {
+        // A coordinator that has moved meanwhile may have missed the task.
         let coordinators = || self.image().topic(CONSUMER_OFFSETS).cloned();
         let before = coordinators();
         let gathered = self.gather(view, task).await.complete()?;
-        if before != coordinators() || before.is_some_and(|it| it.partitions.values().any(|it| !it.has_leader())) {
+        if before != coordinators()
+            || before.is_some_and(|topic| topic.partitions.values().any(|partition| !partition.has_leader()))
+        {
             return Err(unavailable("waiting for the group coordinators"));
         }
         Ok(gathered)
@@ -181,9 +185,9 @@ impl Mirrors {
             let overview = ledger.overview(soft, id);
             let offsets = ledger.committed_offsets(soft, id);
             found = Some(LocalGroup {
-                has_members: overview.as_ref().is_some_and(|it| it.1 > 0),
-                had_members: overview.is_some_and(|it| !it.0.protocol_type.is_empty()),
-                offsets: offsets.map(|(topic, number, it)| ((topic.clone(), number), it.clone())).collect(),
+                has_members: overview.as_ref().is_some_and(|(_, member_count)| *member_count > 0),
+                had_members: overview.is_some_and(|(summary, _)| !summary.protocol_type.is_empty()),
+                offsets: offsets.map(|(topic, number, offset)| ((topic.clone(), number), offset.clone())).collect(),
                 pending: ledger.pending_partitions(id).map(|(topic, number)| (topic.clone(), number)).collect(),
             });
         });
@@ -219,7 +223,7 @@ impl Mirrors {
     }
 
     pub(super) fn rewound_ms(&self, topic: &str) -> i64 {
-        self.image().mirrored_topic(topic).map_or(-1, |it| it.number(REWOUND_MS))
+        self.image().mirrored_topic(topic).map_or(-1, |stored| stored.number(REWOUND_MS))
     }
 
     /// The group's offsets in the topics that the source lacks, apart from those of its consumers in this cluster. The
@@ -231,7 +235,10 @@ impl Mirrors {
         offsets.retain(|(topic, number), own| {
             own.offset >= 0
                 && topics.binary_search(topic).is_ok()
-                && source.commits.binary_search_by(|it| (&it.topic, it.partition).cmp(&(topic, *number))).is_err()
+                && source
+                    .commits
+                    .binary_search_by(|commit| (&commit.topic, commit.partition).cmp(&(topic, *number)))
+                    .is_err()
                 && !local.has_committed(own, self.rewound_ms(topic))
         });
         Ok(offsets)
@@ -242,7 +249,8 @@ impl Mirrors {
         self.check_current(task)?;
         let mut pending = Pending::new();
         for group in &task.groups {
-            let (id, deleted) = (&group.group_id, Vec::from_iter(self.only_here(&task.topics, group)?.into_keys()));
+            let id = &group.group_id;
+            let deleted = Vec::from_iter(self.only_here(&task.topics, group)?.into_keys());
             self.begin_delete(id, &deleted, &mut pending);
         }
         Ok(MirrorReport { problems: finish_commits(pending).await, ..MirrorReport::default() })
@@ -262,7 +270,8 @@ impl Mirrors {
     pub(super) fn find_deleted_offsets(&self, task: &MirrorTask) -> Result<MirrorReport> {
         let mut report = MirrorReport::default();
         for group in &task.groups {
-            let (id, deleted) = (&group.group_id, self.only_here(&task.topics, group)?);
+            let id = &group.group_id;
+            let deleted = self.only_here(&task.topics, group)?;
             let Some(((topic, _), own)) = deleted.first_key_value() else { continue };
             let found = format!("group {id} has offsets of {topic} here that the source lacks");
             if own.commit_timestamp <= self.rewound_ms(topic) {
@@ -283,41 +292,50 @@ impl Mirrors {
 
     pub(super) async fn commit_copied(&self, task: &MirrorTask) -> Result<MirrorReport> {
         self.check_current(task)?;
-        let (refresh_before_ms, mut pending, mut report) =
-            (self.refresh_before_ms(), Pending::new(), MirrorReport::default());
+        let refresh_before_ms = self.refresh_before_ms();
+        let mut pending = Pending::new();
+        let mut report = MirrorReport::default();
         for Group { group_id: id, is_active, commits, .. } in &task.groups {
             let Some(local) = self.local_group(id) else {
                 pending.push((id.clone(), Err(ErrorCode::CoordinatorLoadInProgress)));
                 continue;
             };
-            let own = |it: &Commit| local.offsets.get(&(it.topic.clone(), it.partition)).map(|own| own.offset);
-            let must_take = |it: &Commit| fails_back(task, &it.topic) && own(it) != Some(it.offset);
+
+            let own =
+                |commit: &Commit| local.offsets.get(&(commit.topic.clone(), commit.partition)).map(|own| own.offset);
+            let must_take = |commit: &Commit| fails_back(task, &commit.topic) && own(commit) != Some(commit.offset);
             let rewound = self.rewound_again(task, &local, commits);
-            let (taken, left): (Vec<_>, Vec<_>) = commits.iter().chain(&rewound).cloned().partition(|it| {
-                let is_taken = fails_back(task, &it.topic)
-                    || local.takes(it, *is_active, refresh_before_ms, self.rewound_ms(&it.topic));
+            // A group with members here takes no offset. At a failback, any other takes all of them.
+            let (taken, kept): (Vec<_>, Vec<_>) = commits.iter().chain(&rewound).cloned().partition(|commit| {
+                let is_taken = fails_back(task, &commit.topic)
+                    || local.takes(commit, *is_active, refresh_before_ms, self.rewound_ms(&commit.topic));
                 is_taken && !local.has_members
             });
-            let overridden = taken.iter().filter(|it| must_take(it));
-            let mut overridden = overridden.filter_map(|it| Some((it, self.client_offset(&local, it)?.offset)));
-            report.notes.extend(overridden.next().map(|(it, before)| override_note("group", id, it, before)));
+
+            let overridden = taken.iter().filter(|commit| must_take(commit));
+            let mut overridden =
+                overridden.filter_map(|commit| Some((commit, self.client_offset(&local, commit)?.offset)));
+            report.notes.extend(overridden.next().map(|(commit, before)| override_note("group", id, commit, before)));
             // Its commit would replace the source's offset after the switch.
-            if let Some((topic, _)) = local.pending.iter().find(|it| fails_back(task, &it.0)) {
+            if let Some((topic, _)) = local.pending.iter().find(|(topic, _)| fails_back(task, topic)) {
                 report.problems.push(open_transaction(id, topic).into());
             }
 
             // As a copy, an offset that the source lacks would block the promotion.
-            let replaced = |it: &Commit| {
-                self.client_offset(&local, it).filter(|own| own.offset == it.offset || rewound.contains(it))
+            let replaced = |commit: &Commit| {
+                self.client_offset(&local, commit).filter(|own| own.offset == commit.offset || rewound.contains(commit))
             };
             self.begin_commit(id, &taken, replaced, &mut pending);
-            let stays_reset = |it: &&Commit| {
-                self.client_offset(&local, it).is_some_and(|own| own.is_reset && own.offset != it.offset)
+
+            let stays_reset = |commit: &&Commit| {
+                self.client_offset(&local, commit).is_some_and(|own| own.is_reset && own.offset != commit.offset)
             };
-            let reset = left.iter().find(stays_reset).filter(|_| *is_active);
-            report.problems.extend(reset.map(|it| super::resets::problem(id, &it.topic)));
-            let left = if task.kind == COMMIT_FINAL { left } else { Vec::new() };
-            let behind = left.iter().find(|it| own(it) < Some(it.offset) || must_take(it));
+            let reset = kept.iter().find(stays_reset).filter(|_| *is_active);
+            report.problems.extend(reset.map(|commit| super::resets::problem(id, &commit.topic)));
+
+            // Only a promotion reports the offsets that were kept.
+            let kept = if task.kind == COMMIT_FINAL { kept } else { Vec::new() };
+            let behind = kept.iter().find(|commit| own(commit) < Some(commit.offset) || must_take(commit));
             if let Some(Commit { topic, .. }) = behind.filter(|_| !local.has_members) {
                 let note =
                     format!("group {id} was reset here, or has read less of {topic} here, and keeps its offsets");
@@ -327,7 +345,7 @@ impl Mirrors {
                     format!("group {id} has members here, so its offsets of {topic} cannot be copied: stop them")
                         .into(),
                 );
-            } else if let Some(Commit { topic, .. }) = left.iter().find(|it| own(it) > Some(it.offset)) {
+            } else if let Some(Commit { topic, .. }) = kept.iter().find(|commit| own(commit) > Some(commit.offset)) {
                 report.notes.push(
                     format!("group {id} has read {topic} further here than at the source, and keeps its offsets")
                         .into(),
@@ -345,10 +363,11 @@ impl Mirrors {
         let mut common_ends = BTreeMap::new();
         let mut commits = Vec::new();
         for (key @ (topic, number), own) in local.offsets.iter().filter(|(key, _)| fails_back(task, &key.0)) {
-            let is_at_source = source.binary_search_by(|it| (&it.topic, it.partition).cmp(&(topic, *number))).is_ok();
-            let ends = common_ends
-                .entry(topic)
-                .or_insert_with(|| image.mirrored_topic(topic).map(|it| it.offsets(COMMON_ENDS)).unwrap_or_default());
+            let is_at_source =
+                source.binary_search_by(|commit| (&commit.topic, commit.partition).cmp(&(topic, *number))).is_ok();
+            let ends = common_ends.entry(topic).or_insert_with(|| {
+                image.mirrored_topic(topic).map(|stored| stored.offsets(COMMON_ENDS)).unwrap_or_default()
+            });
             if let Some(end) = ends.get(*number as usize).filter(|end| !is_at_source && own.offset > **end) {
                 commits.push(commit(key, *end, &own.metadata));
             }
@@ -362,11 +381,13 @@ impl Mirrors {
             return Err(unavailable("waiting for the group coordinators"));
         }
         let ranges: BTreeMap<Key, &Range> =
-            task.ranges.iter().map(|it| ((it.topic.clone(), it.partition), it)).collect();
-        let (refresh_before_ms, mut pending) = (self.refresh_before_ms(), Pending::new());
+            task.ranges.iter().map(|range| ((range.topic.clone(), range.partition), range)).collect();
+        let refresh_before_ms = self.refresh_before_ms();
+        let mut pending = Pending::new();
         for id in self.group_ids() {
             let local = self.local_group(&id).ok_or_else(|| unavailable("waiting for the group coordinators"))?;
-            let outside = local.offsets.iter().filter(|it| it.1.offset >= 0).filter_map(|(key, own)| {
+
+            let outside = local.offsets.iter().filter(|(_, own)| own.offset >= 0).filter_map(|(key, own)| {
                 let range = ranges.get(key)?;
                 let offset = own.offset.max(range.start_offset).min(range.end_offset);
                 let is_old =
@@ -375,8 +396,9 @@ impl Mirrors {
             });
             let commits: Vec<_> = outside.collect();
             let has_offsets = local.offsets.keys().any(|key| ranges.contains_key(key));
+
             if !local.has_members {
-                let replaced = |it: &Commit| self.client_offset(&local, it).filter(|_| task.kind != REWIND);
+                let replaced = |commit: &Commit| self.client_offset(&local, commit).filter(|_| task.kind != REWIND);
                 self.begin_commit(&id, &commits, replaced, &mut pending);
             } else if task.kind == REWIND && !commits.is_empty() {
                 return Err(unavailable(format!(
@@ -390,6 +412,7 @@ impl Mirrors {
                 self.begin_barrier(&id, &mut pending);
             }
         }
+
         finish_commits(pending).await.pop().map_or(Ok(()), |problem| Err(unavailable(problem)))
     }
 
@@ -418,15 +441,15 @@ impl Mirrors {
         let image = self.image();
         for commits in commits.chunks(OFFSETS_AT_ONCE) {
             let topics = commits.chunk_by(|a, b| a.topic == b.topic).filter_map(|of_topic| {
-                let partitions = of_topic.iter().map(|it| CommitPartition {
-                    partition: it.partition,
-                    offset: it.offset,
-                    leader_epoch: match replaced(it) {
+                let partitions = of_topic.iter().map(|commit| CommitPartition {
+                    partition: commit.partition,
+                    offset: commit.offset,
+                    leader_epoch: match replaced(commit) {
                         Some(own) if own.is_reset => CommitPartition::RESET,
                         Some(_) => CommitPartition::LOCAL,
                         None => NO_EPOCH,
                     },
-                    metadata: Some(it.metadata.detached()),
+                    metadata: Some(commit.metadata.detached()),
                 });
                 let topic = image.topic(&of_topic[0].topic)?;
                 Some(CommitTopic { name: topic.name.clone(), topic_id: topic.id, partitions: partitions.collect() })
@@ -451,7 +474,11 @@ pub(super) fn internal_topic(topic: &wire::create_topics_request::Topic) -> mirr
         name: topic.name.clone(),
         partition_count: topic.num_partitions,
         replication_factor: topic.replication_factor,
-        configs: topic.configs.iter().map(|it| super::configs::config(&it.name, it.value.as_ref())).collect(),
+        configs: topic
+            .configs
+            .iter()
+            .map(|config| super::configs::config(&config.name, config.value.as_ref()))
+            .collect(),
         ..Default::default()
     }
 }
@@ -461,14 +488,16 @@ pub(super) async fn finish_commits(pending: Pending) -> Vec<Str> {
     for (id, asked) in pending {
         let error = match asked {
             Ok(asked) => match asked.await {
-                Answer::CommitOffsets(topics) => {
-                    topics.iter().flat_map(|it| &it.partitions).map(|it| it.error).find(|it| !it.is_none())
+                Answer::CommitOffsets(topics) => topics
+                    .iter()
+                    .flat_map(|topic| &topic.partitions)
+                    .map(|partition| partition.error)
+                    .find(|error| !error.is_none()),
+                Answer::DeleteOffsets(deleted) => {
+                    let errors = deleted.topics.iter().flat_map(|topic| &topic.partitions).map(|deleted| deleted.error);
+                    errors.chain([deleted.error]).find(|error| !error.is_none())
                 }
-                Answer::DeleteOffsets(it) => {
-                    let errors = it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error);
-                    errors.chain([it.error]).find(|it| !it.is_none())
-                }
-                Answer::FetchOffsets(groups) => groups.iter().map(|it| it.error).find(|it| !it.is_none()),
+                Answer::FetchOffsets(groups) => groups.iter().map(|group| group.error).find(|error| !error.is_none()),
                 Answer::Done(code) => Some(code),
                 _ => Some(ErrorCode::UnknownServerError),
             },

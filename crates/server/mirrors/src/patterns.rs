@@ -22,12 +22,12 @@ pub(super) fn split(list: &str) -> impl Iterator<Item = &str> {
         depth += i32::from(matches!(character, '{' | '[')) - i32::from(matches!(character, '}' | ']'));
         character == ',' && depth <= 0
     });
-    patterns.map(str::trim).filter(|it| !it.is_empty())
+    patterns.map(str::trim).filter(|pattern| !pattern.is_empty())
 }
 
 /// A list with the patterns of another one, or without them.
 pub(super) fn changed(list: &str, other: &str, adds: bool) -> String {
-    let kept = split(list).filter(|pattern| split(other).all(|it| it != *pattern));
+    let kept = split(list).filter(|pattern| split(other).all(|listed| listed != *pattern));
     kept.chain(split(other).filter(|_| adds)).collect::<Vec<_>>().join(",")
 }
 
@@ -43,7 +43,7 @@ pub(super) fn literal(name: &str) -> String {
 
 impl Patterns {
     pub(super) fn parse(key: &str, list: &str) -> Result<Patterns> {
-        let anchored = split(list).map(|it| format!("^(?s:{it})$"));
+        let anchored = split(list).map(|pattern| format!("^(?s:{pattern})$"));
         let set = RegexSetBuilder::new(anchored).size_limit(MAX_PATTERN_BYTES).build();
         set.map(|set| Patterns { set, texts: split(list).map(Str::from).collect() })
             .map_err(|_| invalid(format!("{key} cannot be `{list}`: expected regular expressions, such as `orders.*`")))
@@ -54,7 +54,7 @@ impl Patterns {
     }
 
     pub(super) fn has_wildcard(&self) -> bool {
-        self.texts.iter().any(|it| *it == WILDCARD)
+        self.texts.iter().any(|text| *text == WILDCARD)
     }
 
     /// The patterns that match none of these names. The wildcard cannot be misspelled, so it is left out.

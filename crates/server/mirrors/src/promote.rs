@@ -9,6 +9,7 @@ use types::{Offset, Str};
 use wire::mirror_report::Replica;
 use wire::{MirrorRequest, MirrorResponse, MirrorUpdate};
 
+use super::action::Action;
 use super::describe::{describe, describe_topic, divergence};
 use super::gather::{Gathered, task};
 use super::local::{COMMIT_FINAL, COMPARE, FLUSH, GROUPS};
@@ -45,7 +46,9 @@ impl Selection {
         let mut notes = uncopied::topic_warnings(view, |name| self.includes(name));
         notes.extend(uncopied::pattern_warnings(view));
         let unmatched = self.0.iter().flat_map(|patterns| patterns.unmatched(view.topics.keys()));
-        notes.extend(unmatched.map(|it| format!("the pattern `{it}` in --topics matches no mirrored topic").into()));
+        notes.extend(
+            unmatched.map(|pattern| format!("the pattern `{pattern}` in --topics matches no mirrored topic").into()),
+        );
         notes
     }
 
@@ -55,12 +58,14 @@ impl Selection {
 
     /// Those whose switch has not started.
     fn pending(&self, view: &View) -> Vec<LocalTopic> {
-        let is_pending = |it: &&LocalTopic| !matches!(it.stored.state(), TopicState::Stopping | TopicState::Stopped);
-        view.topics.values().filter(|it| self.includes(&it.image.name)).filter(is_pending).cloned().collect()
+        let is_pending =
+            |topic: &&LocalTopic| !matches!(topic.stored.state(), TopicState::Stopping | TopicState::Stopped);
+        view.topics.values().filter(|topic| self.includes(&topic.image.name)).filter(is_pending).cloned().collect()
     }
 }
 
 impl Mirrors {
+    /// `is_planned` is true for a promotion, which needs the source, and false for a failover or a rehearsal.
     pub(super) async fn switch(
         &self,
         mut view: View,
@@ -69,15 +74,17 @@ impl Mirrors {
     ) -> Result<MirrorResponse> {
         let selection = Selection::of(request, &view)?;
         let mut source = is_planned.then(|| self.source(&view.name, &view.stored)).transpose()?;
-        let (mut response, stops_mirror) =
-            (MirrorResponse::default(), selection.0.is_none() && view.state() != STOPPED);
-        let mut may_respond = true;
-        let is_rehearsal = request.action == "rehearse";
+        let mut response = MirrorResponse::default();
+        let stops_mirror = selection.0.is_none() && view.state() != STOPPED;
+        let mut source_may_respond = true;
+
+        let is_rehearsal = Action::of(request) == Some(Action::Rehearse);
         if is_rehearsal {
             selection.pending(&view).iter().try_for_each(rejoin::check_rehearsable)?;
         } else {
             response.notes.extend(self.end_rehearsal(&mut view, &selection, request).await?);
         }
+
         if stops_mirror || !selection.pending(&view).is_empty() {
             let status = match &mut source {
                 Some(source) => self.prepare(source, &mut view, &selection, request, &mut response).await?,
@@ -86,7 +93,8 @@ impl Mirrors {
                         Ok(mut source) if !request.dry_run => last_round(self, &view.name, &mut source).await,
                         _ => BTreeMap::new(),
                     };
-                    (view, may_respond) = (self.view(&request.name), !ends.is_empty());
+                    view = self.view(&request.name);
+                    source_may_respond = !ends.is_empty();
                     if view.version == 0 {
                         return Err(invalid(format!("mirror {} has been deleted", view.name)));
                     }
@@ -95,8 +103,9 @@ impl Mirrors {
                     status
                 }
             };
-            let described = selection.pending(&view).into_iter().map(|it| describe_topic(&it, "", &status));
-            for name in described.filter(|it| it.state == TopicState::Failed.name()).map(|it| it.name) {
+
+            let described = selection.pending(&view).into_iter().map(|topic| describe_topic(&topic, "", &status));
+            for name in described.filter(|topic| topic.state == TopicState::Failed.name()).map(|topic| topic.name) {
                 let note =
                     format!("topic {name} has failed, so it may lack more of the source's records than its lag shows");
                 response.notes.push(note.into());
@@ -113,26 +122,34 @@ impl Mirrors {
             if !self.parts.logs.settings.get_str("authorizer.class.name").is_empty() {
                 response.notes.push(acls::not_carried(&view));
             }
+
             if request.dry_run || !response.blockers.is_empty() {
                 response.notes.extend(selection.omissions(&view));
                 return Ok(respond(response, &view, &status, &selection));
             }
+
             let mut update = self.stopping(&selection.pending(&view), &status, is_planned);
-            update.settings.extend(stops_mirror.then(|| setting(key::STATE, Some(STOPPED))));
+            if stops_mirror {
+                update.settings.push(setting(key::STATE, Some(STOPPED)));
+            }
             if is_rehearsal {
-                update.topics.iter_mut().for_each(|it| it.entries.insert(0, entry(rejoin::REHEARSAL, true)));
+                for topic in update.topics.iter_mut() {
+                    topic.entries.insert(0, entry(rejoin::REHEARSAL, true));
+                }
             } else if !stops_mirror {
                 update.settings.extend(selection.pending(&view).iter().map(super::switched::entry_for));
             }
             tracing::info!(mirror = %view.name, topics = update.topics.len(), is_planned, "switching mirrored topics to this cluster");
             self.update(&mut view, update).await?;
         }
+
+        // The leaders now seal their logs. The response waits a short time for that.
         let names: Vec<Str> = view.topics.keys().filter(|name| selection.includes(name)).cloned().collect();
         let are_writable =
-            self.parts.logs.cluster.wait_for(|image| names.iter().all(|it| image.read_only_topic(it).is_none()));
+            self.parts.logs.cluster.wait_for(|image| names.iter().all(|name| image.read_only_topic(name).is_none()));
         let is_done = tasks::timeout(STOP_WAIT, are_writable).await.is_some();
         if is_done && !is_planned && !request.dry_run {
-            if may_respond {
+            if source_may_respond {
                 self.try_confirm_cleanup(&view.name).await;
             }
             // In a failover, this field is `--accept-retention`.
@@ -140,12 +157,13 @@ impl Mirrors {
                 self.accept_cleanup(&view.name, &selection).await?;
             }
         }
+
         // A broker reports only when it has the same metadata, and so accepts writes.
         let view = self.view(&view.name);
         response.notes.extend(selection.omissions(&view));
         response.notes.extend(cleanup::suspension_warning(&view));
         let mut status = self.status(&view).await;
-        response.blockers.extend(status.errors.iter().map(|it| it.message.clone()));
+        response.blockers.extend(status.errors.iter().map(|error| error.message.clone()));
         if !is_done {
             response.blockers.push(
                 status.problems.first().cloned().unwrap_or_else(|| "the leaders are writing the final markers".into()),
@@ -175,13 +193,13 @@ impl Mirrors {
         selection: &Selection,
         request: &MirrorRequest,
     ) -> Result<Option<Str>> {
-        let topics = view.topics.values().filter(|it| selection.includes(&it.image.name));
-        let rehearsed = topics.filter(|it| rejoin::is_rehearsal(&it.stored));
-        let updates: Vec<_> = rehearsed.map(|it| it.update(vec![removal(rejoin::REHEARSAL)])).collect();
+        let topics = view.topics.values().filter(|topic| selection.includes(&topic.image.name));
+        let rehearsed = topics.filter(|topic| rejoin::is_rehearsal(&topic.stored));
+        let updates: Vec<_> = rehearsed.map(|topic| topic.update(vec![removal(rejoin::REHEARSAL)])).collect();
         if updates.is_empty() {
             return Ok(None);
         }
-        if request.action == "promote" {
+        if Action::of(request) == Some(Action::Promote) {
             return Err(invalid(format!(
                 "a rehearsal is in progress: run `vltava mirrors rejoin {}` first",
                 view.name
@@ -202,20 +220,24 @@ impl Mirrors {
 
     async fn accept_cleanup(&self, name: &str, selection: &Selection) -> Result<()> {
         let mut view = self.view(name);
-        let topics = cleanup::suspended(&view).into_iter().filter(|it| selection.includes(&it.image.name));
-        let updates: Vec<_> = topics.map(|it| it.update(vec![removal(key::CLEANUP_SUSPENDED)])).collect();
+        let topics = cleanup::suspended(&view).into_iter().filter(|topic| selection.includes(&topic.image.name));
+        let updates: Vec<_> = topics.map(|topic| topic.update(vec![removal(key::CLEANUP_SUSPENDED)])).collect();
         if updates.is_empty() { Ok(()) } else { self.update(&mut view, of_topics(updates)).await }
     }
 
     fn stopping(&self, topics: &[LocalTopic], status: &Gathered, is_planned: bool) -> MirrorUpdate {
         let updates = topics.iter().map(|topic| {
             let described = describe_topic(topic, "", status);
-            let ends: Vec<Offset> = described.partitions.iter().map(|it| it.source_end_offset).collect();
+            let ends: Vec<Offset> = described.partitions.iter().map(|partition| partition.source_end_offset).collect();
             let mut entries = offset_entries(key::SOURCE_ENDS, &ends);
             entries.extend(offset_entries(key::DIVERGED_AT, &divergence(topic, status)));
             entries.extend(topic.replace_offsets(key::GROUPS, &[]));
-            entries.extend((!is_planned).then(|| entry(key::CLEANUP_SUSPENDED, true)));
-            entries.extend((!is_planned).then(|| entry(metadata::state::lineage::FAILED_OVER_MS, self.now_ms())));
+            if !is_planned {
+                entries.push(entry(key::CLEANUP_SUSPENDED, true));
+            }
+            if !is_planned {
+                entries.push(entry(metadata::state::lineage::FAILED_OVER_MS, self.now_ms()));
+            }
             entries.extend([
                 entry(key::LAG_MS, described.lag_ms),
                 entry(key::COMPLETE_MS, self.now_ms()),
@@ -238,18 +260,25 @@ impl Mirrors {
         if view.state() == PAUSED {
             return Err(invalid(format!("the mirror is paused: run `vltava mirrors resume {}` first", view.name)));
         }
-        let (mut topics, blockers) = (topics::list(source, view).await?, &mut response.blockers);
+
+        let mut topics = topics::list(source, view).await?;
+        let blockers = &mut response.blockers;
         let listed = topics.clone();
         topics.retain(|name, _| selection.includes(name));
         let problems = self.follow_source(source, view, &topics, true).await?;
         Box::pin(self.follow_users(source, view)).await?;
         self.store_uncopied(view, &listed, &problems).await?;
         self.store_unmatched(view, "topics.include", &source.unmatched).await?;
-        blockers.extend(problems.into_iter().map(|it| it.text));
-        let (pending, mut topics) = (selection.pending(view), same_topics(view, &topics));
+        blockers.extend(problems.into_iter().map(|problem| problem.text));
+
+        let pending = selection.pending(view);
+        let mut topics = same_topics(view, &topics);
         topics.retain(|name, _| view.image.read_only_topic(name).is_some());
-        let (ends, mut status) = (source.end_offsets(&topics).await, self.status(view).await);
+        let ends = source.end_offsets(&topics).await;
+        let mut status = self.status(view).await;
         status.source_ends.extend(ends.clone());
+
+        // Each topic must have caught up, and be idle at the source.
         for topic in &pending {
             let described = describe_topic(topic, "", &status);
             if described.state == TopicState::Failed.name() {
@@ -265,10 +294,12 @@ impl Mirrors {
             };
             blockers.extend(reason.map(Str::from).or_else(|| gaps::warning(topic)));
         }
+
         if blockers.is_empty() && !request.dry_run {
             // From the next version on, no older copy of the offsets can overwrite the final one.
             self.update(view, MirrorUpdate::default()).await?;
         }
+
         let found = self.check_groups(source, view, &pending, &ends, response).await?;
         let starts = source.offsets_at(&topics, EARLIEST).await;
         for topic in &pending {
@@ -289,12 +320,14 @@ impl Mirrors {
                 );
             }
         }
+
         // Also while other reasons remain, so that a dry run names these before the applications stop.
         if request.dry_run || response.blockers.is_empty() {
             let mut left = leftovers::topics(source, view, &listed);
             left.retain(|name| selection.includes(name));
             Box::pin(self.check_leftovers(source, view, &pending, &left, response)).await?;
         }
+
         // A failback replaces offsets, so it does that only after the checks that can need a person.
         let mut returning = failback::returning_topics(source, view, &self.parts.cluster_id).await?;
         returning.retain(|name| topics.contains_key(name));
@@ -348,23 +381,25 @@ impl Mirrors {
         let found = source_groups::read(source, ends, true).await;
         response.notes.extend(found.notes.iter().cloned());
         response.blockers.extend(found.problems.iter().cloned());
-        for id in found.groups.iter().filter(|it| it.is_active).map(|it| &it.group_id) {
+        for id in found.groups.iter().filter(|group| group.is_active).map(|group| &group.group_id) {
             response
                 .blockers
                 .push(format!("group {id} has members at the source: stop them, or add it to groups.exclude").into());
         }
-        let at_source: BTreeMap<_, _> = found.groups.iter().map(|it| (&it.group_id, &it.commits)).collect();
+
+        let at_source: BTreeMap<_, _> = found.groups.iter().map(|group| (&group.group_id, &group.commits)).collect();
         let mut local = Vec::new();
         for id in self.gather_from_coordinators(view, &task(view, GROUPS, names_of(topics))).await?.group_ids {
             if response.blockers.is_empty() && source.settings.selects_group(&id) && !found.listed.contains(&id) {
                 let error = source_groups::find_coordinator(source, &id).await.err();
-                response.blockers.extend(error.map(|it| Str::from(format!("group {id}: {}", it.message))));
+                response.blockers.extend(error.map(|error| Str::from(format!("group {id}: {}", error.message))));
             }
             if source.settings.selects_group(&id) {
-                let commits = at_source.get(&id).map(|it| it.to_vec()).unwrap_or_default();
+                let commits = at_source.get(&id).map(|commits| commits.to_vec()).unwrap_or_default();
                 local.push(wire::mirror_task::Group { group_id: id, commits, ..Default::default() });
             }
         }
+
         if response.blockers.is_empty() {
             let compared = self.copy_offsets(view, COMPARE, &names_of(topics), local).await?;
             response.notes.extend(compared.notes);
@@ -376,9 +411,10 @@ impl Mirrors {
     /// Makes the copy as durable as acknowledged records, since nothing is fetched again after the switch.
     async fn flush(&self, view: &View, topics: &[LocalTopic], ends: &BTreeMap<Key, Offset>) -> Option<Str> {
         let flushed = self.gather(view, &task(view, FLUSH, names_of(topics))).await;
-        let (key, _) =
-            ends.iter().find(|(key, end)| flushed.leaders.get(*key).is_none_or(|it| it.committed_end != **end))?;
-        let reason = flushed.leaders.get(key).map_or("no leader has responded", |it| it.error.as_str());
+        let (key, _) = ends
+            .iter()
+            .find(|(key, end)| flushed.leaders.get(*key).is_none_or(|leader| leader.committed_end != **end))?;
+        let reason = flushed.leaders.get(key).map_or("no leader has responded", |leader| leader.error.as_str());
         Some(format!("{}-{} is not durable here yet: {reason}", key.0, key.1).into())
     }
 }
@@ -386,12 +422,14 @@ impl Mirrors {
 fn blocker(key: &Key, source_end: Option<&Offset>, leader: Option<&Replica>, quiet_ms: i64) -> Option<String> {
     let reason = match source_end.copied().zip(leader) {
         None => "has no leader at the source".to_owned(),
-        Some((end, it)) if it.high_watermark < end => format!("is {} records behind", end - it.high_watermark),
-        Some((_, it)) if it.source_end_offset < 0 => "has not been compared with the source yet".to_owned(),
-        Some((end, it)) if it.log_end_offset != end || it.idle_ms < quiet_ms => {
+        Some((end, leader)) if leader.high_watermark < end => {
+            format!("is {} records behind", end - leader.high_watermark)
+        }
+        Some((_, leader)) if leader.source_end_offset < 0 => "has not been compared with the source yet".to_owned(),
+        Some((end, leader)) if leader.log_end_offset != end || leader.idle_ms < quiet_ms => {
             "has not been idle at the source for long enough: stop its producers".to_owned()
         }
-        Some((end, it)) if it.last_stable_offset < end => {
+        Some((end, leader)) if leader.last_stable_offset < end => {
             "has an open transaction: let it end at the source".to_owned()
         }
         Some(_) => return None,

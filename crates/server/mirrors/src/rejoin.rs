@@ -46,9 +46,9 @@ pub(super) fn check_rehearsable(topic: &LocalTopic) -> Result<()> {
 /// Removes the request's topics from the view, so that a plan adds them again. Returns their names.
 pub(super) fn release(view: &mut View, request: &MirrorRequest) -> Result<BTreeSet<Str>> {
     let stopped = view.topics_in(TopicState::Stopped);
-    let rehearsed = stopped.iter().filter(|it| is_rehearsal(&it.stored));
-    let mut names: BTreeSet<Str> = rehearsed.map(|it| it.image.name.clone()).collect();
-    let all = stopped.iter().map(|it| it.image.name.clone());
+    let rehearsed = stopped.iter().filter(|topic| is_rehearsal(&topic.stored));
+    let mut names: BTreeSet<Str> = rehearsed.map(|topic| topic.image.name.clone()).collect();
+    let all = stopped.iter().map(|topic| topic.image.name.clone());
     if !request.topics.is_empty() {
         let patterns = Patterns::parse("--topics", &request.topics)?;
         let deleted = view.stored.keys().filter_map(|key| key.strip_prefix(switched::PREFIX)).map(Str::from);
@@ -58,10 +58,12 @@ pub(super) fn release(view: &mut View, request: &MirrorRequest) -> Result<BTreeS
         names = all.collect();
     }
     // A stopped mirror without topics can still continue.
+
     if names.is_empty() && (view.state() != STOPPED || !request.topics.is_empty()) {
         let mirror = &view.name;
         return Err(invalid(format!("no topic rejoins mirror {mirror}: name topics that were switched with --topics")));
     }
+
     view.topics.retain(|name, _| !names.contains(name));
     let mut stored = Configs::clone(&view.stored);
     stored.retain(|key, _| key.strip_prefix(switched::PREFIX).is_none_or(|name| !names.contains(name)));
@@ -87,22 +89,26 @@ impl FormerCopy {
         status: &Gathered,
         source_starts: &BTreeMap<Key, Offset>,
     ) -> Option<FormerCopy> {
-        let stored = view.image.mirrored_topic(name).filter(|it| {
-            it.state() == TopicState::Stopped
-                && it.text(key::SOURCE_CLUSTER) == source.cluster_id.as_str()
-                && check_identity(topics.get(name), it.source_topic_id()).is_ok()
-                && it.offsets(key::DIVERGED_AT).iter().all(|offset| *offset < 0)
+        let stored = view.image.mirrored_topic(name).filter(|stored| {
+            stored.state() == TopicState::Stopped
+                && stored.text(key::SOURCE_CLUSTER) == source.cluster_id.as_str()
+                && check_identity(topics.get(name), stored.source_topic_id()).is_ok()
+                && stored.offsets(key::DIVERGED_AT).iter().all(|offset| *offset < 0)
         })?;
         let [ends, aborted, starts] = [key::COMMON_ENDS, key::ABORTED, START_OFFSETS].map(|key| stored.offsets(key));
         let topic = LocalTopic { image: view.image.topic(name)?.clone(), stored };
         let mut copy = FormerCopy { topic, written: 0, log_ends: Vec::new(), lacks_start: false };
+
         for (index, key) in copy.topic.keys().into_iter().enumerate() {
             let (log_start, log_end) =
-                status.leaders.get(&key).map_or((0, 0), |it| (it.log_start_offset, it.log_end_offset));
+                status.leaders.get(&key).map_or((0, 0), |leader| (leader.log_start_offset, leader.log_end_offset));
             let end = ends.get(index).copied().unwrap_or(0);
+            // A switch appends one marker for each transaction that it aborts, and a last one that resets the
+            // producers.
             let markers = if end > 0 { aborted.get(index).unwrap_or(&0) + 1 } else { 0 };
             // Earlier versions stored no start offsets.
-            let allowed_start = starts.get(index).map_or(end, |it| *it.max(source_starts.get(&key).unwrap_or(&0)));
+            let allowed_start =
+                starts.get(index).map_or(end, |start| *start.max(source_starts.get(&key).unwrap_or(&0)));
             copy.written += (log_end - end - markers).max(0);
             copy.lacks_start |= log_start > allowed_start.min(end);
             copy.log_ends.push(log_end);
@@ -113,7 +119,7 @@ impl FormerCopy {
     /// Of two switches between the same topics, the later one has the higher offsets.
     pub(super) fn is_later_than(&self, other: &wire::mirror_response::Topic) -> bool {
         let own: i64 = self.topic.stored.offsets(key::COMMON_ENDS).iter().sum();
-        own > other.partitions.iter().map(|it| it.end_offset).sum()
+        own > other.partitions.iter().map(|partition| partition.end_offset).sum()
     }
 
     /// Whether the topic still has every copied record that the source may have.
@@ -137,20 +143,22 @@ impl FormerCopy {
             entries.extend(offset_entries(DISCARDED_ENDS, &self.log_ends));
         }
         update.entries.splice(0..0, entries);
+
         let lag_ms = stored.number(key::LAG_MS);
         update
             .entries
             .push(entry(key::COMPLETE_MS, if lag_ms < 0 { 0 } else { stored.number(key::COMPLETE_MS) - lag_ms }));
+
         // A config that was changed here stays, and one that the source has removed goes.
         let resource = ConfigResource::topic(&update.name);
         let is_copy = |name: &str| {
             view.image.config(&resource, name) == stored.entries().get(format!("{}{name}", key::COPIED_PREFIX).as_str())
         };
-        for name in stored.entries().keys().filter_map(|it| it.strip_prefix(key::COPIED_PREFIX)) {
-            if !is_excluded(name) && update.configs.iter().all(|it| it.name != name) {
+        for name in stored.entries().keys().filter_map(|key| key.strip_prefix(key::COPIED_PREFIX)) {
+            if !is_excluded(name) && update.configs.iter().all(|config| config.name != name) {
                 update.configs.push(configs::config(name, None));
             }
         }
-        update.configs.retain(|it| is_copy(&it.name));
+        update.configs.retain(|config| is_copy(&config.name));
     }
 }

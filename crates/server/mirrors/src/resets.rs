@@ -47,13 +47,16 @@ impl Mirrors {
         self.parts.groups.read(id, self.offsets_partitions(), &mut |ledger, soft| {
             let offsets = ledger.committed_offsets(soft, id);
             let reset = offsets.filter(|(topic, _, own)| own.is_reset && is_reset(own, self.rewound_ms(topic)));
-            found.extend(reset.map(|it| it.0.clone()));
+            found.extend(reset.map(|(topic, ..)| topic.clone()));
+
             let Some(group) = ledger.share_group(id) else { return };
             for (topic_id, numbers) in group.initialized() {
                 let Some(topic) = image.topic_by_id(*topic_id) else { continue };
                 let generation = self.rewound_ms(&topic.name);
                 let was_reset = numbers.iter().any(|number| group.was_reset(*topic_id, *number, generation));
-                found.extend(was_reset.then(|| topic.name.clone()));
+                if was_reset {
+                    found.push(topic.name.clone());
+                }
             }
         });
         found.into_iter().find(|topic| topics.binary_search(topic).is_ok())

@@ -30,6 +30,7 @@ pub fn rewind(partition: &Partition, directory: &Arc<LogDirectory>) {
         return;
     };
     partition.log().write_queued();
+
     // An earlier attempt may have ended between the truncation and the copy of a split transaction.
     let is_unfinished = common_end > 0 && partition.log_end() == common_end && awaits_rewind(partition);
     if partition.log_end() > target {
@@ -39,8 +40,10 @@ pub fn rewind(partition: &Partition, directory: &Arc<LogDirectory>) {
         mirrored.with(|state| state.set_rewound(true));
         return;
     }
+
     let _gate = partition.lock_write_gate();
-    let discarded_ends = mirrored.with(|state| state.read_only_topic().map(|it| it.offsets(DISCARDED_ENDS))).flatten();
+    let discarded_ends =
+        mirrored.with(|state| state.read_only_topic().map(|stored| stored.offsets(DISCARDED_ENDS))).flatten();
     let discarded_end = discarded_ends.and_then(|ends| ends.get(partition.number() as usize).copied());
     let truncated = if discarded_end.is_some_and(|end| partition.log_end() <= end) {
         // The log ends with the markers of a switch, or with the writes of a rehearsal.
@@ -48,6 +51,7 @@ pub fn rewind(partition: &Partition, directory: &Arc<LogDirectory>) {
     } else {
         save_and_truncate(partition, directory, common_end, target)
     };
+
     let is_done = truncated.unwrap_or_else(|error| {
         tracing::error!(%partition, %error, "cannot truncate for a failback; `vltava mirrors resume` tries again");
         false
@@ -69,8 +73,9 @@ fn save_and_truncate(
         }
         truncate_for_failback(partition, directory, common_end)?;
     }
+
     // These transactions have lost their markers, and the new source has aborted them.
-    let cut = partition.log().active_producers()?.into_iter().filter_map(|it| it.transaction_start).min();
+    let cut = partition.log().active_producers()?.into_iter().filter_map(|producer| producer.transaction_start).min();
     let is_saved = save_from(partition, directory, cut.unwrap_or(common_end), common_end)?;
     if is_saved && target < common_end {
         if partition.log_start() < partition.log_end() {

@@ -68,7 +68,7 @@ impl MirrorSettings {
     /// `allowed` are the files and URLs that this broker lets a mirror use.
     pub(super) fn parse(name: &str, stored: &Configs, allowed: &[String]) -> Result<MirrorSettings> {
         let text = |key: &str| {
-            let default = KEYS.iter().find(|it| it.0 == key).map_or("", |it| it.1);
+            let default = KEYS.iter().find(|(name, _)| *name == key).map_or("", |(_, default)| *default);
             stored.get(key).map_or(default, |value| value.trim())
         };
         let wrong =
@@ -77,8 +77,9 @@ impl MirrorSettings {
         let flag = |key: &str| text(key).to_ascii_lowercase().parse::<bool>().map_err(|_| wrong(key, "true or false"));
         let number = |key: &str, range: RangeInclusive<i64>| {
             let expected = format!("a number from {} to {}", range.start(), range.end());
-            text(key).parse::<i64>().ok().filter(|it| range.contains(it)).ok_or_else(|| wrong(key, &expected))
+            text(key).parse::<i64>().ok().filter(|number| range.contains(number)).ok_or_else(|| wrong(key, &expected))
         };
+
         // Only a configuration with TLS or SASL reads its files when it is parsed.
         check_locations(&client_config(name, stored, Some(("security.protocol", "PLAINTEXT")))?.0, stored, allowed)?;
         let (client, warnings) = client_config(name, stored, None)?;
@@ -114,14 +115,14 @@ impl MirrorSettings {
         own: impl Iterator<Item = &'n Str>,
     ) -> Vec<(&'static str, Str)> {
         let [included, excluded] = &self.topics;
-        let included = included.unmatched(names.iter().copied()).map(|it| ("topics.include", it));
-        let excluded = excluded.unmatched(names.iter().copied().chain(own)).map(|it| ("topics.exclude", it));
+        let included = included.unmatched(names.iter().copied()).map(|pattern| ("topics.include", pattern));
+        let excluded = excluded.unmatched(names.iter().copied().chain(own)).map(|pattern| ("topics.exclude", pattern));
         included.chain(excluded).collect()
     }
 
     /// The same for the groups that the mirror selects.
     pub(super) fn unmatched_groups(&self, ids: &BTreeSet<Str>) -> Vec<(&'static str, Str)> {
-        self.groups[0].unmatched(ids.iter()).map(|it| ("groups.include", it)).collect()
+        self.groups[0].unmatched(ids.iter()).map(|pattern| ("groups.include", pattern)).collect()
     }
 
     pub(super) fn copies_groups(&self) -> bool {
@@ -180,7 +181,7 @@ pub(super) fn is_client_key(name: &str) -> bool {
 fn list_change(name: &str) -> Option<(&'static (&'static str, &'static str), bool)> {
     let is_list = |key: &&str| key.ends_with(".include") || key.ends_with(".exclude") || *key == LOCAL_PRINCIPALS;
     let key = name.strip_suffix(['+', '-']).filter(is_list)?;
-    Some((KEYS.iter().find(|it| it.0 == key)?, name.ends_with('+')))
+    Some((KEYS.iter().find(|(known, _)| *known == key)?, name.ends_with('+')))
 }
 
 /// Applies one setting of a request.
@@ -195,7 +196,7 @@ pub(super) fn apply(stored: &mut Configs, name: &Str, value: &Str) {
 
 /// Warnings about values that end in what looks like a comment.
 pub(super) fn comment_warnings(stored: &Configs) -> impl Iterator<Item = Str> {
-    let own = stored.iter().filter(|(name, _)| KEYS.iter().any(|it| it.0 == name.as_str()));
+    let own = stored.iter().filter(|(name, _)| KEYS.iter().any(|(key, _)| *key == name.as_str()));
     own.filter(|(_, value)| value.contains(" #") || value.contains("\t#")).map(|(name, _)| {
         format!("{name}: the text after # is part of the value; a comment needs a line of its own").into()
     })

@@ -48,7 +48,7 @@ struct Outcome {
 pub fn prepare_share_reset(image: &ClusterImage, offsets: &BTreeMap<(Uuid, i32), Offset>) -> Option<ShareCommand> {
     let mut carried = CarriedOffsets::new();
     for (&(id, number), &offset) in offsets {
-        let Some(stored) = image.topic_by_id(id).and_then(|it| image.read_only_topic(&it.name)) else { continue };
+        let Some(stored) = image.topic_by_id(id).and_then(|topic| image.read_only_topic(&topic.name)) else { continue };
         let topic = carried.entry(id).or_default();
         topic.generation = stored.number(REWOUND_MS);
         topic.offsets.insert(number, offset.max(0));
@@ -59,12 +59,13 @@ pub fn prepare_share_reset(image: &ClusterImage, offsets: &BTreeMap<(Uuid, i32),
 /// Adds the start offsets that were read but not released. Without any, a group would start at the end after a
 /// failover.
 pub(super) fn add_waiting(released: &mut [Group], read: &[Group]) {
-    let read: BTreeMap<&Str, &Group> = read.iter().map(|it| (&it.group_id, it)).collect();
+    let read: BTreeMap<&Str, &Group> = read.iter().map(|group| (&group.group_id, group)).collect();
     for group in released {
         let Some(read) = read.get(&group.group_id) else { continue };
-        let present: BTreeSet<Key> = group.commits.iter().map(|it| (it.topic.clone(), it.partition)).collect();
-        let waiting = read.commits.iter().filter(|it| !present.contains(&(it.topic.clone(), it.partition)));
-        group.commits.extend(waiting.map(|it| Commit { metadata: WAITING, ..it.clone() }));
+        let present: BTreeSet<Key> =
+            group.commits.iter().map(|commit| (commit.topic.clone(), commit.partition)).collect();
+        let waiting = read.commits.iter().filter(|commit| !present.contains(&(commit.topic.clone(), commit.partition)));
+        group.commits.extend(waiting.map(|commit| Commit { metadata: WAITING, ..commit.clone() }));
     }
 }
 
@@ -77,8 +78,8 @@ pub(super) async fn read(
     found: &mut SourceGroups,
 ) -> Result<()> {
     for groups in listed.chunks(GROUPS_AT_ONCE) {
-        let asked = groups.iter().map(|it| describe_share_group_offsets_request::Group {
-            group_id: it.group_id.clone(),
+        let asked = groups.iter().map(|group| describe_share_group_offsets_request::Group {
+            group_id: group.group_id.clone(),
             topics: None,
             ..Default::default()
         });
@@ -90,10 +91,11 @@ pub(super) async fn read(
             )),
             _ => error,
         })?;
+
         for group in groups {
-            let described = response.groups.iter().find(|it| it.group_id == group.group_id);
+            let described = response.groups.iter().find(|described| described.group_id == group.group_id);
             let described = described.ok_or_else(|| super::unavailable("the source did not return its offsets"));
-            match described.and_then(|it| start_offsets(it, ends)) {
+            match described.and_then(|described| start_offsets(described, ends)) {
                 Ok(commits) => found.shares.push(Group { commits, ..group.clone() }),
                 Err(error) => found.problems.push(format!("group {}: {}", group.group_id, error.message).into()),
             }
@@ -117,13 +119,13 @@ fn start_offsets(group: &Described, ends: &BTreeMap<Key, Offset>) -> Result<Vec<
     source::check(group.error_code, GROUP_RIGHT)?;
     let mut commits = Vec::new();
     for topic in &group.topics {
-        for it in &topic.partitions {
-            let Some((key, end)) = ends.get_key_value(&(topic.topic_name.clone(), it.partition_index)) else {
+        for partition in &topic.partitions {
+            let Some((key, end)) = ends.get_key_value(&(topic.topic_name.clone(), partition.partition_index)) else {
                 continue;
             };
-            source::check(it.error_code, "Describe on the topic")?;
-            if it.start_offset >= 0 {
-                commits.push(commit(key, it.start_offset.min(*end), &Str::EMPTY));
+            source::check(partition.error_code, "Describe on the topic")?;
+            if partition.start_offset >= 0 {
+                commits.push(commit(key, partition.start_offset.min(*end), &Str::EMPTY));
             }
         }
     }
@@ -151,7 +153,7 @@ impl Mirrors {
         returning: &[Str],
         shares: &[Group],
     ) -> Result<Gathered> {
-        let groups: Vec<Group> = shares.iter().filter(|it| !it.commits.is_empty()).cloned().collect();
+        let groups: Vec<Group> = shares.iter().filter(|share| !share.commits.is_empty()).cloned().collect();
         if !groups.is_empty() && view.image.topic(SHARE_GROUP_STATE).is_none() {
             self.update(view, of_topics(vec![super::offsets::internal_topic(&self.parts.share_state_topic)])).await?;
         }
@@ -165,9 +167,11 @@ impl Mirrors {
         let carried: Vec<_> = task.groups.iter().map(|group| self.carry(task, group)).collect();
         for (group, result) in task.groups.iter().zip(tasks::join_all(carried).await) {
             let id = &group.group_id;
-            report.group_ids.extend(result.as_ref().is_ok_and(|it| !it.is_incomplete).then(|| id.clone()));
-            report.notes.extend(result.as_ref().ok().and_then(|it| it.note.clone()));
-            match result.map(|it| it.kept) {
+            if result.as_ref().is_ok_and(|outcome| !outcome.is_incomplete) {
+                report.group_ids.push(id.clone());
+            }
+            report.notes.extend(result.as_ref().ok().and_then(|outcome| outcome.note.clone()));
+            match result.map(|outcome| outcome.kept) {
                 Ok(Some((topic, true))) if group.is_active => report.problems.push(super::resets::problem(id, &topic)),
                 Ok(Some((topic, _))) if task.kind == CARRY_FINAL => report.notes.push(
                     format!(
@@ -205,7 +209,7 @@ impl Mirrors {
             return Err(super::unavailable("waiting for the group coordinators"));
         }
         let mut ids = self.group_ids();
-        ids.retain(|id| self.local_share_group(id).is_ok_and(|it| !it.initialized().is_empty()));
+        ids.retain(|id| self.local_share_group(id).is_ok_and(|group| !group.initialized().is_empty()));
         Ok(ids)
     }
 
@@ -227,18 +231,22 @@ impl Mirrors {
         let id = &source.group_id;
         let local = self.local_share_group(id)?;
         let own_offsets = self.parts.groups.start_offsets(id, &local).await?;
+
         let mut deleted = BTreeSet::new();
-        for name in task.topics.iter().filter(|name| source.commits.iter().all(|it| it.topic != **name)) {
+        for name in task.topics.iter().filter(|name| source.commits.iter().all(|commit| commit.topic != **name)) {
             let Some(topic_id) = self.image().topic_id(name) else { continue };
             let generation = self.rewound_ms(name);
             let copied = |number| local.carried_offset(topic_id, number, generation);
-            let mut own = own_offsets.range((topic_id, 0)..=(topic_id, i32::MAX)).map(|(key, it)| (key.1, *it));
+            let mut own = own_offsets.range((topic_id, 0)..=(topic_id, i32::MAX)).map(|(key, offset)| (key.1, *offset));
             let is_copy = own.clone().any(|(number, _)| copied(number).is_some())
                 && own.all(|(number, offset)| {
                     offset <= copied(number).unwrap_or(0) && !local.was_reset(topic_id, number, generation)
                 });
-            deleted.extend(is_copy.then_some(topic_id));
+            if is_copy {
+                deleted.insert(topic_id);
+            }
         }
+
         if deleted.is_empty() || !local.members.is_empty() {
             return Ok(());
         }
@@ -256,18 +264,22 @@ impl Mirrors {
         let image = self.image();
         let local = self.local_share_group(id)?;
         let own_offsets = self.parts.groups.start_offsets(id, &local).await?;
+
         let mut taken = CarriedOffsets::new();
         let mut outcome = Outcome::default();
-        for it in &source.commits {
-            let Some((topic_id, stored)) = image.topic_id(&it.topic).zip(image.read_only_topic(&it.topic)) else {
+        for commit in &source.commits {
+            let Some((topic_id, stored)) = image.topic_id(&commit.topic).zip(image.read_only_topic(&commit.topic))
+            else {
                 continue;
             };
             let generation = stored.number(REWOUND_MS);
-            let own = own_offsets.get(&(topic_id, it.partition)).copied();
-            let copied = local.carried_offset(topic_id, it.partition, generation);
-            let was_reset = local.was_reset(topic_id, it.partition, generation);
-            let mut offset = it.offset;
-            if it.metadata == WAITING {
+            // `own` is the group's start offset here, and `copied` the one that it last took from the source.
+            let own = own_offsets.get(&(topic_id, commit.partition)).copied();
+            let copied = local.carried_offset(topic_id, commit.partition, generation);
+            let was_reset = local.was_reset(topic_id, commit.partition, generation);
+
+            let mut offset = commit.offset;
+            if commit.metadata == WAITING {
                 outcome.is_incomplete |= !was_reset && copied.unwrap_or(0) == 0 && own.unwrap_or(0) != offset;
                 if copied.is_some() || own.is_some_and(|own| (0..=offset).contains(&own)) {
                     continue;
@@ -275,23 +287,25 @@ impl Mirrors {
                 // Until its first copy, the group starts at the beginning.
                 offset = 0;
             }
+
             // Members here are an obstacle only if they could skip records, or repeat them after a promotion.
             let is_due = local.members.is_empty()
                 || (copied.is_none() && own != Some(offset))
                 || (task.kind == CARRY_FINAL && own < Some(offset));
             let is_taken = is_due && !was_reset && takes(offset, source.is_active, own, copied);
-            let is_overridden = !is_taken && fails_back(task, &it.topic) && own != Some(offset);
+            let is_overridden = !is_taken && fails_back(task, &commit.topic) && own != Some(offset);
             if let Some(before) = own.filter(|_| is_overridden) {
-                outcome.note.get_or_insert_with(|| override_note("share group", id, it, before));
+                outcome.note.get_or_insert_with(|| override_note("share group", id, commit, before));
             }
             if is_taken || is_overridden {
                 let topic = taken.entry(topic_id).or_default();
                 topic.generation = generation;
-                topic.offsets.insert(it.partition, offset);
+                topic.offsets.insert(commit.partition, offset);
             } else if own != Some(offset) && (was_reset || outcome.kept.is_none()) {
-                outcome.kept = Some((it.topic.clone(), was_reset));
+                outcome.kept = Some((commit.topic.clone(), was_reset));
             }
         }
+
         if taken.is_empty() {
             return Ok(outcome);
         }

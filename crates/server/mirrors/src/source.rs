@@ -83,7 +83,8 @@ impl Source {
     }
 
     fn over(peers: Peers, settings: Arc<MirrorSettings>) -> Source {
-        let (cluster_id, any) = (settings.source_cluster.clone(), Address { host: Str::EMPTY, port: 0 });
+        let cluster_id = settings.source_cluster.clone();
+        let any = Address { host: Str::EMPTY, port: 0 };
         Source {
             settings,
             cluster_id,
@@ -110,6 +111,7 @@ impl Source {
         {
             return Ok(idle);
         }
+
         let peers = &self.peers;
         let open = async {
             let mut connection = peers.connect(Role::Broker, address).await?;
@@ -118,6 +120,7 @@ impl Source {
         };
         let opened = tasks::timeout(REQUEST_TIMEOUT, open).await.unwrap_or(Err(PeerError::TimedOut));
         let (connection, found) = opened.map_err(|error| failure(address, &error))?;
+
         if !self.cluster_id.is_empty() && found != self.cluster_id {
             let message = format!(
                 "{address} belongs to cluster {found}, but the source is cluster {}: correct the address with `vltava \
@@ -148,9 +151,11 @@ impl Source {
     pub(super) async fn metadata(&mut self, names: Option<&[Str]>) -> Result<SourceTopics> {
         let mut addresses: Vec<Address> = self.brokers.values().cloned().collect();
         let mut bootstrap =
-            Vec::from_iter(self.settings.client.bootstrap_servers.iter().filter_map(|it| parse_address(it)));
+            Vec::from_iter(self.settings.client.bootstrap_servers.iter().filter_map(|server| parse_address(server)));
         addresses.extend(bootstrap.iter().cloned());
-        let (request, deadline) = (metadata_request(names), tasks::now() + 2 * REQUEST_TIMEOUT);
+
+        let request = metadata_request(names);
+        let deadline = tasks::now() + 2 * REQUEST_TIMEOUT;
         let mut error = unavailable("`bootstrap.servers` of the source has no host:port");
         for _ in 0..addresses.len() {
             self.any = addresses[self.turn % addresses.len()].clone();
@@ -159,10 +164,16 @@ impl Source {
                 Ok(response) => {
                     let brokers = response.brokers.iter();
                     self.brokers = brokers
-                        .map(|it| (it.node_id, Address { host: it.host.detached(), port: it.port as u16 }))
+                        .map(|broker| {
+                            (broker.node_id, Address { host: broker.host.detached(), port: broker.port as u16 })
+                        })
                         .collect();
                     self.idle.retain(|address, _| addresses.contains(address));
-                    return Ok(response.topics.into_iter().filter_map(|it| Some((it.name.clone()?, it))).collect());
+                    return Ok(response
+                        .topics
+                        .into_iter()
+                        .filter_map(|topic| Some((topic.name.clone()?, topic)))
+                        .collect());
                 }
                 Err(next) if next.code == ErrorCode::InconsistentClusterId => {
                     bootstrap.retain(|address| *address != self.any);
@@ -194,6 +205,7 @@ impl Source {
                 }
             }
         }
+
         let mut ends = BTreeMap::new();
         for (leader, partitions) in by_leader {
             ends.extend(self.list_offsets(&leader, &partitions, timestamp).await.unwrap_or_default());
@@ -211,9 +223,9 @@ impl Source {
         let response = self.ask(leader, &list_offsets_request(partitions, timestamp)).await?;
         let mut offsets = BTreeMap::new();
         for topic in response.topics {
-            let (name, found) =
-                (topic.name.detached(), topic.partitions.iter().filter(|it| it.error_code == 0 && it.offset >= 0));
-            offsets.extend(found.map(|it| ((name.clone(), it.partition_index), it.offset)));
+            let name = topic.name.detached();
+            let found = topic.partitions.iter().filter(|partition| partition.error_code == 0 && partition.offset >= 0);
+            offsets.extend(found.map(|partition| ((name.clone(), partition.partition_index), partition.offset)));
         }
         Ok(offsets)
     }

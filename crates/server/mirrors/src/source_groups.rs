@@ -34,7 +34,7 @@ pub(super) struct SourceGroups {
 impl SourceGroups {
     /// The number of groups that have offsets in the copied partitions.
     pub(super) fn count(&self) -> usize {
-        self.groups.len() + self.shares.iter().filter(|it| !it.commits.is_empty()).count()
+        self.groups.len() + self.shares.iter().filter(|share| !share.commits.is_empty()).count()
     }
 }
 
@@ -61,7 +61,8 @@ pub(super) async fn read(source: &mut Source, ends: &BTreeMap<Key, Offset>, is_f
 
 /// ListGroups silently omits a group that has no coordinator or may not be described. FindCoordinator reports both.
 pub(super) async fn find_coordinator(source: &mut Source, id: &Str) -> Result<Address> {
-    let (address, request) = (source.any.clone(), FindCoordinatorRequest { key: id.clone(), ..Default::default() });
+    let address = source.any.clone();
+    let request = FindCoordinatorRequest { key: id.clone(), ..Default::default() };
     let mut connection = source.connect(&address).await?;
     let response = tasks::timeout(REQUEST_TIMEOUT, connection.ask_version(FIND_COORDINATOR_VERSION, &request)).await;
     let response = response.unwrap_or(Err(PeerError::TimedOut)).map_err(|error| source::failure(&address, &error))?;
@@ -82,12 +83,13 @@ pub(super) async fn read_one(
     let responses = tasks::timeout(REQUEST_TIMEOUT, fetch(&mut connection, std::slice::from_ref(id), false)).await;
     let responses = responses.unwrap_or(Err(PeerError::TimedOut)).map_err(|error| source::failure(&address, &error))?;
     source.release(&address, connection);
+
     let mut group = Group { group_id: id.clone(), ..Group::default() };
-    for response in responses.into_iter().filter(|it| it.error_code != ErrorCode::GroupIdNotFound.code()) {
+    for response in responses.into_iter().filter(|response| response.error_code != ErrorCode::GroupIdNotFound.code()) {
         group.commits = commits_of(response, ends)?;
     }
     let described = source.ask(&address, &source::metadata_request(Some(topics))).await?.topics;
-    Ok((group, described.into_iter().filter_map(|it| Some((it.name.clone()?, it))).collect()))
+    Ok((group, described.into_iter().filter_map(|topic| Some((topic.name.clone()?, topic))).collect()))
 }
 
 async fn read_broker(
@@ -99,16 +101,18 @@ async fn read_broker(
 ) -> Result<()> {
     let mut listed = source.ask(address, &ListGroupsRequest::default()).await?;
     source::check(listed.error_code, "Describe on the groups")?;
-    listed.groups.retain(|it| source.settings.selects_group(&it.group_id));
+    listed.groups.retain(|group| source.settings.selects_group(&group.group_id));
     listed.groups.shared_sort_by(|a, b| a.group_id.cmp(&b.group_id));
-    found.listed.extend(listed.groups.iter().map(|it| it.group_id.clone()));
-    let shares = listed.groups.extract_if(.., |it| it.protocol_type == "share");
+    found.listed.extend(listed.groups.iter().map(|group| group.group_id.clone()));
+
+    let shares = listed.groups.extract_if(.., |group| group.protocol_type == "share");
     let shares = shares
-        .map(|it| Group { is_active: is_active(&it.group_state), group_id: it.group_id, ..Group::default() })
+        .map(|share| Group { is_active: is_active(&share.group_state), group_id: share.group_id, ..Group::default() })
         .collect();
+
     let mut connection = source.connect(address).await?;
     for groups in listed.groups.chunks(GROUPS_AT_ONCE) {
-        let ids: Vec<Str> = groups.iter().map(|it| it.group_id.clone()).collect();
+        let ids: Vec<Str> = groups.iter().map(|group| group.group_id.clone()).collect();
         let responses = tasks::timeout(REQUEST_TIMEOUT, fetch(&mut connection, &ids, is_final)).await;
         let responses =
             responses.unwrap_or(Err(PeerError::TimedOut)).map_err(|error| source::failure(address, &error))?;
@@ -139,7 +143,8 @@ async fn fetch(
     ids: &[Str],
     is_final: bool,
 ) -> std::result::Result<Vec<OffsetFetchResponse>, PeerError> {
-    let (version, mut responses) = (connection.version(Api::OffsetFetch)?.min(OFFSET_FETCH_VERSION), Vec::new());
+    let version = connection.version(Api::OffsetFetch)?.min(OFFSET_FETCH_VERSION);
+    let mut responses = Vec::new();
     let require_stable = is_final && version == OFFSET_FETCH_VERSION;
     for id in ids {
         let request = OffsetFetchRequest { group_id: id.clone(), topics: None, require_stable, ..Default::default() };
@@ -155,11 +160,17 @@ fn commits_of(response: OffsetFetchResponse, ends: &BTreeMap<Key, Offset>) -> Re
     source::check(response.error_code, GROUP_RIGHT)?;
     let mut commits = Vec::new();
     for topic in response.topics {
-        for it in topic.partitions {
-            let Some((key, end)) = ends.get_key_value(&(topic.name.clone(), it.partition_index)) else { continue };
-            source::check(it.error_code, "Describe on the topic")?;
-            if it.committed_offset >= 0 {
-                commits.push(commit(key, it.committed_offset.min(*end), &it.metadata.unwrap_or_default()));
+        for partition in topic.partitions {
+            let Some((key, end)) = ends.get_key_value(&(topic.name.clone(), partition.partition_index)) else {
+                continue;
+            };
+            source::check(partition.error_code, "Describe on the topic")?;
+            if partition.committed_offset >= 0 {
+                commits.push(commit(
+                    key,
+                    partition.committed_offset.min(*end),
+                    &partition.metadata.unwrap_or_default(),
+                ));
             }
         }
     }

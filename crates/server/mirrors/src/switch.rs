@@ -28,11 +28,14 @@ type Step = std::result::Result<(TopicUpdate, Vec<Range>), String>;
 pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
     let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
     loop {
-        let (changed, mut waiting) = (mirrors.next_image(), Vec::new());
+        let changed = mirrors.next_image();
+        let mut waiting = Vec::new();
         if mirrors.is_coordinator(&mirrors.image()) {
             for state in [TopicState::Stopping, TopicState::Rewinding] {
                 let reasons = advance(&mirrors, &running.name, state).await.unwrap_or_else(|error| vec![error.message]);
-                waiting.extend((!reasons.is_empty()).then_some((state, reasons)));
+                if !reasons.is_empty() {
+                    waiting.push((state, reasons));
+                }
             }
         }
         let is_done = waiting.is_empty();
@@ -49,17 +52,21 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
 /// Moves the topics in this state on. Returns what the others wait for.
 async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec<Str>> {
     let mut view = mirrors.view(name);
-    let (topics, is_stop) = (view.topics_in(state), state == TopicState::Stopping);
+    let topics = view.topics_in(state);
+    let is_stop = state == TopicState::Stopping;
     if topics.is_empty() {
         return Ok(Vec::new());
     }
+
     let reports = mirrors.gather(&view, &task(&view, if is_stop { SEAL } else { STATUS }, names_of(&topics))).await;
-    let (mut updates, mut ranges, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
-    let mut ready = Vec::new();
+    let mut updates = Vec::new();
+    let mut ranges = Vec::new();
+    let mut waiting = Vec::new();
+    let mut downloaded = Vec::new();
     for topic in &topics {
         if !is_stop && let Some(removes) = topic.stored.text(key::REMOVES).strip_prefix(key::AFTER_DOWNLOAD) {
             match check_downloaded(topic, &reports) {
-                Ok(()) => ready.push(topic.update(vec![entry(key::REMOVES, removes), topic.next_epoch()])),
+                Ok(()) => downloaded.push(topic.update(vec![entry(key::REMOVES, removes), topic.next_epoch()])),
                 Err(reason) => waiting.push(reason.into()),
             }
             continue;
@@ -72,28 +79,34 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
             Err(reason) => waiting.push(reason.into()),
         }
     }
+
     if !waiting.is_empty() {
-        waiting.splice(0..0, reports.errors.iter().map(|it| it.message.clone()));
+        waiting.splice(0..0, reports.errors.iter().map(|error| error.message.clone()));
     }
-    if !ready.is_empty() {
-        mirrors.update(&mut view, of_topics(ready)).await?;
+    if !downloaded.is_empty() {
+        mirrors.update(&mut view, of_topics(downloaded)).await?;
     }
+
     if !updates.is_empty() {
         let count = updates.len();
+        // The groups' offsets are corrected first, so that no topic enters its next state with an invalid one.
         if is_stop {
             mirrors.clamp(&view, CLAMP, ranges).await?;
             for update in &mut updates {
-                if view.topics.get(&update.name).is_some_and(|it| !it.stored.text(REHEARSAL).is_empty()) {
+                if view.topics.get(&update.name).is_some_and(|topic| !topic.stored.text(REHEARSAL).is_empty()) {
                     update.entries.insert(0, entry(REHEARSAL_MS, mirrors.now_ms()));
                 }
             }
         } else {
-            let rewound: Vec<LocalTopic> = updates.iter().filter_map(|it| view.topics.get(&it.name)).cloned().collect();
-            let truncated = rewound.iter().filter(|it| it.stored.text(key::REMOVES) != "nothing");
-            let truncated = truncated.map(|it| it.image.name.clone()).collect();
+            let rewound: Vec<LocalTopic> =
+                updates.iter().filter_map(|update| view.topics.get(&update.name)).cloned().collect();
+            let truncated = rewound.iter().filter(|topic| topic.stored.text(key::REMOVES) != "nothing");
+            let truncated = truncated.map(|topic| topic.image.name.clone()).collect();
             Box::pin(mirrors.discard_rehearsal(&mut view, rewound)).await?;
             mirrors.rewind_groups(&view, truncated, ranges).await?;
-            updates.iter_mut().for_each(|it| it.entries.insert(0, entry(REWOUND_MS, mirrors.now_ms())));
+            for update in updates.iter_mut() {
+                update.entries.insert(0, entry(REWOUND_MS, mirrors.now_ms()));
+            }
         }
         mirrors.update(&mut view, of_topics(updates)).await?;
         tracing::info!(mirror = name, topics = count, "mirrored topics have finished {}", state.name());
@@ -106,7 +119,8 @@ pub(super) fn range((topic, partition): Key, start_offset: Offset, end_offset: O
 }
 
 fn sealed(topic: &LocalTopic, reports: &Gathered) -> Step {
-    let (mut ranges, mut aborted) = (Vec::new(), Vec::new());
+    let mut ranges = Vec::new();
+    let mut aborted = Vec::new();
     for key in topic.keys() {
         let leader = reports.leaders.get(&key).ok_or_else(|| format!("{}-{} waits for a leader", key.0, key.1))?;
         if leader.committed_end < 0 {
@@ -116,8 +130,8 @@ fn sealed(topic: &LocalTopic, reports: &Gathered) -> Step {
         aborted.push((leader.log_end_offset - leader.committed_end - 1).max(0));
         ranges.push(range(key, leader.log_start_offset, leader.committed_end));
     }
-    let ends: Vec<Offset> = ranges.iter().map(|it| it.end_offset).collect();
-    let starts: Vec<Offset> = ranges.iter().map(|it| it.start_offset).collect();
+    let ends: Vec<Offset> = ranges.iter().map(|range| range.end_offset).collect();
+    let starts: Vec<Offset> = ranges.iter().map(|range| range.start_offset).collect();
     let lists = [(key::COMMON_ENDS, ends), (key::ABORTED, aborted), (super::rejoin::START_OFFSETS, starts)];
     let entries = lists.iter().flat_map(|(key, offsets)| offset_entries(key, offsets)).collect();
     Ok((topic.enter(TopicState::Stopped, entries), ranges))
@@ -151,10 +165,12 @@ fn rewound(view: &View, topic: &LocalTopic, reports: &Gathered, now_ms: i64) -> 
     let is_tiered = ["remote.storage.enable", "diskless.enable"]
         .iter()
         .any(|name| controller_client::live_config::is_enabled(&view.image, &topic.image.name, name));
-    let (ends, removes, mut ranges) =
-        (topic.stored.offsets(key::COMMON_ENDS), topic.stored.text(key::REMOVES), Vec::new());
+    let ends = topic.stored.offsets(key::COMMON_ENDS);
+    let removes = topic.stored.text(key::REMOVES);
+    let mut ranges = Vec::new();
     for (key, registration) in topic.keys().into_iter().zip(topic.image.partitions.values()) {
-        let (name, common_end) = (format!("{}-{}", key.0, key.1), ends.get(key.1 as usize).copied().unwrap_or(0));
+        let name = format!("{}-{}", key.0, key.1);
+        let common_end = ends.get(key.1 as usize).copied().unwrap_or(0);
         for node in &registration.replicas {
             match reports.log_ends.get(&(*node, key.clone())) {
                 None => return Err(absent(&key, *node)),
@@ -168,7 +184,7 @@ fn rewound(view: &View, topic: &LocalTopic, reports: &Gathered, now_ms: i64) -> 
             }
         }
         let is_in_store = is_tiered && removes != "nothing" && (key.1 as usize) < ends.len();
-        if is_in_store && reports.leaders.get(&key).is_none_or(|it| it.error != DELETED) {
+        if is_in_store && reports.leaders.get(&key).is_none_or(|leader| leader.error != DELETED) {
             return Err(format!(
                 "the object store still has truncated records of {name}: run `vltava cluster conditions`"
             ));

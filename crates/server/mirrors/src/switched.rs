@@ -21,7 +21,7 @@ pub(super) fn entry_for(topic: &LocalTopic) -> Setting {
 
 /// The entries that are missing, as after a switch by an earlier version.
 pub(super) fn missing_entries(view: &View) -> Vec<Setting> {
-    let is_switched = |it: &&LocalTopic| matches!(it.stored.state(), TopicState::Stopping | TopicState::Stopped);
+    let is_switched = |topic: &&LocalTopic| matches!(topic.stored.state(), TopicState::Stopping | TopicState::Stopped);
     let topics = view.topics.values().filter(|_| view.state() != STOPPED).filter(is_switched);
-    topics.filter(|it| !is_rehearsal(&it.stored) && !contains(view, &it.image.name)).map(entry_for).collect()
+    topics.filter(|topic| !is_rehearsal(&topic.stored) && !contains(view, &topic.image.name)).map(entry_for).collect()
 }

@@ -9,6 +9,7 @@ use metadata::image::mirror::{TopicState, key};
 use tokio::time::Instant;
 use types::{Backoff, ErrorCode, Offset, Str};
 use wire::MirrorReport;
+use wire::mirror_report::Replica;
 use wire::mirror_report::SourceEnd;
 use wire::mirror_task::Group;
 use wire::mirror_update::Topic as TopicUpdate;
@@ -65,10 +66,14 @@ impl Status {
     }
 
     pub(super) fn add_to(&self, report: &mut MirrorReport) {
-        let problems = self.waiting.iter().flat_map(|it| &it.1).chain(self.problems.iter().map(|it| &it.text));
+        let problems = self
+            .waiting
+            .iter()
+            .flat_map(|(_, reasons)| reasons)
+            .chain(self.problems.iter().map(|problem| &problem.text));
         report.problems = problems.take(MAX_PROBLEMS).cloned().collect();
         report.sync_age_ms = self.age().map_or(-1, |age| age.as_millis() as i64);
-        report.group_count = self.synced.map_or(0, |it| it.1 as i32);
+        report.group_count = self.synced.map_or(0, |(_, count)| count as i32);
         let end = |(key, offset): (&Key, &Offset)| SourceEnd {
             topic: key.0.clone(),
             partition: key.1,
@@ -157,18 +162,20 @@ pub(super) async fn last_round(mirrors: &Mirrors, name: &Str, source: &mut Sourc
     running.sync.into_inner().source_ends
 }
 
+/// One round of the coordinator. Returns the problems that did not end it.
 async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope: Scope) -> Result<Vec<Problem>> {
     let mut view = mirrors.view(&running.name);
     let status = mirrors.status(&view).await;
     let updates: Vec<_> = view
         .topics_in(TopicState::Mirroring)
         .iter()
-        .filter_map(|it| store_progress(it, &status, mirrors.now_ms()))
+        .filter_map(|topic| store_progress(topic, &status, mirrors.now_ms()))
         .collect();
     let settings = super::switched::missing_entries(&view);
     if !updates.is_empty() || !settings.is_empty() {
         mirrors.update(&mut view, wire::MirrorUpdate { settings, ..of_topics(updates) }).await?;
     }
+
     // Also for a paused or stopped mirror: the end offsets show its lag, or producers that were left behind.
     running.sync.lock().asked_at = Some(tasks::now());
     let topics = topics::list(source, &view).await?;
@@ -179,6 +186,7 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
         known.retain(|key, _| view.topics.contains_key(&key.0));
         known.extend(ends);
     }
+
     // The source logs each request that it denies.
     if scope == Scope::All || !passwords::is_unlisted(&view) {
         Box::pin(mirrors.follow_users(source, &mut view)).await?;
@@ -186,6 +194,7 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
     mirrors.watch_tombstones(source, &mut view).await?;
     // The topics that remain suspended are reported, and must not stop the others.
     let _ = mirrors.confirm_cleanup(source, &mut view).await;
+
     if view.state() != STOPPED {
         mirrors.store_unmatched(&mut view, "topics.include", &source.unmatched).await?;
         if view.state() != ACTIVE || scope == Scope::Groups {
@@ -195,17 +204,24 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
     if view.state() != ACTIVE {
         return Ok(Vec::new());
     }
+
+    // `copied` has the high watermarks of the partitions whose group offsets can be copied now.
     let is_copied = |key: &Key| {
-        view.topics.get(&key.0).is_some_and(|it| it.stored.state() == TopicState::Mirroring && is_same(it, &topics))
+        view.topics
+            .get(&key.0)
+            .is_some_and(|topic| topic.stored.state() == TopicState::Mirroring && is_same(topic, &topics))
     };
     // Until a leader has compared its last batch, the source's offsets may refer to other records.
-    let compared =
-        status.leaders.iter().filter(|(key, it)| is_copied(key) && it.source_end_offset >= 0 && it.error.is_empty());
-    let copied: BTreeMap<Key, Offset> = compared.map(|(key, it)| (key.clone(), it.high_watermark)).collect();
+    let compared = status
+        .leaders
+        .iter()
+        .filter(|(key, leader)| is_copied(key) && leader.source_end_offset >= 0 && leader.error.is_empty());
+    let copied: BTreeMap<Key, Offset> = compared.map(|(key, leader)| (key.clone(), leader.high_watermark)).collect();
     let all_keys = view.topics.values().flat_map(LocalTopic::keys).filter(is_copied);
-    let unlimited: BTreeMap<Key, Offset> = all_keys.map(|key| (key, Offset::MAX)).collect();
+    let without_limits: BTreeMap<Key, Offset> = all_keys.map(|key| (key, Offset::MAX)).collect();
     running.sync.lock().omits_partitions =
         view.topics_in(TopicState::Mirroring).iter().flat_map(LocalTopic::keys).any(|key| !copied.contains_key(&key));
+
     let mut problems = Vec::new();
     if scope != Scope::Groups {
         problems = mirrors.follow_source(source, &mut view, &topics, scope == Scope::All).await?;
@@ -215,30 +231,36 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
         let checked = Box::pin(mirrors.check_controllers(&view)).await;
         problems.extend(checked.err().map(|error| Problem::new(About::Other, error)));
     }
-    let mut found = source_groups::read(source, &unlimited, false).await;
+
+    // The offsets are read without a limit, because a held group's offsets wait unchanged (`held_offsets.rs`).
+    let mut found = source_groups::read(source, &without_limits, false).await;
     let all_shares = found.shares.clone();
-    for group in found.groups.iter_mut().chain(&mut found.shares).filter(|it| !is_held(&view, it)) {
+    for group in found.groups.iter_mut().chain(&mut found.shares).filter(|group| !is_held(&view, group)) {
         limit(group, &copied);
     }
-    found.groups.retain(|it| !it.commits.is_empty());
+    found.groups.retain(|group| !group.commits.is_empty());
     if found.problems.is_empty() {
         let unmatched = source.settings.unmatched_groups(&found.listed);
         mirrors.store_unmatched(&mut view, "groups.include", &unmatched).await?;
     }
+
     let count = found.count();
     match mirrors.follow_deleted_groups(source, &mut view, &copied, &mut found).await {
         Err(error) if error.code == ErrorCode::InvalidUpdateVersion => return Err(error),
         result => problems.extend(result.err().map(|error| Problem::new(About::Other, error))),
     }
+
+    // How far the source and the copy are now, which decides whether held offsets are released.
     let mut reached = <(Arc<_>, Gathered)>::default();
-    if found.groups.iter().chain(&found.shares).any(|it| is_held(&view, it)) {
+    if found.groups.iter().chain(&found.shares).any(|group| is_held(&view, group)) {
         let mut ends = source.end_offsets(&same_topics(&view, &topics)).await;
-        ends.retain(|key, _| unlimited.contains_key(key));
+        ends.retain(|key, _| without_limits.contains_key(key));
         reached = (Arc::new(ends), mirrors.status(&view).await);
     }
     let groups = release(&mut running.sync.lock().held_groups, &view, &found.groups, &reached);
     found.shares = release(&mut running.sync.lock().held_shares, &view, &found.shares, &reached);
     super::share_groups::add_waiting(&mut found.shares, &all_shares);
+
     found.problems.extend(mirrors.copy_offsets(&mut view, COMMIT, &[], groups).await?.problems);
     found.problems.extend(Box::pin(mirrors.follow_group_state(source, &mut view, &found, scope == Scope::All)).await?);
     if found.problems.is_empty() {
@@ -261,23 +283,23 @@ fn release(
     groups: &[Group],
     reached: &(Arc<BTreeMap<Key, Offset>>, Gathered),
 ) -> Vec<Group> {
-    let (held, mut others): (Vec<_>, Vec<_>) = groups.iter().cloned().partition(|it| is_held(view, it));
+    let (held, mut others): (Vec<_>, Vec<_>) = groups.iter().cloned().partition(|group| is_held(view, group));
     others.extend(waiting.release(view, held, reached));
     others
 }
 
 /// Lowers a group's offsets to the copied records, and drops those of other partitions.
 fn limit(group: &mut Group, copied: &BTreeMap<Key, Offset>) {
-    group.commits.retain_mut(|it| {
-        let Some(end) = copied.get(&(it.topic.clone(), it.partition)) else { return false };
-        it.offset = it.offset.min(*end);
+    group.commits.retain_mut(|commit| {
+        let Some(end) = copied.get(&(commit.topic.clone(), commit.partition)) else { return false };
+        commit.offset = commit.offset.min(*end);
         true
     });
 }
 
 /// Brokers report these problems as text, in which a group's id follows the word "group".
 fn group_problem(text: Str, ids: &BTreeSet<Str>) -> Problem {
-    let rest = text.split_once("group ").map_or("", |it| it.1);
+    let rest = text.split_once("group ").map_or("", |(_, rest)| rest);
     let id = rest.rmatch_indices([':', ' ']).find_map(|(end, _)| ids.get(&rest[..end])).cloned();
     Problem { about: About::Group(id), is_lasting: text.contains(source::GRANT), text }
 }
@@ -288,23 +310,26 @@ fn is_same(local: &LocalTopic, topics: &SourceTopics) -> bool {
 
 /// The source's topics of which the mirror has a copy.
 pub(super) fn same_topics(view: &View, topics: &SourceTopics) -> SourceTopics {
-    let same = topics.iter().filter(|(name, _)| view.topics.get(*name).is_some_and(|it| is_same(it, topics)));
+    let same = topics.iter().filter(|(name, _)| view.topics.get(*name).is_some_and(|topic| is_same(topic, topics)));
     same.map(|(name, topic)| (name.clone(), topic.clone())).collect()
 }
 
 /// Stores a leader's failure or its progress, for later leaders.
 fn store_progress(topic: &LocalTopic, status: &Gathered, now_ms: i64) -> Option<TopicUpdate> {
     let leaders: Vec<_> = topic.keys().iter().map(|key| status.leaders.get(key)).collect();
-    if let Some(failed) = leaders.iter().flatten().find(|it| it.has_failed) {
+    if let Some(failed) = leaders.iter().flatten().find(|leader| leader.has_failed) {
         let mut update = topic.fail(&format!("partition {}: {}", failed.partition, failed.error), now_ms);
         update.entries.splice(0..0, offset_entries(key::DIVERGED_AT, &divergence(topic, status)));
         return Some(update);
     }
-    let has_started = leaders.iter().all(|it| it.is_some_and(|it| it.high_watermark > 0 || it.source_end_offset == 0));
+
+    let is_started = |leader: &Replica| leader.high_watermark > 0 || leader.source_end_offset == 0;
+    let has_started = leaders.iter().all(|leader| leader.is_some_and(is_started));
     if has_started && topic.stored.number(key::STARTED) < leaders.len() as i64 {
         return Some(topic.update(vec![entry(key::STARTED, leaders.len())]));
     }
-    let complete_ms = leaders.iter().map(|it| it.map_or(-1, |it| it.complete_ms)).min()?;
+
+    let complete_ms = leaders.iter().map(|leader| leader.map_or(-1, |leader| leader.complete_ms)).min()?;
     tombstones::checkpoint(&topic.stored, complete_ms).map(|entries| topic.update(entries))
 }
 
@@ -320,8 +345,10 @@ impl Mirrors {
         let mut plan = topics::plan(source, view, topics, true, || self.now_ms()).await?;
         self.explain_conflicts(view, &mut plan).await;
         let has_updates = !plan.updates.is_empty();
-        if plan.updates.iter().any(|it| !it.configs.is_empty()) {
-            plan.notes.iter().for_each(|warning| tracing::warn!(mirror = %view.name, "{warning}"));
+        if plan.updates.iter().any(|update| !update.configs.is_empty()) {
+            for warning in plan.notes.iter() {
+                tracing::warn!(mirror = %view.name, "{warning}");
+            }
         }
         if has_updates && self.update(view, of_topics(plan.updates.clone())).await.is_err() {
             // One topic that the controller rejects must not keep the others out.
@@ -337,6 +364,7 @@ impl Mirrors {
                 }
             }
         }
+
         if is_full || has_updates {
             Box::pin(self.inherit_lineage(source, view)).await?;
             match acls::plan(source, view, &self.parts.cluster_id).await {
@@ -350,14 +378,14 @@ impl Mirrors {
 
     /// An existing topic may belong to an application here, so only an operator's request adds it.
     async fn explain_conflicts(&self, view: &View, plan: &mut topics::Plan) {
-        let names: Vec<Str> = plan.conflicts.drain(..).map(|it| it.name).collect();
+        let names: Vec<Str> = plan.conflicts.drain(..).map(|conflict| conflict.name).collect();
         if names.is_empty() {
             return;
         }
         let status = self.gather(view, &task(view, STATUS, names.clone())).await;
         for name in names {
             let mut leaders = status.leaders.range((name.clone(), 0)..=(name.clone(), i32::MAX));
-            let problem = match leaders.all(|(_, it)| it.log_end_offset == 0) {
+            let problem = match leaders.all(|(_, leader)| leader.log_end_offset == 0) {
                 true => uncopied::empty_conflict(view, &name),
                 false => uncopied::conflict(view, &name, "it already exists here with other records"),
             };

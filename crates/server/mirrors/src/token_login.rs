@@ -37,8 +37,8 @@ pub(super) fn check(client: &ClientConfig, stored: &Configs, allowed: &[String])
 pub(super) fn check_new(client: &ClientConfig, stored: &Configs, allowed: &[String]) -> Result<()> {
     let options = login_options(stored);
     let scheme = client.sasl_token_endpoint.as_deref().and_then(|url| url.get(..5));
-    let uses_file =
-        scheme.is_some_and(|it| it.eq_ignore_ascii_case("file:")) || options.keys().any(|name| is_identity_file(name));
+    let uses_file = scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case("file:"))
+        || options.keys().any(|name| is_identity_file(name));
     if uses_file { check_hosts(client, &options, allowed) } else { Ok(()) }
 }
 
@@ -53,12 +53,17 @@ fn login_options(stored: &Configs) -> BTreeMap<String, String> {
 }
 
 fn check_hosts(client: &ClientConfig, options: &BTreeMap<String, String>, allowed: &[String]) -> Result<()> {
-    let is_listed = |name: &str| allowed.iter().any(|it| it.eq_ignore_ascii_case(name));
-    let addresses =
-        client.bootstrap_servers.iter().map(|it| it.split_once("://").map_or(it.as_str(), |(_, rest)| rest));
-    let mut servers = addresses.filter(|it| !it.rsplit_once(':').is_some_and(|(host, _)| is_listed(host)));
+    let is_listed = |name: &str| allowed.iter().any(|location| location.eq_ignore_ascii_case(name));
+    let addresses = client
+        .bootstrap_servers
+        .iter()
+        .map(|server| server.split_once("://").map_or(server.as_str(), |(_, rest)| rest));
+    let mut servers = addresses.filter(|address| !address.rsplit_once(':').is_some_and(|(host, _)| is_listed(host)));
     let mut proxies = ["http.proxyHost", "https.proxyHost"].into_iter().filter_map(|name| options.get(name));
-    match servers.find(|it| !is_listed(it)).or_else(|| proxies.find(|it| !is_listed(it)).map(String::as_str)) {
+    match servers
+        .find(|server| !is_listed(server))
+        .or_else(|| proxies.find(|proxy| !is_listed(proxy)).map(String::as_str))
+    {
         Some(host) => Err(invalid(format!(
             "the login uses a file of this broker, so {host} is not allowed: add it to {ALLOWED_LOCATIONS} on every broker"
         ))),

@@ -46,7 +46,8 @@ pub(super) fn retention_ms(stored: &MirroredTopic) -> Option<i64> {
 
 /// The entries that record a change at the source. The configs were read before `now_ms`.
 pub(super) fn observe(stored: &MirroredTopic, configs: &Configs, now_ms: TimestampMs) -> Vec<Entry> {
-    let (current, text) = (configured_ms(configs), |ms: Option<i64>| ms.map_or("none".to_owned(), |it| it.to_string()));
+    let current = configured_ms(configs);
+    let text = |ms: Option<i64>| ms.map_or("none".to_owned(), |ms| ms.to_string());
     if current == last_ms(stored) {
         return Vec::new();
     }
@@ -70,7 +71,8 @@ impl Mirrors {
         if view.state() != ACTIVE {
             topics.extend(view.topics_in(TopicState::Mirroring));
         }
-        let (found, mut updates) = (configs::read(source, &names_of(&topics)).await?, Vec::new());
+        let found = configs::read(source, &names_of(&topics)).await?;
+        let mut updates = Vec::new();
         for topic in topics {
             let Some(Ok(configs)) = found.get(&topic.image.name) else { continue };
             updates.push(topic.update(observe(&topic.stored, configs, self.now_ms())));

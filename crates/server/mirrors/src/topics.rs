@@ -46,9 +46,9 @@ pub(super) async fn list(source: &mut Source, view: &View) -> Result<SourceTopic
     // A pattern has done its job if the source has deleted the topic since.
     let names = topics.keys().filter(|name| !name.starts_with("__")).chain(view.topics.keys());
     source.unmatched = source.settings.unmatched_topics(&names.collect::<Vec<_>>(), view.image.topic_names());
-    topics.retain(|name, it| {
+    topics.retain(|name, topic| {
         view.topics.contains_key(name)
-            || (!it.is_internal && source.settings.selects_topic(name) && !switched::contains(view, name))
+            || (!topic.is_internal && source.settings.selects_topic(name) && !switched::contains(view, name))
     });
     Ok(topics)
 }
@@ -61,12 +61,16 @@ pub(super) async fn plan(
     all_configs: bool,
     now_ms: impl Fn() -> i64,
 ) -> Result<Plan> {
-    let is_due =
-        |name: &&Str| view.topics.get(*name).is_none_or(|it| all_configs && it.stored.state() == TopicState::Mirroring);
+    let is_due = |name: &&Str| {
+        view.topics.get(*name).is_none_or(|topic| all_configs && topic.stored.state() == TopicState::Mirroring)
+    };
     let names: Vec<Str> = topics.keys().filter(is_due).cloned().collect();
+
     source.config_warnings.clear();
-    let (mut described, mut plan) = (configs::read(source, &names).await?, Plan::default());
+    let mut described = configs::read(source, &names).await?;
+    let mut plan = Plan::default();
     plan.notes = configs::take_warnings(source);
+
     for (name, topic) in topics {
         let configs = described.remove(name).transpose();
         if let Some(local) = view.topics.get(name) {
@@ -74,8 +78,10 @@ pub(super) async fn plan(
             plan.updates.extend(follow(source, view, local, topic, configs.as_ref(), now_ms()));
             continue;
         }
+
         let configs = source::check(topic.error_code, "Read on the topic").and(configs);
-        let configs = configs.and_then(|it| it.ok_or_else(|| unavailable("the source did not return its configs")));
+        let configs =
+            configs.and_then(|configs| configs.ok_or_else(|| unavailable("the source did not return its configs")));
         match (configs, view.image.read_only_topic(name)) {
             (_, Some(other)) => {
                 plan.add_problem(name, &format!("mirror {} has it; add it to topics.exclude", other.mirror()))
@@ -91,12 +97,12 @@ pub(super) async fn plan(
 }
 
 fn highest_epoch(topic: &SourceTopic) -> LeaderEpoch {
-    topic.partitions.iter().map(|it| it.leader_epoch).fold(0, LeaderEpoch::max)
+    topic.partitions.iter().map(|partition| partition.leader_epoch).fold(0, LeaderEpoch::max)
 }
 
 fn add(source: &Source, view: &View, name: &Str, topic: &SourceTopic, configs: &Configs, now_ms: i64) -> TopicUpdate {
     let local = view.image.topic(name);
-    let epochs = local.iter().flat_map(|it| it.partitions.values()).map(|it| it.leader_epoch);
+    let epochs = local.iter().flat_map(|topic| topic.partitions.values()).map(|partition| partition.leader_epoch);
     let state = if local.is_some() { TopicState::Rewinding } else { TopicState::Mirroring };
     let entries = vec![
         entry(key::MIRROR, &view.name),
@@ -107,7 +113,7 @@ fn add(source: &Source, view: &View, name: &Str, topic: &SourceTopic, configs: &
         entry(key::STATE, state.name()),
     ];
     // By default, as many replicas as the source has, but at least three, as far as there are brokers.
-    let at_source = topic.partitions.iter().map(|it| it.replica_nodes.len()).min().unwrap_or(0);
+    let at_source = topic.partitions.iter().map(|partition| partition.replica_nodes.len()).min().unwrap_or(0);
     let replication_factor = match source.settings.replication_factor {
         -1 => at_source.max(3).min(view.image.brokers().len()) as i16,
         factor => factor,
@@ -139,6 +145,7 @@ fn follow(
         Err(Stop::Retry(_) | Stop::Blocked(_)) => return None,
         Ok(_) => {}
     }
+
     let mut update = TopicUpdate { partition_count: topic.partitions.len() as i32, ..local.update(Vec::new()) };
     let first_local = local.stored.first_local_epoch();
     if highest_epoch(topic).saturating_add(EPOCH_MARGIN / 2) > first_local {
@@ -149,8 +156,9 @@ fn follow(
         let own = view.image.configs_of(&ConfigResource::topic(&local.image.name)).cloned().unwrap_or_default();
         configs::merge(&mut update, &source.settings, configs, Some((&local.stored, &own)));
     }
+
     let partitions = &local.image.partitions;
-    let is_behind =
-        topic.partitions.len() > partitions.len() || partitions.values().any(|it| it.leader_epoch < first_local);
+    let is_behind = topic.partitions.len() > partitions.len()
+        || partitions.values().any(|partition| partition.leader_epoch < first_local);
     (is_behind || !update.entries.is_empty()).then_some(update)
 }

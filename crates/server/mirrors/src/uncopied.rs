@@ -82,7 +82,7 @@ pub(super) fn topics(view: &View) -> impl Iterator<Item = (&str, &Str)> {
 }
 
 fn further_topics(view: &View) -> usize {
-    view.stored.get(FURTHER_TOPICS).and_then(|it| it.parse().ok()).unwrap_or(0)
+    view.stored.get(FURTHER_TOPICS).and_then(|count| count.parse().ok()).unwrap_or(0)
 }
 
 pub(super) fn count(view: &View) -> usize {
@@ -93,7 +93,9 @@ pub(super) fn count(view: &View) -> usize {
 pub(super) fn patterns(view: &View) -> impl Iterator<Item = (&str, &str)> {
     let lists = view.stored.iter().filter_map(|(key, list)| Some((key.strip_prefix(PATTERN_PREFIX)?, list)));
     let all = lists.flat_map(|(key, list)| patterns::split(list).map(move |pattern| (key, pattern)));
-    all.filter(|(key, pattern)| view.stored.get(*key).is_some_and(|it| patterns::split(it).any(|it| it == *pattern)))
+    all.filter(|(key, pattern)| {
+        view.stored.get(*key).is_some_and(|list| patterns::split(list).any(|listed| listed == *pattern))
+    })
 }
 
 pub(super) fn pattern_warning(key: &str, pattern: &str) -> Str {
@@ -147,7 +149,8 @@ impl Mirrors {
 
     /// Stores the patterns of one key that match nothing.
     pub(super) async fn store_unmatched(&self, view: &mut View, key: &str, all: &[(&str, Str)]) -> Result<()> {
-        let patterns: Vec<&str> = all.iter().filter(|it| it.0 == key).map(|it| it.1.as_str()).collect();
+        let patterns: Vec<&str> =
+            all.iter().filter(|(of_key, _)| *of_key == key).map(|(_, pattern)| pattern.as_str()).collect();
         let name = format!("{PATTERN_PREFIX}{key}");
         let wanted = (!patterns.is_empty()).then(|| (Str::from(name.as_str()), Str::from(patterns.join(","))));
         self.replace_state(view, &name, &wanted.into_iter().collect()).await

@@ -78,7 +78,8 @@ impl LocalTopic {
 
     /// Stores a list that may be shorter than the stored one.
     pub(super) fn replace_offsets(&self, name: &str, offsets: &[Offset]) -> Vec<Entry> {
-        let (mut entries, before) = (offset_entries(name, offsets), encode_offsets(name, &self.stored.offsets(name)));
+        let mut entries = offset_entries(name, offsets);
+        let before = encode_offsets(name, &self.stored.offsets(name));
         entries.extend(before.iter().skip(entries.len()).map(|(name, _)| removal(name)));
         entries
     }
@@ -91,7 +92,7 @@ impl LocalTopic {
 
     /// Starts a new leader epoch, in which each replica tries its truncation.
     pub(super) fn next_epoch(&self) -> Entry {
-        let epochs = self.image.partitions.values().map(|it| it.leader_epoch);
+        let epochs = self.image.partitions.values().map(|partition| partition.leader_epoch);
         entry(key::FIRST_LOCAL_EPOCH, epochs.fold(self.stored.first_local_epoch(), i32::max).saturating_add(1))
     }
 

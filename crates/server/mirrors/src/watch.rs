@@ -94,17 +94,25 @@ impl Mirrors {
             witnesses,
             partitions: reach::cut_off_partitions(running),
         });
+
         let mut found = Found { view: &view, conditions: Vec::new(), cut_off };
         if view.state() == ACTIVE {
-            running.local_problems.lock().values().for_each(|problem| found.add_problem(problem));
+            for problem in running.local_problems.lock().values() {
+                found.add_problem(problem);
+            }
         }
         if self.is_coordinator(&view.image) {
             found.add_stored();
             found.add_status(running);
         }
         self.add_partitions(running, &mut found);
+
         raiser.set(found.conditions.iter().map(|(condition, _)| condition.clone()));
-        found.conditions.into_iter().filter(|it| it.1).for_each(|(condition, _)| raiser.raise_now(condition));
+        for (condition, is_lasting) in found.conditions {
+            if is_lasting {
+                raiser.raise_now(condition);
+            }
+        }
     }
 
     /// The first partition with a problem stands for its topic.
@@ -112,15 +120,19 @@ impl Mirrors {
         let view = found.view;
         let mut by_topic: BTreeMap<(&str, Option<&Str>), (Condition, bool)> = BTreeMap::new();
         for ((name, number), (id, progress)) in running.progress.lock().iter() {
-            let topic = view.topics.get(name).filter(|it| it.stored.state() == TopicState::Mirroring);
-            let partition = self.parts.logs.partitions.topic_by_id(*id).and_then(|it| it.partition(*number));
-            let Some((topic, partition)) = topic.filter(|it| it.image.id == *id).zip(partition) else { continue };
+            let topic = view.topics.get(name).filter(|topic| topic.stored.state() == TopicState::Mirroring);
+            let partition = self.parts.logs.partitions.topic_by_id(*id).and_then(|local| local.partition(*number));
+            let Some((topic, partition)) = topic.filter(|mirrored| mirrored.image.id == *id).zip(partition) else {
+                continue;
+            };
+
             let progress = progress.lock();
             let cause = || format!("partition {number}: {}", progress.error);
             let mut add = |condition: Condition, is_lasting: bool| {
                 let topic = condition.subject.topic.as_ref().map(|_| &topic.image.name);
                 by_topic.entry((condition.kind.name, topic)).or_insert((condition, is_lasting));
             };
+
             if progress.is_outdated(&topic.stored) {
                 continue;
             } else if progress.has_failed {
@@ -170,7 +182,9 @@ impl Found<'_> {
         let condition = match &problem.about {
             About::Source => self.stalled(&problem.text),
             // A topic that could not be added has a condition of its own.
-            About::Topic(name) if view.topics.get(name).is_none_or(|it| it.stored.state() != TopicState::Mirroring) => {
+            About::Topic(name)
+                if view.topics.get(name).is_none_or(|topic| topic.stored.state() != TopicState::Mirroring) =>
+            {
                 return;
             }
             About::Topic(name) => with_command(sync.topic(name), "resume", "", "check the rights again"),
@@ -202,7 +216,8 @@ impl Found<'_> {
                 lasting.push(since(skipped, stored.text(holes::UNDISMISSED_MS)));
             }
         }
-        if let Some(topic) = view.topics.values().find(|it| rejoin::is_rehearsal(&it.stored)) {
+
+        if let Some(topic) = view.topics.values().find(|topic| rejoin::is_rehearsal(&topic.stored)) {
             let rehearsal = MIRROR_REHEARSAL.because(MIRROR_REHEARSAL.usual_cause).mirror(&view.name);
             lasting.push(since(rehearsal, topic.stored.text(key::COMPLETE_MS)));
         }
@@ -219,7 +234,8 @@ impl Found<'_> {
             let unmatched = unmatched.mirror(&view.name).key(format!("{key}={pattern}"));
             lasting.push(unmatched.with("setting", format!("{key}-={pattern}")));
         }
-        self.conditions.extend(lasting.into_iter().map(|it| (it, true)));
+        self.conditions.extend(lasting.into_iter().map(|condition| (condition, true)));
+
         for (name, cause) in uncopied::topics(view).filter(|_| view.state() == ACTIVE) {
             let condition = MIRROR_TOPIC_NOT_COPIED.because(cause).mirror(&view.name).topic(name);
             let condition = match cause.starts_with(uncopied::EXISTS_EMPTY) {
@@ -239,8 +255,11 @@ impl Found<'_> {
             if status.asked_at.is_some_and(|at| tasks::now() - at >= MIRROR_STALLED.patience) {
                 self.conditions.push((self.stalled("the source does not respond"), true));
             }
-            status.problems.iter().for_each(|problem| self.add_problem(problem));
+            for problem in status.problems.iter() {
+                self.add_problem(problem);
+            }
         }
+
         for (state, reasons) in &status.waiting {
             let topics = view.topics_in(*state);
             let Some((topic, reason)) = topics.first().zip(reasons.first()) else { continue };
@@ -251,8 +270,9 @@ impl Found<'_> {
             let waiting = MIRROR_WAITING.because(reason).mirror(&view.name).key(state.name());
             self.conditions.push((waiting.with("verb", verb).with("flags", flags), false));
         }
+
         let mut stopped = view.topics_in(TopicState::Stopped);
-        stopped.retain(|it| !rejoin::is_rehearsal(&it.stored));
+        stopped.retain(|topic| !rejoin::is_rehearsal(&topic.stored));
         if stopped.is_empty() {
             return;
         }
@@ -270,7 +290,7 @@ impl Found<'_> {
 /// One for a stopped mirror. Otherwise one for each topic, because the command must not switch the other topics.
 fn suspensions(view: &View) -> Vec<Condition> {
     let mut topics = cleanup::suspended(view);
-    topics.retain(|it| it.stored.state() == TopicState::Stopped);
+    topics.retain(|topic| topic.stored.state() == TopicState::Stopped);
     let accept = |topics: &[LocalTopic], flags: &str| {
         let condition = MIRROR_SYNC.because(cleanup::suspension_cause(topics)).mirror(&view.name).key("retention");
         let flags = format!("{flags} --accept-retention");
@@ -280,7 +300,7 @@ fn suspensions(view: &View) -> Vec<Condition> {
     if view.state() == STOPPED {
         return Vec::from_iter((!topics.is_empty()).then(|| accept(&topics, "")));
     }
-    topics.chunks(1).map(|it| accept(it, &only(&it[0].image.name)).topic(&it[0].image.name)).collect()
+    topics.chunks(1).map(|one| accept(one, &only(&one[0].image.name)).topic(&one[0].image.name)).collect()
 }
 
 fn of_topic(kind: &'static Kind, view: &View, topic: &str, cause: &str) -> Condition {

@@ -8,6 +8,7 @@ use activity_reports::changes::kind;
 use broker_state::activity::shortened;
 use metadata::Refusal;
 use metadata::image::mirror::settings_resource;
+use mirrors::Action;
 use request_path::request::{Context, PendingChanges};
 use security::{Operation, Resource};
 use types::ErrorCode;
@@ -89,7 +90,8 @@ async fn administer(context: &Context, request: &DescribeActivityRequest) -> Res
 
 /// `None` if the history does not take the request.
 fn begin_change(context: &Context, request: &MirrorRequest) -> Option<PendingChanges> {
-    let only_reads = request.dry_run || matches!(request.action.as_str(), "describe" | "origins" | "passwords");
+    let only_reads =
+        request.dry_run || matches!(Action::of(request), Some(Action::Describe | Action::Origins | Action::Passwords));
     let mut pending = (context.keeps_history() && !only_reads).then(|| context.begin_changes())??;
     let change = pending.change("", shortened(&request.action), kind::MIRROR, &request.name)?;
 
@@ -106,9 +108,9 @@ fn begin_change(context: &Context, request: &MirrorRequest) -> Option<PendingCha
 }
 
 async fn perform(context: &Context, request: &MirrorRequest) -> Result<MirrorResponse, Refusal> {
-    let only_describes = matches!(request.action.as_str(), "describe" | "passwords");
+    let only_describes = matches!(Action::of(request), Some(Action::Describe | Action::Passwords));
     let operation = if only_describes { Operation::Describe } else { Operation::Alter };
-    if request.action != "origins" && !context.allows(operation, Resource::CLUSTER) {
+    if Action::of(request) != Some(Action::Origins) && !context.allows(operation, Resource::CLUSTER) {
         return Err(Refusal::new(
             ErrorCode::ClusterAuthorizationFailed,
             format!("this needs {operation:?} on the cluster"),
@@ -116,7 +118,7 @@ async fn perform(context: &Context, request: &MirrorRequest) -> Result<MirrorRes
     }
     let mut response = context.node.broker().mirrors.handle(request).await?;
     // A principal that may alter the cluster can grant itself any right, and must see all that a switch loses.
-    if request.action == "origins" || !context.would_allow(Operation::Alter, Resource::CLUSTER) {
+    if Action::of(request) == Some(Action::Origins) || !context.would_allow(Operation::Alter, Resource::CLUSTER) {
         for mirror in &mut response.mirrors {
             mirror.topics.retain(|topic| context.would_allow(Operation::Describe, Resource::topic(&topic.name)));
             if !context.would_allow(Operation::DescribeConfigs, Resource::CLUSTER) {
