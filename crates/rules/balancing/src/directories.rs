@@ -29,12 +29,13 @@ pub struct Relocation {
 
 /// The next move that relieves a directory which is 80 % full. It fills no other above 75 %.
 pub fn relieve(directories: &[Directory]) -> Option<Relocation> {
-    let open = directories.iter().enumerate().filter(|(_, it)| !it.is_cordoned);
+    let open = directories.iter().enumerate().filter(|(_, directory)| !directory.is_cordoned);
     let (to, free_capacity) = open
-        .map(|(to, it)| (to, it.disk.free_up_to(RELIEVED_PERCENT)))
+        .map(|(to, directory)| (to, directory.disk.free_up_to(RELIEVED_PERCENT)))
         .max_by_key(|(_, free_capacity)| *free_capacity)?;
 
-    let mut full = directories.iter().enumerate().filter(|(_, it)| it.disk.used_percent() >= FULL_PERCENT);
+    let mut full =
+        directories.iter().enumerate().filter(|(_, directory)| directory.disk.used_percent() >= FULL_PERCENT);
     full.find_map(|(from, directory)| {
         let excess = directory.disk.used_above(RELIEVED_PERCENT);
         let fitting = directory

@@ -103,12 +103,12 @@ impl Disks {
 
     /// The bytes that they take together until each is this full.
     pub fn free_up_to(&self, percent: u64) -> u64 {
-        self.open().map(|it| it.free_up_to(percent)).fold(0, u64::saturating_add)
+        self.open().map(|disk| disk.free_up_to(percent)).fold(0, u64::saturating_add)
     }
 
     /// The most that one of them takes until it is this full.
     pub fn most_free_up_to(&self, percent: u64) -> u64 {
-        self.open().map(|it| it.free_up_to(percent)).max().unwrap_or(0)
+        self.open().map(|disk| disk.free_up_to(percent)).max().unwrap_or(0)
     }
 
     fn open(&self) -> impl Iterator<Item = &Disk> {

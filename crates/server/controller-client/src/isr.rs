@@ -110,17 +110,16 @@ impl IsrManager {
         }
         tasks::spawn(async move {
             tasks::sleep(grace).await;
-            self.partitions
-                .all()
-                .iter()
-                .for_each(|it| it.update_isr_and_high_watermark(|leader| leader.disconnected(follower, connection)));
+            for partition in self.partitions.all().iter() {
+                partition.update_isr_and_high_watermark(|leader| leader.disconnected(follower, connection));
+            }
         });
     }
 
     /// A follower took these partitions out of its fetch session, as it does when it cannot write them. Unless it
     /// fetches them again within the grace period, it leaves their ISRs, so that producers do not wait for it.
     pub fn follower_withdrew(&self, follower: NodeId, mut partitions: Vec<Arc<Partition>>) {
-        partitions.retain(|it| it.as_leader(|leader| leader.awaits(follower)) == Some(true));
+        partitions.retain(|partition| partition.as_leader(|leader| leader.awaits(follower)) == Some(true));
         if partitions.is_empty() {
             return;
         }
@@ -139,8 +138,9 @@ impl IsrManager {
         let mut retry = self.conditions.retry(Backoff::constant(BACKOFF));
         let mut unlogged = Unlogged::default();
         while !due.is_empty() || self.receive(&mut proposals, &mut due, &mut unlogged).await {
-            let room = MAX_PARTITIONS.saturating_sub(due.len());
-            due.extend(std::iter::from_fn(|| proposals.try_recv().ok()).take(room));
+            let free_capacity = MAX_PARTITIONS.saturating_sub(due.len());
+            due.extend(std::iter::from_fn(|| proposals.try_recv().ok()).take(free_capacity));
+
             let pending = due.drain(..).filter_map(|partition| {
                 let change = partition.as_leader(|leader| leader.pending_change().cloned())??;
                 Some(((partition.topic_id(), partition.number()), (partition, change)))
@@ -148,6 +148,7 @@ impl IsrManager {
             let mut changes: Changes = pending.collect();
             let result = if changes.is_empty() { Ok(true) } else { self.send(&mut changes, &mut unlogged).await };
             self.log(unlogged.take_due(self.clock.monotonic()));
+
             match result {
                 Ok(true) => retry.succeeded(),
                 Ok(false) => {
@@ -181,7 +182,9 @@ impl IsrManager {
         let now = self.clock.monotonic();
         for Summary { reason, partitions, smallest_isr } in summaries {
             let what = if matches!(reason, IsrReason::CaughtUp(_)) { "expanded the ISR" } else { "shrank the ISR" };
-            let (reason, names, partitions) = (reason.to_string(), partitions.to_string(), partitions.count());
+            let reason = reason.to_string();
+            let names = partitions.to_string();
+            let partitions = partitions.count();
             info_up_to!(self.lines, MAX_LINES, now, target: "replication", partitions, reason, ?smallest_isr, names, "{what}");
         }
     }
@@ -194,7 +197,9 @@ impl IsrManager {
             _ => Err(ErrorCode::UnknownServerError),
         });
         let topics = result.inspect_err(|_| self.metrics.failed_isr_updates.add(changes.len() as u64))?;
-        let (asked, mut accepted) = (changes.len(), 0);
+
+        let asked = changes.len();
+        let mut accepted = 0;
         for topic in topics {
             for altered in topic.partitions {
                 let key = (topic.topic_id, altered.partition);
@@ -207,6 +212,7 @@ impl IsrManager {
                     }
                     Err(refusal) => refusal.code,
                 };
+
                 self.metrics.failed_isr_updates.add(1);
                 match code {
                     ErrorCode::IneligibleReplica | ErrorCode::OperationNotAttempted => {
@@ -230,12 +236,13 @@ impl IsrManager {
         // If the change completed a reassignment, the registration differs from the proposal, and the metadata says
         // how.
         let is_as_proposed =
-            state.isr.len() == change.isr.len() && change.isr.iter().all(|it| state.isr.contains(&it.0));
+            state.isr.len() == change.isr.len() && change.isr.iter().all(|(id, _)| state.isr.contains(id));
         if is_as_proposed && state.leader_epoch == change.leader_epoch {
             let now = self.clock.monotonic();
             partition
                 .update_isr_and_high_watermark(|leader| leader.change_accepted(change, state.partition_epoch, now));
         }
+
         let counter = match change.reason {
             IsrReason::CaughtUp(_) => &self.metrics.isr_expands,
             IsrReason::Lagging(_) | IsrReason::Disconnected(_) | IsrReason::Withdrawn(_) => &self.metrics.isr_shrinks,

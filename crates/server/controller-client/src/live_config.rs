@@ -29,7 +29,8 @@ impl LiveConfig {
 
     /// The settings of a group with these overrides, if it has any.
     pub fn group_options(&self, settings: &Settings, set: Option<&BTreeMap<String, String>>) -> GroupOptions {
-        let (layers, nothing) = (self.layers(settings), BTreeMap::new());
+        let layers = self.layers(settings);
+        let nothing = BTreeMap::new();
         GroupOptions::resolve(set.unwrap_or(&nothing), |name| layers.value(name))
     }
 
@@ -40,28 +41,31 @@ impl LiveConfig {
 
     /// The settings with all valid dynamic configs applied.
     pub fn settings(&self, settings: &Arc<Settings>) -> Arc<Settings> {
-        let mut left = self.clone();
+        let mut remaining = self.clone();
         // Apache Kafka may have accepted a reference to a config provider. Here its literal text would become the
         // password.
-        for layer in [&mut left.dynamic_default, &mut left.dynamic_broker] {
+        for layer in [&mut remaining.dynamic_default, &mut remaining.dynamic_broker] {
             let unresolved =
                 layer.extract_if(.., |key, value| key.ends_with("sasl.jaas.config") && config::has_variable(value));
-            unresolved.for_each(|(key, _)| {
+            for (key, _) in unresolved {
                 tracing::warn!(key, "ignoring a dynamic sasl.jaas.config that contains a config provider variable")
-            });
+            }
         }
+
+        // Each round drops the keys that have an error, until the rest is valid.
         loop {
-            let errors = match settings.overlaid(&left.dynamic_default, &left.dynamic_broker) {
+            let errors = match settings.overlaid(&remaining.dynamic_default, &remaining.dynamic_broker) {
                 Ok(overlaid) => return Arc::new(overlaid),
                 Err(errors) => errors,
             };
-            let mut is_less = false;
+
+            let mut has_dropped_key = false;
             for error in errors {
                 tracing::warn!(%error, "ignoring a dynamic config");
-                is_less |= left.dynamic_default.remove(error.key()).is_some();
-                is_less |= left.dynamic_broker.remove(error.key()).is_some();
+                has_dropped_key |= remaining.dynamic_default.remove(error.key()).is_some();
+                has_dropped_key |= remaining.dynamic_broker.remove(error.key()).is_some();
             }
-            if !is_less {
+            if !has_dropped_key {
                 // A setting in the file conflicts with the dynamic configs.
                 return settings.clone();
             }
@@ -87,24 +91,26 @@ pub fn set_for(image: &ClusterImage, resource: &ConfigResource) -> BTreeMap<Stri
 pub fn is_on(image: &ClusterImage, settings: &Settings, key: &str) -> bool {
     let layers = [ConfigResource::broker(settings.node_id()), ConfigResource::cluster()];
     let dynamic = layers.iter().find_map(|resource| image.config(resource, key));
-    dynamic.map_or_else(|| settings.get_bool(key), |it| it.trim().eq_ignore_ascii_case("true"))
+    dynamic.map_or_else(|| settings.get_bool(key), |value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// The value of a key for the whole cluster, or else in this node's file.
 pub fn cluster_value(image: &ClusterImage, settings: &Settings, key: &str) -> Option<String> {
-    image.config(&ConfigResource::cluster(), key).map(|it| it.to_string()).or_else(|| in_file(settings, key))
+    image.config(&ConfigResource::cluster(), key).map(|value| value.to_string()).or_else(|| in_file(settings, key))
 }
 
 /// The same for a positive number. Apache Kafka's controller stores any text under a key that it does not know.
 pub fn cluster_long(image: &ClusterImage, settings: &Settings, key: &str) -> i64 {
     let valid =
-        cluster_value(image, settings, key).filter(|it| config::validate(config::Scope::Broker, key, it).is_ok());
-    valid.or_else(|| in_file(settings, key)).and_then(|it| it.trim().parse().ok()).unwrap_or(1)
+        cluster_value(image, settings, key).filter(|value| config::validate(config::Scope::Broker, key, value).is_ok());
+    valid.or_else(|| in_file(settings, key)).and_then(|value| value.trim().parse().ok()).unwrap_or(1)
 }
 
 /// Does the topic set this key to true?
 pub fn is_enabled(image: &ClusterImage, topic: &types::Str, key: &str) -> bool {
-    image.config(&ConfigResource::topic(topic.clone()), key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+    image
+        .config(&ConfigResource::topic(topic.clone()), key)
+        .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 #[cfg(test)]

@@ -17,12 +17,12 @@ pub struct ProducerIds {
     node: NodeId,
     controller: Arc<ControllerLink>,
     /// Locked while a new block is fetched, so that other callers wait for it and do not request their own.
-    block: Mutex<(i64, i64)>,
+    block: Mutex<std::ops::Range<i64>>,
 }
 
 impl ProducerIds {
     pub fn new(node: NodeId, controller: Arc<ControllerLink>) -> ProducerIds {
-        ProducerIds { node, controller, block: Mutex::new((0, 0)) }
+        ProducerIds { node, controller, block: Mutex::new(0..0) }
     }
 
     /// The next id. The future is boxed, so that the request path does not compile the requests to the controller
@@ -33,19 +33,19 @@ impl ProducerIds {
 
     async fn take_next(&self, cluster: &MetadataCache) -> Result<i64, ErrorCode> {
         let mut block = self.block.lock().await;
-        if block.0 == block.1 {
+        if block.is_empty() {
             let broker_epoch = cluster.broker_epoch();
             let command = AllocateProducerIds { broker_id: self.node, broker_epoch };
             match self.controller.ask(Command::AllocateProducerIds(command)).await {
                 Ok(Answer::AllocateProducerIds(Ok(fresh))) => {
-                    *block = (fresh.first, fresh.first + i64::from(fresh.length))
+                    *block = fresh.first..fresh.first + i64::from(fresh.length)
                 }
                 // Clients retry after this error, but give up after most others.
                 _ => return Err(ErrorCode::CoordinatorLoadInProgress),
             }
         }
-        let id = block.0;
-        block.0 += 1;
+        let id = block.start;
+        block.start += 1;
         Ok(id)
     }
 }

@@ -66,20 +66,25 @@ impl TopicClient {
         };
         let request =
             CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT.as_millis() as i32, ..Default::default() };
-        let is_not_controller =
-            |it: &CreateTopicsResponse| it.topics.iter().any(|it| it.error_code == ErrorCode::NotController.code());
+
+        let is_not_controller = |response: &CreateTopicsResponse| {
+            response.topics.iter().any(|topic| topic.error_code == ErrorCode::NotController.code())
+        };
         let name = new.name.clone();
         let code = match self.controller.send(&request, is_not_controller).await? {
-            Routed::Response(response) => response.topics.first().map(|it| ErrorCode::from_code(it.error_code)),
+            Routed::Response(response) => response.topics.first().map(|topic| ErrorCode::from_code(topic.error_code)),
             Routed::Here => {
                 let seed = u128::from_le_bytes(self.random.next_16());
                 let command = Command::CreateTopics(CreateTopics { topics: vec![new], validate_only: false, seed });
                 match self.controller.ask_here(command, None).await?.0 {
-                    Answer::CreateTopics(mut results) => results.pop().and_then(|it| it.result.err()).map(|it| it.code),
+                    Answer::CreateTopics(mut results) => {
+                        results.pop().and_then(|result| result.result.err()).map(|refusal| refusal.code)
+                    }
                     _ => Some(ErrorCode::UnknownServerError),
                 }
             }
         };
+
         code.filter(|code| *code != ErrorCode::TopicAlreadyExists).map_or(Ok(()), check)?;
         self.cluster.wait_for(|image| image.topic(&name).is_some()).await;
         Ok(())
@@ -92,6 +97,7 @@ impl TopicClient {
         if leader == self.node {
             return self.append(topic_id, number, &batch).await;
         }
+
         let data = PartitionData { index: number, records: Some(batch.into()), ..Default::default() };
         let topic = TopicData { name: topic.name.clone(), topic_id, partition_data: vec![data], ..Default::default() };
         let timeout_ms = TIMEOUT.as_millis() as i32;
@@ -106,6 +112,7 @@ impl TopicClient {
         let topic = self.partitions.topic_by_id(topic_id).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let partition = topic.partition(number).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let from = ProduceFrom { acks: -1, allows_zstd: true, now_ms: self.clock.now_ms() };
+
         // A dead letter topic can have schema validation.
         let mut lookups = RequestLookups::until(tasks::now() + MAX_WAIT);
         let queued = loop {
@@ -116,10 +123,12 @@ impl TopicClient {
                 result => break result.map_err(|error| error.code())?,
             }
         };
+
         partition.write_queued(&Precedence::default());
         let appended = queued.written().map_err(|error| error.code())?;
         topic.counts().messages_in.add(appended.records as u64);
         topic.counts().bytes_in.add(batch.len() as u64);
+
         let needs_disk = partition.log().needs_sync(from.now_ms);
         let records = Unacknowledged { term: appended.term, end: appended.end_offset, needs_isr: true, needs_disk };
         check(partition.wait_for_isr_and_disk(records, tasks::now() + TIMEOUT).await).map(|()| appended.base_offset)

@@ -93,10 +93,10 @@ impl Absences {
                 let copied_bytes = partition.copied_bytes.get(&id).copied();
                 let without_progress = with_same_cause.filter(|before| before.copied_bytes == copied_bytes);
                 let absence = Absence {
-                    since: before.map_or(now, |it| it.since),
+                    since: before.map_or(now, |before| before.since),
                     cause,
                     first_behind_at: before
-                        .and_then(|it| it.first_behind_at)
+                        .and_then(|before| before.first_behind_at)
                         .or((cause == Cause::Behind).then_some(now)),
                     cause_since,
                     outages,

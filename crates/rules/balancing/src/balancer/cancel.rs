@@ -8,7 +8,7 @@ const CANCEL_PERCENT: u64 = 90;
 
 impl Balancer {
     pub(super) fn cancel_moves(&self, context: &mut Context<'_>) {
-        for partition in context.cluster.partitions.iter().filter(|it| it.reason.is_some()) {
+        for partition in context.cluster.partitions.iter().filter(|partition| partition.reason.is_some()) {
             let cause = self.cause_to_cancel(context, partition).filter(|_| is_harmless_to_cancel(partition));
             context.round.cancels.extend(partition.own_move().zip(cause));
         }
@@ -18,7 +18,7 @@ impl Balancer {
         if !context.settings.is_enabled {
             return Some("the balancer is off");
         }
-        let is_full = |id| context.report(id).is_some_and(|it| it.disks.sum().used_percent() >= CANCEL_PERCENT);
+        let is_full = |id| context.report(id).is_some_and(|report| report.disks.sum().used_percent() >= CANCEL_PERCENT);
         for id in partition.target().filter(|id| partition.adding.contains(id)) {
             if self.is_lost(context, partition, id) {
                 return Some("its target is lost");

@@ -178,7 +178,8 @@ impl PartitionState {
 
     pub(super) fn own_move(&self) -> Option<Move> {
         let reason = self.reason.filter(|_| self.is_reassigning())?;
-        let (from, to) = (self.established().collect(), self.target().collect());
+        let from = self.established().collect();
+        let to = self.target().collect();
         Some(Move { key: self.key.clone(), from, to, bytes: self.bytes, reason })
     }
 }
@@ -187,10 +188,12 @@ impl Balancer {
     pub(super) fn planned_brokers(&mut self, context: &mut Context<'_>) -> Vec<plan::Broker> {
         let cluster = context.cluster;
         let mut brokers: Vec<plan::Broker> =
-            cluster.brokers.iter().map(|it| self.planned_broker(context, it)).collect();
+            cluster.brokers.iter().map(|broker| self.planned_broker(context, broker)).collect();
         for id in lacking_racks(&brokers) {
             context.block(Reason::Requested, format!("broker {id} gets no replicas, because it has no broker.rack"));
-            brokers.iter_mut().filter(|it| it.id == id).for_each(|it| it.state = State::Excluded);
+            for broker in brokers.iter_mut().filter(|broker| broker.id == id) {
+                broker.state = State::Excluded;
+            }
         }
         brokers
     }
@@ -232,21 +235,21 @@ impl Balancer {
 
     /// In the order of the cluster's partitions.
     pub(super) fn planned_partitions(&self, context: &Context<'_>) -> Vec<plan::Partition> {
-        let partitions = context.cluster.partitions.iter().map(|it| plan::Partition {
-            has_leader: it.leader.is_some(),
-            traffic: it.traffic,
-            ..plan::Partition::new(it.key.clone(), it.target().collect(), it.bytes)
+        let partitions = context.cluster.partitions.iter().map(|partition| plan::Partition {
+            has_leader: partition.leader.is_some(),
+            traffic: partition.traffic,
+            ..plan::Partition::new(partition.key.clone(), partition.target().collect(), partition.bytes)
         });
         partitions.collect()
     }
 
     /// Marks the partitions that only the replacement of a lost or drained replica may move.
     pub(super) fn pin(&self, context: &Context<'_>, partitions: &mut [plan::Partition]) {
-        for (planned, it) in partitions.iter_mut().zip(&context.cluster.partitions) {
-            let can_complete = it.leader.is_some() && it.replicas.iter().all(|id| context.is_online(it, *id));
-            let lacks_store = it.uses_store && context.cluster.is_store_failing;
-            planned.is_pinned = it.is_pinned || it.is_reassigning() || !can_complete || lacks_store;
-            planned.is_pinned_for_traffic = self.moved_at.contains_key(&it.key);
+        for (planned, state) in partitions.iter_mut().zip(&context.cluster.partitions) {
+            let can_complete = state.leader.is_some() && state.replicas.iter().all(|id| context.is_online(state, *id));
+            let lacks_store = state.uses_store && context.cluster.is_store_failing;
+            planned.is_pinned = state.is_pinned || state.is_reassigning() || !can_complete || lacks_store;
+            planned.is_pinned_for_traffic = self.moved_at.contains_key(&state.key);
         }
     }
 }

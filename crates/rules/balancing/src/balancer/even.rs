@@ -58,7 +58,8 @@ impl Balancer {
         partitions: &[plan::Partition],
     ) {
         let mut layout = Layout::new(brokers, partitions, &[]);
-        (layout.reason, layout.keeps_reserve) = (Reason::Disk, true);
+        layout.reason = Reason::Disk;
+        layout.keeps_reserve = true;
         for (id, obstacle) in disks::relieve(&mut layout) {
             let text = full_disk_text(context, id, obstacle);
             context.block_at([id], Reason::Disk, text, []);
@@ -68,10 +69,11 @@ impl Balancer {
             return;
         }
 
-        if let Some(text) = self.disturbance(context) {
+        if let Some(text) = self.reason_to_postpone(context) {
             self.traffic = TrafficPhase::Even;
             return context.wait(Reason::Replicas, text);
         }
+
         layout.reason = Reason::Racks;
         let obstacles = replicas::spread_over_racks(&mut layout);
         context.wait_for_obstacles(
@@ -83,11 +85,17 @@ impl Balancer {
             layout.reason = Reason::Replicas;
             self.even_counts(context, &mut layout, replicas::even_out, Layout::count);
         }
+
         // Leaders depend on where the replicas end up, and traffic on both.
-        let is_copying = context.cluster.partitions.iter().any(|it| it.leader.is_some() && it.own_move().is_some());
+        let is_copying = context
+            .cluster
+            .partitions
+            .iter()
+            .any(|partition| partition.leader.is_some() && partition.own_move().is_some());
         if !context.is_idle() || is_copying {
             return;
         }
+
         layout.reason = Reason::Leaders;
         let even_leaders = |layout: &mut Layout<'_>| leaders::even_out(layout, leaders::Scope::All);
         self.even_counts(context, &mut layout, even_leaders, |layout, broker| layout.brokers[broker].leaders);
@@ -100,20 +108,21 @@ impl Balancer {
         }
     }
 
-    /// Why the moves that can wait do wait.
-    fn disturbance(&self, context: &Context<'_>) -> Option<String> {
-        let (cluster, calm) = (context.cluster, context.settings.calm());
+    /// The reason to postpone the moves that are not urgent, or `None` if they may start.
+    fn reason_to_postpone(&self, context: &Context<'_>) -> Option<String> {
+        let cluster = context.cluster;
+        let calm = context.settings.calm();
         let Some(calm_since) = self.calm_since else {
             return Some("balancing waits until all replicas are in sync".to_owned());
         };
-        if let Some(left) = (calm_since + calm).checked_sub(context.now).filter(|it| !it.is_zero()) {
+        if let Some(left) = (calm_since + calm).checked_sub(context.now).filter(|left| !left.is_zero()) {
             return Some(format!("balancing starts in {}, if all replicas stay in sync", remaining(left)));
         }
         if self.others_moved_at.is_some_and(|at| context.now < at + calm) {
             return Some("balancing waits for another client's reassignments".to_owned());
         }
-        let mut active = cluster.brokers.iter().filter(|it| it.is_active);
-        let unknown = active.find(|it| it.is_unfit || context.report(it.id).is_none())?;
+        let mut active = cluster.brokers.iter().filter(|broker| broker.is_active);
+        let unknown = active.find(|broker| broker.is_unfit || context.report(broker.id).is_none())?;
         Some(format!("balancing waits until broker {} is fit and reports its load", unknown.id))
     }
 
@@ -125,12 +134,13 @@ impl Balancer {
         even_out: fn(&mut Layout<'_>),
         count: fn(&Layout<'l>, usize) -> u64,
     ) {
-        let counts = |layout: &Layout<'l>| layout.available.iter().map(|&it| count(layout, it)).collect::<Vec<u64>>();
+        let counts =
+            |layout: &Layout<'l>| layout.available.iter().map(|&broker| count(layout, broker)).collect::<Vec<u64>>();
         let before = counts(layout);
         even_out(layout);
 
-        let is_off = |(has, share): (u64, u64)| has.abs_diff(share) >= 2 && 10 * has.abs_diff(share) > share;
-        self.is_evening_counts |= before.into_iter().zip(counts(layout)).any(is_off);
+        let shares = counts(layout);
+        self.is_evening_counts |= before.into_iter().zip(shares).any(|(count, share)| is_unbalanced(count, share));
         if self.is_evening_counts {
             context.admit(layout.moves());
         } else {
@@ -139,7 +149,8 @@ impl Balancer {
     }
 
     fn even_traffic(&mut self, context: &mut Context<'_>, layout: &mut Layout<'_>) {
-        let (now, settings) = (context.now, context.settings);
+        let now = context.now;
+        let settings = context.settings;
         let delay = settings.uneven_traffic_delay();
         let busiest = traffic::busiest_above(layout, UNEVEN_PERCENT).map(|broker| describe_traffic(layout, broker));
         self.traffic = match (self.traffic, &busiest) {
@@ -174,6 +185,13 @@ impl Balancer {
     }
 }
 
+/// Whether a broker is far enough from its share to start balancing: by over 10 %, and by at least two. A difference of
+/// one is unavoidable when the replicas do not divide evenly.
+fn is_unbalanced(count: u64, share: u64) -> bool {
+    let difference = count.abs_diff(share);
+    difference >= 2 && 10 * difference > share
+}
+
 fn describe_traffic(layout: &Layout<'_>, broker: usize) -> String {
     let load = &layout.brokers[broker];
     let percent = figures::percent_of(load.traffic, traffic::mean(layout)).unwrap_or(100);
@@ -182,10 +200,10 @@ fn describe_traffic(layout: &Layout<'_>, broker: usize) -> String {
 
 /// Where one partition is too busy for any assignment, small swaps would follow the noise for ever.
 fn swap_if_worthwhile(layout: &mut Layout<'_>) {
-    let before: Vec<u64> = layout.brokers.iter().map(|it| it.traffic).collect();
+    let before: Vec<u64> = layout.brokers.iter().map(|broker| broker.traffic).collect();
     traffic::even_out(layout);
 
-    let mut changes = before.into_iter().zip(layout.brokers.iter().map(|it| it.traffic));
+    let mut changes = before.into_iter().zip(layout.brokers.iter().map(|broker| broker.traffic));
     if !changes.any(|(before, after)| before.saturating_sub(after) > before / MIN_RELIEF_DIVISOR) {
         layout.reset();
     }
@@ -193,7 +211,9 @@ fn swap_if_worthwhile(layout: &mut Layout<'_>) {
 
 fn note_lacking_space(context: &mut Context<'_>, layout: &Layout<'_>) {
     let most = layout.available.iter().map(|&broker| layout.count(broker)).max().unwrap_or(0);
-    for &broker in layout.available.iter().filter(|&&it| layout.count(it) + 1 < most && layout.spare_bytes(it) == 0) {
+    for &broker in
+        layout.available.iter().filter(|&&broker| layout.count(broker) + 1 < most && layout.spare_bytes(broker) == 0)
+    {
         let id = layout.brokers[broker].id;
         let text =
             format!("broker {id} has fewer replicas, because its disks are nearly full, or may be at their daily peak");

@@ -167,19 +167,25 @@ impl Balancer {
     }
 
     fn observe(&mut self, context: &Context<'_>) {
-        let (now, partitions) = (context.now, &context.cluster.partitions);
-        let named = partitions.iter().flat_map(|it| &it.replicas).chain(context.brokers.keys());
+        let now = context.now;
+        let partitions = &context.cluster.partitions;
+        let named = partitions.iter().flat_map(|partition| &partition.replicas).chain(context.brokers.keys());
         self.observe_outages(now, &named.copied().filter(|id| !context.is_active(*id)).collect());
         self.absences.observe(context);
         self.disks.observe(context);
 
         // A partition that has lost all its replicas waits for the operator, which must not hold up the others.
-        let is_gone = |it: &PartitionState| {
-            it.leader.is_none() && it.established().all(|id| it.offline.contains(&id) || self.is_lost(context, it, id))
+        let is_gone = |partition: &PartitionState| {
+            partition.leader.is_none()
+                && partition
+                    .established()
+                    .all(|id| partition.offline.contains(&id) || self.is_lost(context, partition, id))
         };
-        let is_calm = partitions.iter().all(|it| it.is_in_sync() || is_gone(it));
+        let is_calm = partitions.iter().all(|partition| partition.is_in_sync() || is_gone(partition));
         self.calm_since = is_calm.then(|| self.calm_since.unwrap_or(now));
-        context.round.running.iter().for_each(|it| self.note_moving(it, now));
+        for moving in context.round.running.iter() {
+            self.note_moving(moving, now);
+        }
         self.observe_other_clients(context);
         self.moved_at.retain(|_, at| now < *at + context.settings.cooldown());
     }
@@ -187,14 +193,17 @@ impl Balancer {
     /// A client runs its plan in batches, and a whole batch can begin and end between two rounds.
     fn observe_other_clients(&mut self, context: &Context<'_>) {
         let partitions = &context.cluster.partitions;
-        let is_moved_by_others = |it: &PartitionState| {
-            let has_changed = self.targets.get(&it.key).is_some_and(|before| !it.target().eq(before.iter().copied()));
-            (it.is_reassigning() && it.reason.is_none()) || (has_changed && !self.unelected.contains(&it.key))
+        let is_moved_by_others = |partition: &PartitionState| {
+            let has_changed =
+                self.targets.get(&partition.key).is_some_and(|before| !partition.target().eq(before.iter().copied()));
+            (partition.is_reassigning() && partition.reason.is_none())
+                || (has_changed && !self.unelected.contains(&partition.key))
         };
         if partitions.iter().any(is_moved_by_others) {
             self.others_moved_at = Some(context.now);
         }
-        self.targets = partitions.iter().map(|it| (it.key.clone(), it.target().collect())).collect();
+        self.targets =
+            partitions.iter().map(|partition| (partition.key.clone(), partition.target().collect())).collect();
     }
 
     fn note_moving(&mut self, moving: &Move, now: Duration) {
@@ -213,13 +222,13 @@ impl Balancer {
     /// A node that would not throttle the balancer's moves, or not look after them. A lost broker does neither harm.
     fn foreign_node(&self, context: &Context<'_>) -> Option<NodeId> {
         let is_lost = |id: NodeId| self.down_since.get(&id).is_some_and(|since| context.has_timed_out(*since));
-        let broker = context.cluster.brokers.iter().find(|it| it.is_foreign && !is_lost(it.id));
-        broker.map(|it| it.id).or(context.cluster.foreign_controller)
+        let broker = context.cluster.brokers.iter().find(|broker| broker.is_foreign && !is_lost(broker.id));
+        broker.map(|broker| broker.id).or(context.cluster.foreign_controller)
     }
 
     fn elect_leaders(&mut self, context: &mut Context<'_>) {
         let unelected = std::mem::take(&mut self.unelected);
-        for partition in context.cluster.partitions.iter().filter(|it| unelected.contains(&it.key)) {
+        for partition in context.cluster.partitions.iter().filter(|partition| unelected.contains(&partition.key)) {
             let preferred = partition.replicas.first().copied();
             // The controller rejects an election if the partition has changed, so each round asks until it has happened.
             let is_due = partition.leader != preferred && self.moved_at.contains_key(&partition.key);
@@ -239,12 +248,14 @@ impl<'a> Context<'a> {
     fn new(now: Duration, settings: &'a Settings, cluster: &'a Cluster) -> Context<'a> {
         let mut copies: BTreeMap<NodeId, usize> = BTreeMap::new();
         // Without a leader nothing is copied, perhaps for ever.
-        for partition in cluster.partitions.iter().filter(|it| it.leader.is_some()) {
+        for partition in cluster.partitions.iter().filter(|partition| partition.leader.is_some()) {
             let copying = partition.adding.iter().filter(|id| !partition.isr.contains(id));
-            copying.for_each(|id| *copies.entry(*id).or_default() += 1);
+            for id in copying {
+                *copies.entry(*id).or_default() += 1;
+            }
         }
         let running = cluster.partitions.iter().filter_map(PartitionState::own_move).collect();
-        let brokers = cluster.brokers.iter().map(|it| (it.id, it)).collect();
+        let brokers = cluster.brokers.iter().map(|broker| (broker.id, broker)).collect();
         Context {
             now,
             settings,
@@ -257,7 +268,7 @@ impl<'a> Context<'a> {
     }
 
     fn is_active(&self, id: NodeId) -> bool {
-        self.brokers.get(&id).is_some_and(|it| it.is_active)
+        self.brokers.get(&id).is_some_and(|broker| broker.is_active)
     }
 
     fn is_draining(&self, id: NodeId) -> bool {
@@ -275,7 +286,7 @@ impl<'a> Context<'a> {
 
     /// The broker's report of its disks, unless it is out of date.
     fn report(&self, id: NodeId) -> Option<&'a DiskReport> {
-        self.brokers.get(&id)?.report.as_ref().filter(|it| it.age <= self.settings.report_lifetime())
+        self.brokers.get(&id)?.report.as_ref().filter(|report| report.age <= self.settings.report_lifetime())
     }
 
     /// Whether no phase has found work in this round.
@@ -332,5 +343,5 @@ fn remaining(time: Duration) -> String {
 /// The brokers that have no rack although others have one. Nothing says which replicas would fail together with theirs.
 fn lacking_racks(brokers: &[plan::Broker]) -> Vec<NodeId> {
     let missing = plan::missing_racks(brokers, &[]).into_iter();
-    missing.filter_map(|(it, _)| if let Obstacle::MissingRack(id) = it { Some(id) } else { None }).collect()
+    missing.filter_map(|(obstacle, _)| if let Obstacle::MissingRack(id) = obstacle { Some(id) } else { None }).collect()
 }

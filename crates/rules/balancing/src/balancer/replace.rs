@@ -19,13 +19,15 @@ impl Balancer {
         brokers: &[plan::Broker],
         partitions: &[plan::Partition],
     ) {
-        let (states, may_heal) = (&context.cluster.partitions, self.may_heal(context));
+        let states = &context.cluster.partitions;
+        let may_heal = self.may_heal(context);
         let is_lost = |state: &PartitionState, id: NodeId| may_heal && self.is_lost(context, state, id);
         let is_leaving = |state: &PartitionState, id: NodeId| is_lost(state, id) || context.is_draining(id);
-        if !states.iter().any(|it| it.target().any(|id| is_leaving(it, id))) {
+        if !states.iter().any(|state| state.target().any(|id| is_leaving(state, id))) {
             return;
         }
 
+        // The partitions with the smallest ISR are the most endangered, so their moves start first.
         let mut layout = Layout::new(brokers, partitions, &[]);
         let mut due = Vec::new();
         for (partition, &origin) in layout.origins.iter().enumerate() {
@@ -37,10 +39,11 @@ impl Balancer {
         }
         due.shared_sort_by_key(|(reason, state, _)| (*reason, state.isr.len()));
 
-        let cancelled: BTreeSet<_> = context.round.cancels.iter().map(|(it, _)| &it.key).collect();
-        let (mut moves, mut obstacles) = (Vec::new(), Vec::new());
+        let cancelled: BTreeSet<_> = context.round.cancels.iter().map(|(moving, _)| &moving.key).collect();
+        let mut moves = Vec::new();
+        let mut obstacles = Vec::new();
         let mut of_others: BTreeMap<Reason, (BTreeSet<NodeId>, Vec<TopicPartition>)> = BTreeMap::new();
-        for (reason, state, partition) in due.into_iter().filter(|(_, it, _)| !cancelled.contains(&it.key)) {
+        for (reason, state, partition) in due.into_iter().filter(|(_, state, _)| !cancelled.contains(&state.key)) {
             let leaving: Vec<NodeId> = state.target().filter(|id| is_leaving(state, *id)).collect();
             if state.is_reassigning() && state.reason.is_none() {
                 let (brokers, keys) = of_others.entry(reason).or_default();
@@ -74,11 +77,15 @@ impl Balancer {
         if self.down_since.is_empty() && failed_directories.is_empty() {
             return true;
         }
+
         let mut holders: BTreeSet<NodeId> = BTreeSet::new();
-        partitions.iter().for_each(|it| holders.extend(&it.replicas));
+        for partition in partitions.iter() {
+            holders.extend(&partition.replicas);
+        }
         let down = self.down_since.iter().filter(|(id, _)| holders.contains(id));
 
-        let (count, all) = (down.clone().count(), holders.len());
+        let count = down.clone().count();
+        let all = holders.len();
         if 3 * count > all {
             let text = format!(
                 "{count} of the {all} brokers with replicas are down, which is over a third; drain those that are gone for good"
@@ -150,6 +157,7 @@ fn replace(
     if let Some(id) = state.target().find(|id| !leaving.contains(id) && !context.is_online(state, *id)) {
         return Err((Obstacle::KeepsLostReplica(id), None));
     }
+    // The offline replicas are replaced first.
     leaving.shared_sort_by_key(|id| context.is_online(state, *id));
 
     let before = layout.replicas[partition].clone();

@@ -88,10 +88,10 @@ impl Context<'_> {
 
     /// One wait for each reason and each cause that keeps running moves from ending.
     pub(super) fn wait_for_stalled_moves(&mut self, absences: &Absences) {
-        let cancelled: BTreeSet<_> = self.round.cancels.iter().map(|(it, _)| &it.key).collect();
+        let cancelled: BTreeSet<_> = self.round.cancels.iter().map(|(moving, _)| &moving.key).collect();
         let mut stalled: BTreeMap<(Reason, Stall), (BTreeSet<NodeId>, Vec<TopicPartition>)> = BTreeMap::new();
         for partition in &self.cluster.partitions {
-            let Some(moving) = partition.own_move().filter(|it| !cancelled.contains(&it.key)) else { continue };
+            let Some(moving) = partition.own_move().filter(|moving| !cancelled.contains(&moving.key)) else { continue };
             let stall = if partition.leader.is_none() {
                 Stall::NoLeader
             } else if !self.settings.is_enabled {
@@ -140,11 +140,15 @@ impl Context<'_> {
     /// One wait for each kind of obstacle.
     pub(super) fn wait_for_obstacles(&mut self, blocked: impl IntoIterator<Item = Blocked>) {
         let mut kinds: BTreeMap<(Reason, Obstacle), Vec<Blocked>> = BTreeMap::new();
-        blocked.into_iter().for_each(|it| kinds.entry((it.reason, it.obstacle)).or_default().push(it));
-        let lacks_report = self.cluster.brokers.iter().any(|it| it.is_active && self.report(it.id).is_none());
+        for partition in blocked {
+            kinds.entry((partition.reason, partition.obstacle)).or_default().push(partition);
+        }
+        let lacks_report =
+            self.cluster.brokers.iter().any(|broker| broker.is_active && self.report(broker.id).is_none());
 
         for ((reason, obstacle), all) in kinds {
-            let leaving: BTreeSet<NodeId> = all.iter().flat_map(|it| it.leaving.iter().copied()).collect();
+            let leaving: BTreeSet<NodeId> =
+                all.iter().flat_map(|partition| partition.leaving.iter().copied()).collect();
             let cause = match obstacle {
                 // That broker may be able to take the replicas, and another wait names it.
                 Obstacle::TooFewBrokers | Obstacle::TooFewRacks if lacks_report => continue,
@@ -163,7 +167,7 @@ impl Context<'_> {
 
             let subject = if all.len() == 1 { "1 partition".to_owned() } else { format!("{} partitions", all.len()) };
             let mut text = format!("{subject} cannot move: {cause}");
-            let rejecting = all.iter().filter(|it| it.rejects_writes).count();
+            let rejecting = all.iter().filter(|partition| partition.rejects_writes).count();
             if rejecting > 0 {
                 text += &format!("; until then, acks=all writes fail in {rejecting} of them");
             }
@@ -172,7 +176,7 @@ impl Context<'_> {
     }
 
     fn rack_remedy(&self, blocked: &[Blocked], leaving: &BTreeSet<NodeId>) -> String {
-        let rack_of = |it: &Blocked| self.brokers.get(&it.stranded?)?.rack.as_deref();
+        let rack_of = |partition: &Blocked| self.brokers.get(&partition.stranded?)?.rack.as_deref();
         let racks = Vec::from_iter(blocked.iter().filter_map(rack_of).collect::<BTreeSet<&str>>());
         let remedy = format!("add a broker in rack {}", racks.join(" and one in rack "));
 

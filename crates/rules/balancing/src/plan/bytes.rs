@@ -41,13 +41,14 @@ type BySize = BTreeSet<(u64, usize)>;
 impl Bytes<'_, '_> {
     fn movable(&self, from: usize, to: usize) -> BySize {
         let layout = &*self.layout;
-        let movable = layout.brokers[from].partitions.iter().filter(|&&it| layout.may_move(it, from, to));
-        movable.map(|&it| (layout.size(it), it)).collect()
+        let movable = layout.brokers[from].partitions.iter().filter(|&&partition| layout.may_move(partition, from, to));
+        movable.map(|&partition| (layout.size(partition), partition)).collect()
     }
 
     /// The bytes to transfer: until one of the brokers reaches the mean, and at most half their difference.
     fn amount(&self, from: usize, to: usize) -> u64 {
-        let (heavy, light) = (self.load(from), self.load(to));
+        let heavy = self.load(from);
+        let light = self.load(to);
         match heavy > self.mean && self.mean > light {
             true => (heavy - self.mean).min(self.mean - light).max(self.tolerance / 2),
             false => (heavy - light) / 2,
@@ -68,12 +69,16 @@ impl Balance for Bytes<'_, '_> {
 
     /// Makes all swaps between the two brokers in one pass, so their replicas are sorted only once.
     fn shift(&mut self, from: usize, to: usize) -> bool {
-        let (outgoing, mut incoming) = (self.movable(from, to), self.movable(to, from));
-        let (mut remaining, mut has_moved) = (self.amount(from, to), false);
+        let outgoing = self.movable(from, to);
+        let mut incoming = self.movable(to, from);
+        let mut remaining = self.amount(from, to);
+        let mut has_moved = false;
+        // Each step moves the largest replica that is left, and takes a smaller one in return.
         for &(size, large) in outgoing.iter().rev() {
             if remaining <= self.tolerance / 8 {
                 break;
             }
+
             let gap = self.load(from) - self.load(to);
             // With a smaller replica in return, the transfer would overshoot by more than now remains.
             let smallest = (size + 1).saturating_sub(2 * remaining);
@@ -84,10 +89,12 @@ impl Balance for Bytes<'_, '_> {
                     _ => continue,
                 },
             };
+
             let returned_size = returned.map_or(0, |(size, _)| size);
             if !self.layout.fits(large, to) || !self.is_worthwhile(size, returned_size, gap) {
                 continue;
             }
+
             self.layout.relocate(large, from, to);
             if let Some(returned) = returned {
                 self.layout.relocate(returned.1, to, from);

@@ -18,6 +18,7 @@ pub fn change_factor(
     let mut layout = Layout::new(brokers, partitions, &[]);
     let mut order: Vec<usize> = (0..partitions.len()).collect();
     order.shared_sort_by_key(|&partition| layout.origins[partition]);
+
     let obstacles = order.into_iter().filter_map(|partition| {
         Some((resize(&mut layout, partition, factor.get()).err()?, Some(layout.partitions[partition].key.clone())))
     });
@@ -31,6 +32,7 @@ fn resize(layout: &mut Layout<'_>, partition: usize, factor: usize) -> Result<()
     if layout.replicas[partition].len() != factor && !layout.partitions[partition].has_leader {
         return Err(Obstacle::NoLeader);
     }
+
     while layout.replicas[partition].len() < factor {
         let candidates: Vec<usize> =
             layout.available.iter().copied().filter(|&to| !layout.holds(to, partition)).collect();
@@ -38,13 +40,14 @@ fn resize(layout: &mut Layout<'_>, partition: usize, factor: usize) -> Result<()
         let to = to.unwrap_or(Err(Obstacle::TooFewBrokers))?;
         layout.assign(partition, layout.replicas[partition].iter().copied().chain([to]).collect());
     }
+
     while layout.replicas[partition].len() > factor {
         // Unavailable brokers go first, and the preferred leader goes last.
         let surplus = layout.replicas[partition].iter().copied().enumerate().max_by_key(|&(position, from)| {
             (!layout.brokers[from].is_available, position > 0, layout.in_rack_of(from, partition), layout.count(from))
         });
         let Some((_, from)) = surplus else { break };
-        layout.assign(partition, layout.replicas[partition].iter().copied().filter(|&it| it != from).collect());
+        layout.assign(partition, layout.replicas[partition].iter().copied().filter(|&broker| broker != from).collect());
     }
     Ok(())
 }

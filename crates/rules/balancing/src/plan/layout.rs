@@ -67,16 +67,20 @@ pub(crate) struct Layout<'a> {
 impl<'a> Layout<'a> {
     /// The brokers in `leaving` receive nothing.
     pub(crate) fn new(brokers: &[Broker], partitions: &'a [Partition], leaving: &[NodeId]) -> Layout<'a> {
-        let known: BTreeMap<NodeId, &Broker> = brokers.iter().map(|it| (it.id, it)).collect();
+        let known: BTreeMap<NodeId, &Broker> = brokers.iter().map(|broker| (broker.id, broker)).collect();
         let mut ids: BTreeSet<NodeId> = known.keys().copied().collect();
-        partitions.iter().for_each(|it| ids.extend(&it.replicas));
+        for partition in partitions.iter() {
+            ids.extend(&partition.replicas);
+        }
         let indices: BTreeMap<NodeId, usize> = ids.iter().copied().zip(0..).collect();
+
         let load = |&id: &NodeId| {
             let Some(broker) = known.get(&id) else { return Load { id, ..Load::default() } };
             let rack = broker.rack.as_ref();
             Load {
                 id,
-                rack: rack.and_then(|rack| brokers.iter().position(|it| it.rack.as_ref() == Some(rack))),
+                // A rack is identified by the index of its first broker, and a topic by that of its first partition.
+                rack: rack.and_then(|rack| brokers.iter().position(|broker| broker.rack.as_ref() == Some(rack))),
                 is_available: broker.state == State::Available && !leaving.contains(&id),
                 free_bytes: broker.free_bytes,
                 disk_bytes: broker.disk_bytes,
@@ -87,17 +91,21 @@ impl<'a> Layout<'a> {
             }
         };
         let brokers: Vec<Load> = ids.iter().map(load).collect();
-        let racks: BTreeMap<Option<usize>, usize> = brokers.iter().map(|it| it.rack).zip(0..).collect();
+        let racks: BTreeMap<Option<usize>, usize> = brokers.iter().map(|broker| broker.rack).zip(0..).collect();
 
         let mut origins: Vec<usize> = (0..partitions.len()).collect();
         origins.shared_sort_by_key(|&index| (index as u64).wrapping_mul(SCATTER));
         let partitions: Vec<&Partition> = origins.iter().map(|&index| &partitions[index]).collect();
         let mut names: HashMap<&str, usize> = HashMap::new();
-        let topics = partitions.iter().zip(0..).map(|(it, first)| *names.entry(&it.key.topic).or_insert(first));
+        let topics =
+            partitions.iter().zip(0..).map(|(partition, first)| *names.entry(&partition.key.topic).or_insert(first));
 
         let mut layout = Layout {
             topics: topics.collect(),
-            replicas: partitions.iter().map(|it| it.replicas.iter().map(|id| indices[id]).collect()).collect(),
+            replicas: partitions
+                .iter()
+                .map(|partition| partition.replicas.iter().map(|id| indices[id]).collect())
+                .collect(),
             racks: racks.into_values().collect(),
             fills_racks: vec![false; partitions.len()],
             available: (0..brokers.len()).filter(|&broker| brokers[broker].is_available).collect(),
@@ -109,19 +117,23 @@ impl<'a> Layout<'a> {
             changed: BTreeMap::new(),
             steps: Cell::new(0),
         };
-        (0..layout.partitions.len()).for_each(|partition| layout.account(partition, true));
+        for partition in (0..layout.partitions.len()) {
+            layout.account(partition, true);
+        }
         layout
     }
 
     /// Adds a partition's replicas to the sums of their brokers, or takes them out.
     fn account(&mut self, partition: usize, adds: bool) {
-        let (size, topic) = (self.size(partition), self.topics[partition]);
+        let size = self.size(partition);
+        let topic = self.topics[partition];
         let change = |sum: u64, part: u64| if adds { sum.saturating_add(part) } else { sum.saturating_sub(part) };
         let step = if adds { 1 } else { -1 };
 
         for position in 0..self.replicas[partition].len() {
             let broker = self.replicas[partition][position];
-            let (traffic, is_copy) = (self.traffic_of(partition, position == 0), !self.held(broker, partition));
+            let traffic = self.traffic_of(partition, position == 0);
+            let is_copy = !self.held(broker, partition);
             let load = &mut self.brokers[broker];
             load.bytes = change(load.bytes, size);
             load.traffic = change(load.traffic, traffic);
@@ -155,7 +167,9 @@ impl<'a> Layout<'a> {
     /// Takes back all changes.
     pub(crate) fn reset(&mut self) {
         let changed = std::mem::take(&mut self.changed);
-        changed.into_iter().for_each(|(partition, (_, before))| self.assign(partition, before));
+        for (partition, (_, before)) in changed {
+            self.assign(partition, before);
+        }
         self.changed.clear();
     }
 
@@ -188,8 +202,8 @@ impl<'a> Layout<'a> {
 
     /// What one replica adds to the traffic of its broker.
     pub(super) fn traffic_of(&self, partition: usize, is_leader: bool) -> u64 {
-        let it = self.partitions[partition];
-        it.traffic.of_replica(it.replicas.len(), is_leader)
+        let input = self.partitions[partition];
+        input.traffic.of_replica(input.replicas.len(), is_leader)
     }
 
     pub(super) fn holds(&self, broker: usize, partition: usize) -> bool {
@@ -251,9 +265,9 @@ impl<'a> Layout<'a> {
     /// The partition's move, if the plan changes it.
     pub(crate) fn move_of(&self, partition: usize) -> Option<Move> {
         let (reason, _) = self.changed.get(&partition).filter(|_| self.is_changed(partition))?;
-        let it = self.partitions[partition];
+        let input = self.partitions[partition];
         let to = self.ids(partition).collect();
-        Some(Move { key: it.key.clone(), from: it.replicas.clone(), to, bytes: it.bytes, reason: *reason })
+        Some(Move { key: input.key.clone(), from: input.replicas.clone(), to, bytes: input.bytes, reason: *reason })
     }
 
     /// In the order of the planner's input.
@@ -281,8 +295,10 @@ pub(super) fn level(balance: &mut dyn Balance, brokers: &[usize], tolerance: u64
 /// A pair of brokers that has failed is not tried again, which bounds the searches that find nothing.
 fn level_once(balance: &mut dyn Balance, brokers: &[usize], tolerance: u64) -> bool {
     let size = brokers.iter().max().map_or(0, |last| last + 1);
-    let (mut has_failed, mut is_finished) = (vec![vec![false; size]; size], vec![false; size]);
-    let (mut order, mut has_shifted) = (brokers.to_vec(), false);
+    let mut has_failed = vec![vec![false; size]; size];
+    let mut is_finished = vec![false; size];
+    let mut order = brokers.to_vec();
+    let mut has_shifted = false;
     loop {
         order.shared_sort_by_key(|&broker| balance.load(broker));
         let Some(&from) = order.iter().rev().find(|&&broker| !is_finished[broker]) else { return has_shifted };

@@ -34,7 +34,8 @@ struct Leaders<'a, 'b> {
 }
 
 pub(crate) fn even_out(layout: &mut Layout<'_>, scope: Scope) {
-    let (brokers, size) = (layout.available.clone(), layout.brokers.len());
+    let brokers = layout.available.clone();
+    let size = layout.brokers.len();
     let mut leaders = Leaders { layout, handovers: vec![BTreeMap::new(); size] };
     for partition in 0..leaders.layout.partitions.len() {
         let is_unchanged = !leaders.layout.is_changed(partition);
@@ -57,7 +58,7 @@ impl Leaders<'_, '_> {
         let layout = &*self.layout;
         let surplus = |partition: usize| layout.in_topic_of(from, partition)[1] - layout.in_topic_of(to, partition)[1];
         let candidates = self.handovers[from].get(&to).into_iter().flatten().take(CANDIDATES);
-        let Some(&candidate) = candidates.min_by_key(|it| Reverse(surplus(it.partition))) else { return };
+        let Some(&candidate) = candidates.min_by_key(|offered| Reverse(surplus(offered.partition))) else { return };
 
         for follower in &layout.replicas[candidate.partition][1..] {
             let Some(candidates) = self.handovers[from].get_mut(follower) else { continue };
@@ -72,7 +73,8 @@ impl Leaders<'_, '_> {
 
     /// A breadth-first search. Returns each reached broker's predecessor on a shortest chain.
     fn chain(&self, from: usize, to: usize) -> Option<Vec<Option<usize>>> {
-        let (mut previous, mut queue) = (vec![None; self.handovers.len()], VecDeque::from([from]));
+        let mut previous = vec![None; self.handovers.len()];
+        let mut queue = VecDeque::from([from]);
         while let Some(broker) = queue.pop_front() {
             self.layout.steps.set(self.layout.steps.get() + 1);
             if self.handovers[broker].contains_key(&to) {

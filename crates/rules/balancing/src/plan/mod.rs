@@ -170,12 +170,12 @@ impl Reason {
 
     /// Its number in the metadata log.
     pub fn code(self) -> i8 {
-        Reason::ALL.iter().position(|it| *it == self).unwrap_or(0) as i8
+        Reason::ALL.iter().position(|reason| *reason == self).unwrap_or(0) as i8
     }
 
     /// A number of a later version gives `Requested`.
     pub fn from_code(code: i8) -> Reason {
-        usize::try_from(code).ok().and_then(|it| Reason::ALL.get(it)).copied().unwrap_or(Reason::Requested)
+        usize::try_from(code).ok().and_then(|index| Reason::ALL.get(index)).copied().unwrap_or(Reason::Requested)
     }
 
     /// Its name in tables and in JSON.
@@ -261,13 +261,13 @@ pub fn plan(brokers: &[Broker], partitions: &[Partition], goal: Goal<'_>) -> Res
 /// The controller accepts a move only to registered brokers that are not cordoned, and completes it only when all of them
 /// are in the ISR.
 fn unusable_targets(brokers: &[Broker], moves: &[Move]) -> Obstacles {
-    let states: BTreeMap<NodeId, State> = brokers.iter().map(|it| (it.id, it.state)).collect();
+    let states: BTreeMap<NodeId, State> = brokers.iter().map(|broker| (broker.id, broker.state)).collect();
     let obstacle = |id: &NodeId| match states.get(id) {
         None | Some(State::Down) => Some(Obstacle::KeepsLostReplica(*id)),
         Some(State::Cordoned) => Some(Obstacle::KeepsCordonedReplica(*id)),
         Some(State::Available | State::Excluded) => None,
     };
-    moves.iter().filter_map(|it| Some((it.to.iter().find_map(obstacle)?, Some(it.key.clone())))).collect()
+    moves.iter().filter_map(|moving| Some((moving.to.iter().find_map(obstacle)?, Some(moving.key.clone())))).collect()
 }
 
 fn arrange(layout: &mut Layout<'_>, goal: Goal<'_>) -> Result<(), Obstacles> {
@@ -281,7 +281,8 @@ fn arrange(layout: &mut Layout<'_>, goal: Goal<'_>) -> Result<(), Obstacles> {
     layout.reason = Reason::Racks;
     reject(replicas::spread_over_racks(layout))?;
 
-    (layout.reason, layout.keeps_reserve) = (Reason::Disk, true);
+    layout.reason = Reason::Disk;
+    layout.keeps_reserve = true;
     // A disk that stays full is no reason to leave the rest uneven.
     disks::relieve(layout);
 
@@ -312,17 +313,21 @@ fn reject(obstacles: Obstacles) -> Result<(), Obstacles> {
 }
 
 pub(crate) fn missing_racks(brokers: &[Broker], leaving: &[NodeId]) -> Obstacles {
-    let used = || brokers.iter().filter(|it| it.state == State::Available && !leaving.contains(&it.id));
-    let has_racks = used().any(|it| it.rack.is_some());
-    used().filter(|it| has_racks && it.rack.is_none()).map(|it| (Obstacle::MissingRack(it.id), None)).collect()
+    let used = || brokers.iter().filter(|broker| broker.state == State::Available && !leaving.contains(&broker.id));
+    let has_racks = used().any(|broker| broker.rack.is_some());
+    used()
+        .filter(|broker| has_racks && broker.rack.is_none())
+        .map(|broker| (Obstacle::MissingRack(broker.id), None))
+        .collect()
 }
 
 /// A rebalance needs every replica's broker. Otherwise it would balance around a failure.
 fn unavailable(brokers: &[Broker], partitions: &[Partition]) -> Obstacles {
-    let running: BTreeSet<NodeId> = brokers.iter().filter(|it| it.state != State::Down).map(|it| it.id).collect();
+    let running: BTreeSet<NodeId> =
+        brokers.iter().filter(|broker| broker.state != State::Down).map(|broker| broker.id).collect();
     let obstacle = |partition: &Partition| match partition.replicas.iter().find(|id| !running.contains(id)) {
         Some(id) => Some(Obstacle::BrokerDown(*id)),
         None => (!partition.has_leader).then_some(Obstacle::NoLeader),
     };
-    partitions.iter().filter_map(|it| Some((obstacle(it)?, Some(it.key.clone())))).collect()
+    partitions.iter().filter_map(|partition| Some((obstacle(partition)?, Some(partition.key.clone())))).collect()
 }

@@ -15,8 +15,9 @@ const BUSY_FACTOR: u64 = 2;
 /// Moves every replica off the brokers, the largest first.
 pub(super) fn drain(layout: &mut Layout<'_>, ids: &[NodeId]) -> Obstacles {
     let leaving = (0..layout.brokers.len()).filter(|&broker| ids.contains(&layout.brokers[broker].id));
-    let mut replicas: Vec<(usize, usize)> =
-        leaving.flat_map(|from| layout.brokers[from].partitions.iter().map(move |&it| (it, from))).collect();
+    let mut replicas: Vec<(usize, usize)> = leaving
+        .flat_map(|from| layout.brokers[from].partitions.iter().map(move |&partition| (partition, from)))
+        .collect();
     replicas.shared_sort_by_key(|&(partition, _)| (Reverse(layout.size(partition)), layout.origins[partition]));
 
     let mut obstacles = Vec::new();
@@ -45,7 +46,9 @@ pub(crate) fn replacement(
     if candidates.is_empty() {
         return Err(Obstacle::TooFewBrokers);
     }
+
     let rack = layout.brokers[from].rack;
+    // The partition's other replicas in a broker's rack. A replica that is alone in its rack must stay alone.
     let neighbours = |to: usize| layout.in_rack_of(to, partition) - usize::from(layout.brokers[to].rack == rack);
     if rack.is_some() && neighbours(from) == 0 {
         candidates.retain(|&to| neighbours(to) == 0);
@@ -62,7 +65,8 @@ pub(super) fn emptiest(
     neighbours: impl Fn(usize) -> usize,
 ) -> Option<Result<usize, Obstacle>> {
     let rank = |&to: &usize| {
-        let (of_topic, load) = (layout.in_topic_of(to, partition)[0], &layout.brokers[to]);
+        let of_topic = layout.in_topic_of(to, partition)[0];
+        let load = &layout.brokers[to];
         // A broker that is filled beyond its reserve soon has to give a replica away again.
         let uses_reserve = !layout.fits_above_reserve(partition, to);
         (
@@ -112,7 +116,8 @@ fn spread(layout: &mut Layout<'_>, partition: usize) -> Result<(), Obstacle> {
 
 /// Evens out the number of replicas. Without racks this takes the fewest moves possible.
 pub(crate) fn even_out(layout: &mut Layout<'_>) {
-    let (brokers, cursors) = (layout.available.clone(), vec![0; layout.brokers.len()]);
+    let brokers = layout.available.clone();
+    let cursors = vec![0; layout.brokers.len()];
     level(&mut Counts { layout, cursors }, &brokers, 1);
 }
 
@@ -132,18 +137,23 @@ impl Balance for Counts<'_, '_> {
     /// Both spare later swaps. A busy topic goes first, because no later phase moves a replica for its traffic.
     fn shift(&mut self, from: usize, to: usize) -> bool {
         let layout = &*self.layout;
-        let (source, target, cursor) = (&layout.brokers[from], &layout.brokers[to], self.cursors[from]);
+        let source = &layout.brokers[from];
+        let target = &layout.brokers[to];
+        let cursor = self.cursors[from];
+
         let bytes = source.bytes.saturating_sub(target.bytes).min(target.free_bytes);
         let ideal = bytes / (layout.count(from) - layout.count(to));
         let round = source.partitions.range(cursor..).chain(source.partitions.range(..cursor)).copied();
         let movable = round.filter(|&partition| layout.may_move(partition, from, to) && layout.fits(partition, to));
         let candidates: Vec<usize> = movable.take(CANDIDATES).collect();
+
         let busy_traffic = (source.traffic / layout.count(from)).saturating_mul(BUSY_FACTOR);
         let best = candidates.iter().min_by_key(|&&partition| {
             let surplus = layout.in_topic_of(from, partition)[0] - layout.in_topic_of(to, partition)[0];
             let spreads_traffic = surplus > 1 && layout.traffic_of(partition, false) > busy_traffic;
             (!spreads_traffic, Reverse(surplus), layout.size(partition).abs_diff(ideal))
         });
+
         let (Some(&partition), Some(&last)) = (best, candidates.last()) else { return false };
         self.cursors[from] = last + 1;
         self.layout.relocate(partition, from, to);
@@ -153,13 +163,17 @@ impl Balance for Counts<'_, '_> {
 
 /// The brokers that stay short of replicas only because their disks are too full, even with their reserve.
 pub(super) fn lacking_space(layout: &Layout<'_>) -> Obstacles {
-    let largest = layout.partitions.iter().map(|it| it.bytes).max().unwrap_or(0);
+    let largest = layout.partitions.iter().map(|partition| partition.bytes).max().unwrap_or(0);
     let obstacle = |to: usize| {
         let mut fuller = layout.available.iter().filter(|&&from| layout.count(from) > layout.count(to) + 1);
         let partition = fuller.find_map(|&from| {
-            let is_too_large =
-                |it: usize| layout.size(it) >= layout.brokers[to].free_capacity() && !layout.held(to, it);
-            layout.brokers[from].partitions.iter().find(|&&it| layout.may_move(it, from, to) && is_too_large(it))
+            let is_too_large = |partition: usize| {
+                layout.size(partition) >= layout.brokers[to].free_capacity() && !layout.held(to, partition)
+            };
+            layout.brokers[from]
+                .partitions
+                .iter()
+                .find(|&&partition| layout.may_move(partition, from, to) && is_too_large(partition))
         })?;
         Some((Obstacle::NoSpace(layout.brokers[to].id), Some(layout.partitions[*partition].key.clone())))
     };

@@ -74,7 +74,9 @@ impl Swaps<'_, '_> {
     fn offers(&self, from: usize, with_coordinators: bool) -> Vec<Offer> {
         let layout = &*self.layout;
         let mut offers = Vec::new();
-        for &partition in layout.brokers[from].partitions.iter().filter(|&&it| layout.replicas[it][0] == from) {
+        for &partition in
+            layout.brokers[from].partitions.iter().filter(|&&partition| layout.replicas[partition][0] == from)
+        {
             let described = layout.partitions[partition];
             let is_coordinator = types::is_internal(&described.key.topic);
             if described.is_pinned || described.is_pinned_for_traffic || (is_coordinator && !with_coordinators) {

@@ -26,19 +26,19 @@ pub(super) async fn call(pool: &Pool, address: &Address, command: &Command) -> R
 /// The response's top-level error code, and the decoded result.
 async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answer), PeerError> {
     Ok(match command {
-        Command::ReplaceBroker(it, known_epoch) | Command::ReplaceIntactBroker(it, known_epoch) => {
-            let mut request = broker_registration(it);
+        Command::ReplaceBroker(registration, known_epoch) | Command::ReplaceIntactBroker(registration, known_epoch) => {
+            let mut request = broker_registration(registration);
             let is_intact = Some(i8::from(matches!(command, Command::ReplaceIntactBroker(..))));
             request.set_replacement(ReplacementField { broker_epoch: *known_epoch, is_intact });
             let response = peer.ask(&request).await?;
             (response.error_code, Answer::RegisterBroker(result(response.error_code, response.broker_epoch)))
         }
-        Command::RegisterController(it) => {
-            let code = peer.ask(&controller_registration(it)).await?.error_code;
+        Command::RegisterController(registration) => {
+            let code = peer.ask(&controller_registration(registration)).await?.error_code;
             (code, Answer::RegisterController(result(code, ())))
         }
-        Command::BrokerHeartbeat(it) | Command::HeartbeatWithLogs(it, _) => {
-            let mut request = heartbeat(it);
+        Command::BrokerHeartbeat(beat) | Command::HeartbeatWithLogs(beat, _) => {
+            let mut request = heartbeat(beat);
             if let Command::HeartbeatWithLogs(_, report) = command {
                 report_tag::attach(report, &mut request);
             }
@@ -47,38 +47,39 @@ async fn exchange(peer: &mut Connection, command: &Command) -> Result<(i16, Answ
             let reply = HeartbeatReply { is_caught_up, is_fenced, should_shut_down };
             (error_code, Answer::BrokerHeartbeat(result(error_code, reply)))
         }
-        Command::AlterPartition(it) => {
-            let response = peer.ask(&alter_partition(it, peer.version(Api::AlterPartition)?)).await?;
+        Command::AlterPartition(change) => {
+            let response = peer.ask(&alter_partition(change, peer.version(Api::AlterPartition)?)).await?;
             (response.error_code, Answer::AlterPartition(result(response.error_code, altered_topics(response))))
         }
-        Command::AllocateProducerIds(it) => {
-            let (broker_id, broker_epoch) = (it.broker_id, it.broker_epoch);
+        Command::AllocateProducerIds(allocation) => {
+            let broker_id = allocation.broker_id;
+            let broker_epoch = allocation.broker_epoch;
             let request = wire::AllocateProducerIdsRequest { broker_id, broker_epoch, ..Default::default() };
             let response = peer.ask(&request).await?;
             let block = ProducerIdBlock { first: response.producer_id_start, length: response.producer_id_len };
             (response.error_code, Answer::AllocateProducerIds(result(response.error_code, block)))
         }
-        Command::UpdateMirror(it) => {
+        Command::UpdateMirror(update) => {
             let mut request = wire::AllocateProducerIdsRequest { broker_id: -1, ..Default::default() };
-            request.set_mirror_update(it);
+            request.set_mirror_update(update);
             let response = peer.ask(&request).await?;
             let report = response.mirror_report();
             let message = report.map_err(|_| PeerError::Unsupported(Api::AllocateProducerIds))?.error_message;
             (
                 response.error_code,
-                Answer::NoOp(result(response.error_code, ()).map_err(|it| Refusal::new(it.code, message))),
+                Answer::NoOp(result(response.error_code, ()).map_err(|error| Refusal::new(error.code, message))),
             )
         }
-        Command::RememberStore(it) => {
+        Command::RememberStore(claim) => {
             // A controller that does not know the tag rejects the broker id.
             let mut request = wire::AllocateProducerIdsRequest { broker_id: -1, ..Default::default() };
-            request.set_store_claim(it.encode());
+            request.set_store_claim(claim.encode());
             let code = peer.ask(&request).await?.error_code;
             (code, Answer::NoOp(result(code, ())))
         }
-        Command::AssignReplicasToDirs(it) => {
+        Command::AssignReplicasToDirs(assignment) => {
             // The broker reads the result for each replica from the metadata log.
-            let code = peer.ask(&assign_replicas_to_dirs(it)).await?.error_code;
+            let code = peer.ask(&assign_replicas_to_dirs(assignment)).await?.error_code;
             (code, Answer::AssignReplicasToDirs(result(code, Vec::new())))
         }
         _ => {
@@ -97,17 +98,17 @@ fn result<T>(code: i16, value: T) -> Result<T, Refusal> {
 }
 
 fn broker_registration(command: &RegisterBroker) -> wire::BrokerRegistrationRequest {
-    let listeners = command.endpoints.iter().map(|it| broker_registration_request::Listener {
-        name: it.listener.clone(),
-        host: it.host.clone(),
-        port: it.port,
-        security_protocol: it.security_protocol,
+    let listeners = command.endpoints.iter().map(|endpoint| broker_registration_request::Listener {
+        name: endpoint.listener.clone(),
+        host: endpoint.host.clone(),
+        port: endpoint.port,
+        security_protocol: endpoint.security_protocol,
         ..Default::default()
     });
-    let features = command.features.iter().map(|it| broker_registration_request::Feature {
-        name: it.name.clone(),
-        min_supported_version: it.minimum,
-        max_supported_version: it.maximum,
+    let features = command.features.iter().map(|feature| broker_registration_request::Feature {
+        name: feature.name.clone(),
+        min_supported_version: feature.minimum,
+        max_supported_version: feature.maximum,
         ..Default::default()
     });
     wire::BrokerRegistrationRequest {
@@ -124,17 +125,17 @@ fn broker_registration(command: &RegisterBroker) -> wire::BrokerRegistrationRequ
 }
 
 fn controller_registration(command: &RegisterController) -> wire::ControllerRegistrationRequest {
-    let listeners = command.endpoints.iter().map(|it| controller_registration_request::Listener {
-        name: it.listener.clone(),
-        host: it.host.clone(),
-        port: it.port,
-        security_protocol: it.security_protocol,
+    let listeners = command.endpoints.iter().map(|endpoint| controller_registration_request::Listener {
+        name: endpoint.listener.clone(),
+        host: endpoint.host.clone(),
+        port: endpoint.port,
+        security_protocol: endpoint.security_protocol,
         ..Default::default()
     });
-    let features = command.features.iter().map(|it| controller_registration_request::Feature {
-        name: it.name.clone(),
-        min_supported_version: it.minimum,
-        max_supported_version: it.maximum,
+    let features = command.features.iter().map(|feature| controller_registration_request::Feature {
+        name: feature.name.clone(),
+        min_supported_version: feature.minimum,
+        max_supported_version: feature.maximum,
         ..Default::default()
     });
     wire::ControllerRegistrationRequest {
@@ -162,8 +163,8 @@ fn heartbeat(command: &BrokerHeartbeat) -> wire::BrokerHeartbeatRequest {
 fn alter_partition(command: &AlterPartition, version: i16) -> wire::AlterPartitionRequest {
     use alter_partition_request::{NewIsrWithEpoch, Partition, Topic};
     let topics = command.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|it| {
-            let members = it.isr.iter().map(|member| NewIsrWithEpoch {
+        let partitions = topic.partitions.iter().map(|partition| {
+            let members = partition.isr.iter().map(|member| NewIsrWithEpoch {
                 broker_id: member.broker_id,
                 broker_epoch: member.broker_epoch,
                 ..Default::default()
@@ -173,33 +174,34 @@ fn alter_partition(command: &AlterPartition, version: i16) -> wire::AlterPartiti
                 _ => (members.map(|member| member.broker_id).collect(), Vec::new()),
             };
             Partition {
-                partition_index: it.partition,
-                leader_epoch: it.leader_epoch,
+                partition_index: partition.partition,
+                leader_epoch: partition.leader_epoch,
                 new_isr,
                 new_isr_with_epochs,
-                leader_recovery_state: it.leader_recovery_state,
-                partition_epoch: it.partition_epoch,
+                leader_recovery_state: partition.leader_recovery_state,
+                partition_epoch: partition.partition_epoch,
                 ..Default::default()
             }
         });
         Topic { topic_id: topic.topic_id, partitions: partitions.collect(), ..Default::default() }
     });
-    let (broker_id, broker_epoch) = (command.broker_id, command.broker_epoch);
+    let broker_id = command.broker_id;
+    let broker_epoch = command.broker_epoch;
     wire::AlterPartitionRequest { broker_id, broker_epoch, topics: topics.collect(), ..Default::default() }
 }
 
 fn altered_topics(response: wire::AlterPartitionResponse) -> Vec<AlteredTopic> {
     let topics = response.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.into_iter().map(|it| {
+        let partitions = topic.partitions.into_iter().map(|partition| {
             let state = PartitionState {
-                leader: it.leader_id,
-                leader_epoch: it.leader_epoch,
-                partition_epoch: it.partition_epoch,
-                isr: it.isr,
-                leader_recovery_state: LeaderRecoveryState::from_code(it.leader_recovery_state)
+                leader: partition.leader_id,
+                leader_epoch: partition.leader_epoch,
+                partition_epoch: partition.partition_epoch,
+                isr: partition.isr,
+                leader_recovery_state: LeaderRecoveryState::from_code(partition.leader_recovery_state)
                     .unwrap_or(LeaderRecoveryState::Recovered),
             };
-            AlteredPartition { partition: it.partition_index, result: result(it.error_code, state) }
+            AlteredPartition { partition: partition.partition_index, result: result(partition.error_code, state) }
         });
         AlteredTopic { topic_id: topic.topic_id, partitions: partitions.collect() }
     });
@@ -216,7 +218,8 @@ fn assign_replicas_to_dirs(command: &AssignReplicasToDirs) -> wire::AssignReplic
         });
         Directory { id: directory.directory, topics: topics.collect(), ..Default::default() }
     });
-    let (broker_id, broker_epoch) = (command.broker_id, command.broker_epoch);
+    let broker_id = command.broker_id;
+    let broker_epoch = command.broker_epoch;
     wire::AssignReplicasToDirsRequest {
         broker_id,
         broker_epoch,

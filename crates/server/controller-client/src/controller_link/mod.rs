@@ -131,7 +131,7 @@ impl ControllerLink {
         let attempt = |address: Address| -> Attempt<'_, R::Response> {
             attempts.fetch_add(1, Ordering::Relaxed);
             Box::pin(async move {
-                Ok(Some(self.forwarding.ask(&address, request).await?).filter(|it| !is_not_controller(it)))
+                Ok(Some(self.forwarding.ask(&address, request).await?).filter(|response| !is_not_controller(response)))
             })
         };
         tasks::timeout(self.timeout, self.route(attempt)).await.unwrap_or(Err(ErrorCode::RequestTimedOut))

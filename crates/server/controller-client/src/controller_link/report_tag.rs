@@ -29,12 +29,13 @@ pub fn attach(report: &LogReport, request: &mut BrokerHeartbeatRequest) {
             high_watermark: log.high_watermark,
             start_offset: log.start_offset,
             end_offset: log.end_offset,
-            completeness: COMPLETENESS.iter().position(|it| *it == log.completeness).unwrap_or(0) as i8,
+            completeness: COMPLETENESS.iter().position(|completeness| *completeness == log.completeness).unwrap_or(0)
+                as i8,
             ..Default::default()
         };
         entry.set_deletion_epoch(report.deletions.get(&(topic_id, partition)).copied());
         let missing = report.incomplete.get(&(topic_id, partition));
-        entry.set_missing_records(MISSING.iter().position(|it| Some(it) == missing).map(|code| code as i8));
+        entry.set_missing_records(MISSING.iter().position(|known| Some(known) == missing).map(|code| code as i8));
         entry
     });
     let covered = report.covered.iter().map(|&(id, epoch)| CoveredBroker { id, epoch, ..Default::default() });
@@ -48,11 +49,12 @@ pub fn read(request: &BrokerHeartbeatRequest) -> Option<LogReport> {
     let data = request.log_report().ok()?;
     let mut report = LogReport::default();
     let covered = data.covered_brokers.iter().take(metadata::controller::MAX_BROKERS);
-    report.covered = covered.map(|it| (it.id, it.epoch)).collect();
+    report.covered = covered.map(|broker| (broker.id, broker.epoch)).collect();
     report.has_rebooted = data.has_rebooted();
-    for it in data.logs {
-        let Log { leader_epoch, last_epoch, last_epoch_start, high_watermark, start_offset, end_offset, .. } = it;
-        let completeness = *COMPLETENESS.get(usize::try_from(it.completeness).ok()?)?;
+
+    for entry in data.logs {
+        let Log { leader_epoch, last_epoch, last_epoch_start, high_watermark, start_offset, end_offset, .. } = entry;
+        let completeness = *COMPLETENESS.get(usize::try_from(entry.completeness).ok()?)?;
         let log = ReportedLog {
             leader_epoch,
             last_epoch,
@@ -62,13 +64,14 @@ pub fn read(request: &BrokerHeartbeatRequest) -> Option<LogReport> {
             end_offset,
             completeness,
         };
-        if let Some(epoch) = it.deletion_epoch() {
-            report.deletions.insert((it.topic_id, it.partition), epoch);
+
+        if let Some(epoch) = entry.deletion_epoch() {
+            report.deletions.insert((entry.topic_id, entry.partition), epoch);
         }
-        if let Some(missing) = it.missing_records().and_then(|code| MISSING.get(usize::try_from(code).ok()?)) {
-            report.incomplete.insert((it.topic_id, it.partition), *missing);
+        if let Some(missing) = entry.missing_records().and_then(|code| MISSING.get(usize::try_from(code).ok()?)) {
+            report.incomplete.insert((entry.topic_id, entry.partition), *missing);
         }
-        report.logs.insert((it.topic_id, it.partition), log);
+        report.logs.insert((entry.topic_id, entry.partition), log);
     }
     Some(report)
 }

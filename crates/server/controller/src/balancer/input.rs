@@ -44,7 +44,7 @@ pub(super) fn cluster(
         is_active: broker.is_active(),
         is_cordoned: !broker.takes_new_replicas(),
         // A broker without the object store still copies from a leader.
-        is_unfit: causes(broker.id).any(|it| it != Cause::DeniedStore),
+        is_unfit: causes(broker.id).any(|cause| cause != Cause::DeniedStore),
         is_foreign: !has_balancer(&broker.features),
         report: reports.get(&broker.id).map(|(at, load)| DiskReport {
             age: now.saturating_sub(*at),
@@ -58,7 +58,7 @@ pub(super) fn cluster(
         brokers: brokers.collect(),
         partitions,
         foreign_controller,
-        is_store_failing: unfit.keys().any(|id| causes(*id).any(|it| it == Cause::DeniedStore)),
+        is_store_failing: unfit.keys().any(|id| causes(*id).any(|cause| cause == Cause::DeniedStore)),
     }
 }
 
@@ -94,7 +94,8 @@ fn partitions(
             let reported = |id: &NodeId| replicas.get(&(*id, topic.name.as_str(), number)).copied();
             let loads = || partition.replicas.iter().filter_map(reported);
             let bytes = loads().map(|it| it.bytes).max().unwrap_or(0);
-            let (mut written, mut served) = (Mean::default(), Mean::default());
+            let mut written = Mean::default();
+            let mut served = Mean::default();
             for load in loads() {
                 written.add(load.written);
                 served.add(load.served);

@@ -88,7 +88,8 @@ impl Balancer {
             return true;
         }
         let is_enabled_in = |features: &[FeatureRange]| features.iter().any(|feature| feature.name == ENABLED_IN_FILE);
-        let mut enabling = image.controllers().values().filter(|it| is_enabled_in(&it.features)).peekable();
+        let mut enabling =
+            image.controllers().values().filter(|controller| is_enabled_in(&controller.features)).peekable();
         // A value that is stored in the cluster overrides all files.
         enabling.peek().is_some()
             && image.config(&ConfigResource::cluster(), BALANCER_ENABLE).is_none()
@@ -113,7 +114,7 @@ impl Balancer {
 
     /// A voter that has no balancer, and would reject a broker's report.
     pub fn foreign_controller(&self, image: &ClusterImage) -> Option<NodeId> {
-        let foreign = image.controllers().values().filter(|it| !has_balancer(&it.features));
+        let foreign = image.controllers().values().filter(|controller| !has_balancer(&controller.features));
         first_voter(foreign.map(|it| it.id), &self.kraft.status().voter_ids())
     }
 
@@ -174,8 +175,10 @@ impl Balancer {
         let mut last_contact = self.clock.monotonic();
         let mut trusted_until = last_contact;
         loop {
-            let (active, image) = (self.kraft.active().get(), Arc::clone(&self.cluster.image()));
-            let (settings, now) = (self.settings(&image), self.clock.monotonic());
+            let active = self.kraft.active().get();
+            let image = Arc::clone(&self.cluster.image());
+            let settings = self.settings(&image);
+            let now = self.clock.monotonic();
             let is_active = self.kraft.is_active_here();
             let has_changed = |image: &ClusterImage| self.settings(image) != settings;
 
@@ -255,8 +258,11 @@ impl Balancer {
             reports.retain(|id, _| image.is_active(*id));
             reports.clone()
         };
-        let (mut taken, now) = (std::mem::take(machine), self.clock.monotonic());
-        let (planned_for, planned_with, file) = (image.clone(), settings.clone(), self.file.clone());
+        let mut taken = std::mem::take(machine);
+        let now = self.clock.monotonic();
+        let planned_for = image.clone();
+        let planned_with = settings.clone();
+        let file = self.file.clone();
         let foreign_controller = self.foreign_controller(&image);
         let planned = tasks::blocking(move || {
             let cluster = input::cluster(&planned_for, &file, &reports, &unfit, foreign_controller, now);
@@ -277,7 +283,8 @@ impl Balancer {
 
     /// Returns the moves that run afterwards. A rejected change is planned again in the next round.
     async fn submit(&self, image: &ClusterImage, round: &Round, record: Recorder<'_>) -> Vec<Move> {
-        let starts = round.starts.iter().map(|it| (&it.key, BalanceStep::Start(it.to.clone(), it.reason.code())));
+        let starts =
+            round.starts.iter().map(|start| (&start.key, BalanceStep::Start(start.to.clone(), start.reason.code())));
         let cancels = round.cancels.iter().map(|(it, _)| (&it.key, BalanceStep::Cancel));
         let elections = round.elections.iter().map(|key| (key, BalanceStep::Elect));
         let changes = starts.chain(cancels).chain(elections).map(|(key, step)| {
@@ -292,7 +299,7 @@ impl Balancer {
             && let Ok((Answer::Balance(results), offset)) =
                 self.kraft.ask_controller(Command::Balance(changes), None).await
         {
-            let decided = round.starts.iter().map(|it| (it, None));
+            let decided = round.starts.iter().map(|start| (start, None));
             let decided = decided.chain(round.cancels.iter().map(|(it, cause)| (it, Some(*cause))));
             for ((it, cancelled), _) in decided.zip(results).filter(|(_, result)| result.is_ok()) {
                 running.remove(&it.key);
@@ -323,7 +330,7 @@ fn first_voter(mut controllers: impl Iterator<Item = NodeId>, voters: &[NodeId])
 }
 
 fn down_brokers(image: &ClusterImage) -> BTreeSet<NodeId> {
-    image.brokers().values().filter(|it| !it.is_active()).map(|it| it.id).collect()
+    image.brokers().values().filter(|broker| !broker.is_active()).map(|broker| broker.id).collect()
 }
 
 /// Whether a move of the balancer is in progress.
@@ -333,7 +340,7 @@ pub fn has_own_moves(image: &ClusterImage) -> bool {
 
 fn count_other_reassignments(image: &ClusterImage) -> usize {
     let partitions = image.topics().flat_map(|topic| topic.partitions.values());
-    partitions.filter(|it| it.is_reassigning() && it.balancer_reason.is_none()).count()
+    partitions.filter(|partition| partition.is_reassigning() && partition.balancer_reason.is_none()).count()
 }
 
 #[cfg(test)]

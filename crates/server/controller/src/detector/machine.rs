@@ -195,7 +195,8 @@ impl Detector {
             self.suspects_nobody_until = now + self.interval * REPORTED;
             self.lease_kept_until = now + self.interval * LEASE;
         }
-        (self.awake, self.last_tick) = (self.awake_at(now), now);
+        self.awake = self.awake_at(now);
+        self.last_tick = now;
         self.apply(now, view);
         self.members.retain(|_, it| self.awake.saturating_sub(it.heard) < it.interval * FORGOTTEN);
         self.damped_until.retain(|_, until| now < *until);
@@ -263,7 +264,8 @@ impl Detector {
     }
 
     fn probed(&mut self, now: Duration, role: Role, request: &ProbeRequest, out: &mut Vec<Output>) {
-        let (from, heard) = (request.node_id, self.awake_at(now));
+        let from = request.node_id;
+        let heard = self.awake_at(now);
         if (role == Role::Broker) == self.is_broker && self.reached_by.len() < MAX_BROKERS {
             self.reached_by.insert(from);
         }
@@ -273,7 +275,8 @@ impl Detector {
         if !self.view.is_active {
             self.members.entry(from).and_modify(|it| (it.heard, it.is_suspected) = (heard, false));
         } else if self.members.len() < MAX_BROKERS || self.members.contains_key(&from) {
-            let known = request.silent_brokers.iter().filter(|it| self.is_unfenced(it.broker_id, it.broker_epoch));
+            let known =
+                request.silent_brokers.iter().filter(|broker| self.is_unfenced(broker.broker_id, broker.broker_epoch));
             let member = Member {
                 heard,
                 broker_epoch: request.broker_epoch,
@@ -297,7 +300,8 @@ impl Detector {
         if Some(from) != self.controller_target() {
             return;
         }
-        let (heard, broker_epoch) = (self.awake_at(now), response.broker_epoch);
+        let heard = self.awake_at(now);
+        let broker_epoch = response.broker_epoch;
         self.members.insert(from.node, Member { heard, broker_epoch, interval: self.interval, ..Member::default() });
         response.brokers_to_check.iter().for_each(|&id| self.begin_check(id, heard));
         if response.metadata_offset != NO_OFFSET {
@@ -364,12 +368,13 @@ impl Detector {
 
     /// Is a member overdue at the active controller? The cause may be on this node.
     pub(super) fn has_late_member(&self) -> bool {
-        self.view.is_active && self.members.values().any(|it| self.is_silent(it, LATE))
+        self.view.is_active && self.members.values().any(|member| self.is_silent(member, LATE))
     }
 
     fn reports(&self) -> impl Iterator<Item = (NodeId, (i64, Duration))> {
         self.checks.iter().filter_map(|(&id, &since)| {
-            let (epoch, silence) = (*self.view.brokers.get(&id)?, self.awake.saturating_sub(since));
+            let epoch = *self.view.brokers.get(&id)?;
+            let silence = self.awake.saturating_sub(since);
             (silence >= self.interval * REPORTED).then_some((id, (epoch, silence)))
         })
     }

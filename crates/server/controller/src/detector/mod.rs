@@ -96,7 +96,8 @@ impl FailureDetector {
         peers: &Peers,
     ) -> FailureDetector {
         let timeout = tasks::millis(settings.get_int("vltava.failure.detection.timeout.ms"));
-        let (id, interval) = (settings.node_id(), (timeout / TIMEOUT).max(MIN_INTERVAL));
+        let id = settings.node_id();
+        let interval = (timeout / TIMEOUT).max(MIN_INTERVAL);
         FailureDetector {
             lease: Arc::new(Lease::new(interval * FOLLOWER_TIMEOUT)),
             id,
@@ -128,7 +129,8 @@ impl FailureDetector {
         let mut response = self.machine.lock().response(request.node_id);
         if role == Role::Controller {
             self.renew_ack_lease(|grants| {
-                let (now, decided) = (self.clock.monotonic(), self.decided_offset());
+                let now = self.clock.monotonic();
+                let decided = self.decided_offset();
                 grants.probed(now, request.node_id, request.lease_stamp_ms(), decided, &mut response);
                 grants.grant_own(now, decided, self.cluster.published_offset())
             });
@@ -239,7 +241,8 @@ impl FailureDetector {
     }
 
     async fn tick_forever(self: Arc<Self>) {
-        let (mut probers, mut controller) = (BTreeMap::<Target, DropGuard>::new(), None);
+        let mut probers = BTreeMap::<Target, DropGuard>::new();
+        let mut controller = None;
         let mut ticker = Ticker::default();
         loop {
             let active = self.kraft.active().get();
@@ -280,7 +283,9 @@ impl FailureDetector {
     }
 
     fn tick(&self, controller: Option<(NodeId, LeaderEpoch)>, is_active: bool, brokers: &[(NodeId, i64)]) {
-        let (now, report, challenged) = (self.clock.monotonic(), self.kraft.status().report(), self.challenged.get());
+        let now = self.clock.monotonic();
+        let report = self.kraft.status().report();
+        let challenged = self.challenged.get();
         let view = View {
             controller,
             is_active,
@@ -300,7 +305,8 @@ impl FailureDetector {
     }
 
     fn step(&self, input: Input) {
-        let (mut machine, mut out) = (self.machine.lock(), Vec::new());
+        let mut machine = self.machine.lock();
+        let mut out = Vec::new();
         machine.step(Now { monotonic: self.clock.monotonic(), wall_ms: self.clock.now_ms() }, input, &mut out);
         for output in out {
             match output {
@@ -310,7 +316,8 @@ impl FailureDetector {
                 }
                 Output::Lease { holds } => self.lease.set_by_probe(holds),
                 Output::Fence(hint) => {
-                    let (kraft, grants) = (self.kraft.clone(), self.grants.clone());
+                    let kraft = self.kraft.clone();
+                    let grants = self.grants.clone();
                     grants.lock().begin_fencing(hint.broker_id);
                     tasks::spawn(async move {
                         // If this fails, the broker's session timeout applies.
@@ -325,5 +332,5 @@ impl FailureDetector {
 
 /// The unfenced brokers and their epochs.
 fn unfenced(image: &ClusterImage) -> impl Iterator<Item = (NodeId, i64)> {
-    image.brokers().values().filter(|it| !it.fenced).map(|it| (it.id, it.epoch))
+    image.brokers().values().filter(|broker| !broker.fenced).map(|broker| (broker.id, broker.epoch))
 }

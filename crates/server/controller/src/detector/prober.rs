@@ -15,9 +15,11 @@ const BACKOFF: u32 = 3;
 
 impl FailureDetector {
     pub(super) async fn probe_forever(&self, target: Target) {
-        let (mut kept, mut failures) = (None, 0u32);
+        let mut kept = None;
+        let mut failures = 0u32;
         loop {
-            let (sent, next_tick) = (self.clock.monotonic(), self.ticked.notified());
+            let sent = self.clock.monotonic();
+            let next_tick = self.ticked.notified();
             let result = tokio::select! {
                 biased;
                 result = self.probe(target, kept.take()) => result,
@@ -25,7 +27,8 @@ impl FailureDetector {
             };
             match result {
                 Ok((connection, response)) => {
-                    (kept, failures) = (Some(connection), 0);
+                    kept = Some(connection);
+                    failures = 0;
                     let published = self.cluster.published_offset();
                     self.renew_ack_lease(|grants| grants.responded(target, sent, &response, published));
                     self.step(Input::Responded { target, sent, response });
@@ -96,16 +99,17 @@ impl FailureDetector {
     }
 
     fn address_of(&self, Target { role, node, .. }: Target) -> Result<Address, PeerError> {
-        let (image, listeners) = (self.cluster.image(), self.settings.listeners());
+        let image = self.cluster.image();
+        let listeners = self.settings.listeners();
         let address = match self.kraft.active().get() {
             _ if role == Role::Broker => return Address::of_broker(&image, node, &listeners.inter_broker_name),
             ActiveController::At { id, address, .. } if id == node => Some(address),
             // A static quorum uses the addresses of `controller.quorum.voters`, whatever a controller registers.
             _ if self.cluster.kraft_version() == 0 => {
-                self.kraft.contacts().into_iter().find(|it| it.id == node).map(|it| it.address)
+                self.kraft.contacts().into_iter().find(|contact| contact.id == node).map(|contact| contact.address)
             }
             _ => image.controllers().get(&node).zip(listeners.controller_names.first()).and_then(|(it, name)| {
-                let endpoint = it.endpoints.iter().find(|it| it.listener == **name)?;
+                let endpoint = it.endpoints.iter().find(|endpoint| endpoint.listener == **name)?;
                 Some(Address { host: endpoint.host.clone(), port: endpoint.port })
             }),
         };

@@ -48,13 +48,14 @@ impl Judge {
     pub fn judge(&mut self, now: Duration, symptoms: &[Symptom]) -> Vec<Problem> {
         let was_confirmed = self.problems.values().any(|(it, _)| it.stage == Stage::Confirmed);
         self.problems.retain(|(cause, path), (problem, confirmed_at)| {
-            let is_present = symptoms.iter().any(|it| it.cause == *cause && it.path == *path);
+            let is_present = symptoms.iter().any(|symptom| symptom.cause == *cause && symptom.path == *path);
             let stays = problem.is_established() && (is_present || now < *confirmed_at + self.hold);
             problem.stage = Stage::Recovering;
             stays
         });
         for Symptom { cause, directory, path, age } in symptoms.iter().cloned() {
-            let (key, problem) = ((cause, path.clone()), Problem { cause, stage: Stage::Confirmed, directory, path });
+            let key = (cause, path.clone());
+            let problem = Problem { cause, stage: Stage::Confirmed, directory, path };
             if age >= self.timeout_of(cause) {
                 self.problems.insert(key, (problem, now));
             } else if age >= SUSPECTED_AFTER {
@@ -62,14 +63,14 @@ impl Judge {
             }
         }
         let mut problems: Vec<Problem> = self.problems.values().map(|(it, _)| it.clone()).collect();
-        if !was_confirmed && problems.iter().any(|it| it.stage == Stage::Confirmed) {
+        if !was_confirmed && problems.iter().any(|problem| problem.stage == Stage::Confirmed) {
             let is_relapse = self.last_unfit.is_some_and(|at| now < at + RELAPSE_WITHIN);
             self.hold = if is_relapse { (self.hold * 2).min(MAX_HOLD) } else { FIRST_HOLD };
         }
         if problems.iter().any(Problem::is_established) {
             self.last_unfit = Some(now);
         }
-        problems.shared_sort_by_key(|it| !it.is_established());
+        problems.shared_sort_by_key(|problem| !problem.is_established());
         problems.truncate(MAX_PROBLEMS);
         problems
     }

@@ -25,7 +25,8 @@ impl Fitness {
     pub(super) async fn report_forever(self: Arc<Self>) {
         let mut senders = BTreeMap::<(NodeId, Address), DropGuard>::new();
         loop {
-            let (checked, active) = (self.checked.notified(), self.kraft.active().get());
+            let checked = self.checked.notified();
+            let active = self.kraft.active().get();
             if matches!(active, ActiveController::Here(_)) {
                 self.learn(self.id, &self.receive(self.id, (**self.own.load()).clone()));
             }
@@ -43,7 +44,8 @@ impl Fitness {
     }
 
     fn targets(&self, active: &ActiveController) -> BTreeMap<NodeId, Address> {
-        let (verdict, mut targets) = (self.verdict.load(), self.controllers());
+        let verdict = self.verdict.load();
+        let mut targets = self.controllers();
         if self.own.load().problems.is_empty() && verdict.is_younger(LIFETIME / 2, self.clock.monotonic()) {
             targets.retain(|id, _| verdict.source.is_some_and(|(source, ..)| source == *id));
         }
@@ -58,11 +60,12 @@ impl Fitness {
         let mut all = BTreeMap::new();
         if self.cluster.kraft_version() == 0 {
             let voters = self.settings.quorum_voters().into_iter();
-            all.extend(voters.map(|it| (it.id, Address { host: it.host.into(), port: it.port })));
+            all.extend(voters.map(|voter| (voter.id, Address { host: voter.host.into(), port: voter.port })));
         }
         let listener = self.settings.listeners().controller_names.first();
         for (&id, controller) in self.cluster.image().controllers().iter() {
-            if let Some(it) = controller.endpoints.iter().find(|it| listener.is_some_and(|name| it.listener == **name))
+            if let Some(it) =
+                controller.endpoints.iter().find(|endpoint| listener.is_some_and(|name| endpoint.listener == **name))
             {
                 all.entry(id).or_insert_with(|| Address { host: it.host.clone(), port: it.port });
             }
@@ -132,7 +135,9 @@ impl Fitness {
     }
 
     fn learn(&self, controller: NodeId, response: &FitnessData) {
-        let (known, now, epoch) = (self.verdict.load(), self.clock.monotonic(), response.controller_epoch);
+        let known = self.verdict.load();
+        let now = self.clock.monotonic();
+        let epoch = response.controller_epoch;
         // A controller whose metadata thread is blocked still considers itself active.
         let is_deposed = known.is_younger(LIFETIME, now) && known.source.is_some_and(|(_, latest, _)| epoch < latest);
         if response.error_code != ErrorCode::None.code() || is_deposed {

@@ -133,7 +133,7 @@ impl Fitness {
 
     /// Have other brokers taken over, while this one's metadata still sends clients here?
     pub fn misleads_clients(&self) -> bool {
-        self.own.load().problems.iter().any(|it| it.stage == Stage::Confirmed && it.cause.stops_node())
+        self.own.load().problems.iter().any(|problem| problem.stage == Stage::Confirmed && problem.cause.stops_node())
             && self.has_fit_peer()
             && self.cluster.published_offset() < self.committed_offset()
     }
@@ -151,13 +151,14 @@ impl Fitness {
         // A disk that is only nearly full has no path. It is reported in response to a full one.
         let counts = |it: &Problem| it.cause == cause && !(cause == Cause::FullDisk && it.path.is_empty());
         let verdict = self.verdict.load();
-        verdict.others.values().flat_map(|it| &it.problems).any(counts)
+        verdict.others.values().flat_map(|other| &other.problems).any(counts)
             && verdict.is_younger(LIFETIME, self.clock.monotonic())
     }
 
     /// The problems of all nodes, for `cluster health`. A node whose threads are blocked cannot respond itself.
     pub fn describe(&self) -> FitnessData {
-        let (own, verdict) = (self.own.load(), self.verdict.load());
+        let own = self.own.load();
+        let verdict = self.verdict.load();
         let others = verdict.others.iter().filter(|_| verdict.is_younger(LIFETIME, self.clock.monotonic()));
         FitnessData::of(others.chain([(&self.id, &**own)]))
     }

@@ -97,8 +97,12 @@ impl Fitness {
 
     /// Does a disk of this controller hang, while enough others work to elect a successor?
     fn must_resign(&self, reports: &Reports) -> bool {
-        let works = |id: &&NodeId| reports.get(*id).is_some_and(|it| it.passed.contains(&Cause::HungDisk));
-        self.own.load().problems.iter().any(|it| it.cause == Cause::HungDisk && it.stage == Stage::Confirmed)
+        let works = |id: &&NodeId| reports.get(*id).is_some_and(|report| report.passed.contains(&Cause::HungDisk));
+        self.own
+            .load()
+            .problems
+            .iter()
+            .any(|problem| problem.cause == Cause::HungDisk && problem.stage == Stage::Confirmed)
             && self.controllers().keys().filter(works).count() > self.kraft.status().report().voters.max(2) / 2
     }
 
@@ -119,12 +123,15 @@ impl Fitness {
                     break;
                 }
             }
-            let (active, mut reports) = (self.kraft.active().get(), self.table.recent(self.clock.monotonic()));
+            let active = self.kraft.active().get();
+            let mut reports = self.table.recent(self.clock.monotonic());
             tests_due = tests_due.filter(|_| are_tests_incomplete(&reports));
             if self.table.metadata_disk_hangs.load(Ordering::Relaxed) {
                 // A decision would block the metadata thread in its write, and the controller could not resign.
-                let problems = reports.values_mut().flat_map(|it| &mut it.problems);
-                problems.filter(|it| it.stage == Stage::Confirmed).for_each(|it| it.stage = Stage::Suspected);
+                let problems = reports.values_mut().flat_map(|report| &mut report.problems);
+                problems
+                    .filter(|problem| problem.stage == Stage::Confirmed)
+                    .for_each(|problem| problem.stage = Stage::Suspected);
             }
             if matches!(active, ActiveController::Here(_)) && !(reports.is_empty() && known.1.is_empty()) {
                 let command = Command::SetFitness(FitnessReports(Arc::new(reports.clone())));
@@ -142,10 +149,10 @@ impl Fitness {
 
 /// Is there a confirmed cause for which one broker has passed its test, and another has no result?
 fn are_tests_incomplete(reports: &Reports) -> bool {
-    let brokers = || reports.values().filter(|it| it.broker_epoch >= 0);
+    let brokers = || reports.values().filter(|report| report.broker_epoch >= 0);
     Cause::ALL.into_iter().any(|cause| {
-        brokers().flat_map(|it| &it.problems).any(|it| it.cause == cause && it.stage == Stage::Confirmed)
-            && brokers().any(|it| it.passed.contains(&cause))
-            && brokers().any(|it| !it.passed.contains(&cause) && !it.has(cause))
+        brokers().flat_map(|broker| &broker.problems).any(|it| it.cause == cause && it.stage == Stage::Confirmed)
+            && brokers().any(|broker| broker.passed.contains(&cause))
+            && brokers().any(|broker| !broker.passed.contains(&cause) && !broker.has(cause))
     })
 }

@@ -31,7 +31,8 @@ pub(super) struct Active {
 
 impl Active {
     pub(super) fn new(epoch: LeaderEpoch, options: ControllerOptions, image: ClusterImage) -> Active {
-        let (ledger, soft) = (Controller::from_image(options, image), Soft::default());
+        let ledger = Controller::from_image(options, image);
+        let soft = Soft::default();
         Active {
             epoch,
             ledger,

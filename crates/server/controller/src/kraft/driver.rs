@@ -283,7 +283,8 @@ impl Driver {
             return Ok(());
         }
         let mut out = Vec::new();
-        let (now, step) = (self.now(), Step::before(&self.machine, &input));
+        let now = self.now();
+        let step = Step::before(&self.machine, &input);
         self.machine.step_from(now, sender, input, &mut out);
         step.log(&self.machine, &out, &self.role_lines, now.monotonic);
         self.carry_out(out)
@@ -520,7 +521,8 @@ impl Driver {
         // This node never sees the records that deleted the topics which the snapshot lacks.
         let known = self.committed.topics().map(|topic| topic.id).chain(logged);
         self.deleted_topics.extend(known.filter(|&id| downloaded.image.topic_by_id(id).is_none()));
-        (self.committed, self.committed_end) = (downloaded.image, id.end_offset);
+        self.committed = downloaded.image;
+        self.committed_end = id.end_offset;
         self.on_disk_end = id.end_offset;
         self.uncommitted.clear();
         self.since_snapshot = 0;

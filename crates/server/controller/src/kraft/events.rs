@@ -141,7 +141,9 @@ impl EventLog {
                 Kind::CatchUp => (&self.isr_changes, "changed an ISR", false),
             };
 
-            let (partition, leader, epoch) = (format!("{topic}-{number}"), new.leader, new.leader_epoch);
+            let partition = format!("{topic}-{number}");
+            let leader = new.leader;
+            let epoch = new.leader_epoch;
             if is_info {
                 info_up_to!(lines, MAX_LINES_PER_MINUTE, now, target: "metadata", partition, leader, epoch, isr = ?new.isr, was = ?old.isr, reason, "{what}");
             } else {
@@ -165,7 +167,8 @@ impl EventLog {
                 *leaders.entry(change.new.leader).or_default() += 1;
             }
 
-            let (partitions, names) = (names.count(), names.to_string());
+            let partitions = names.count();
+            let names = names.to_string();
             match kind {
                 // No limit may hide these two.
                 Kind::UncleanElection => {

@@ -17,20 +17,23 @@ pub(super) struct Fetched {
 
 /// Checks the CRC of every batch and decodes every record. An incomplete batch at the end is left out.
 pub(super) fn decode(bytes: &Bytes) -> Result<Fetched, String> {
-    let (mut fetched, mut length) = (Fetched::default(), 0);
+    let mut fetched = Fetched::default();
+    let mut length = 0;
     for batch in batch::Batches::new(bytes) {
         let batch = match batch {
             Err(BatchError::Incomplete { .. }) => break,
             batch => batch.map_err(|error| error.to_string())?,
         };
         batch.check_crc().map_err(|error| error.to_string())?;
-        let (base_offset, delta) = (batch.base_offset(), batch.last_offset_delta());
+        let base_offset = batch.base_offset();
+        let delta = batch.last_offset_delta();
         let last_offset = base_offset.checked_add(delta.into()).filter(|&last| last < Offset::MAX);
         let last_offset = last_offset.ok_or("a batch's offsets overflow")?;
         let mut facts = BatchInfo { base_offset, last_offset, epoch: batch.leader_epoch(), control: Vec::new() };
         for record in Records::new(&bytes.slice_ref(batch.bytes())).map_err(|error| error.to_string())? {
             let record = record.map_err(|error| error.to_string())?;
-            let (offset, value) = (record.offset, record.value.unwrap_or_default());
+            let offset = record.offset;
+            let value = record.value.unwrap_or_default();
             let invalid = |error: &dyn std::fmt::Display| format!("record {offset}: {error}");
             if !(base_offset..=last_offset).contains(&offset) {
                 return Err(invalid(&"its offset is outside its batch"));

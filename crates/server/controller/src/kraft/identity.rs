@@ -30,7 +30,7 @@ impl MetadataLog {
         facts.committed.extend(stored.ok().and_then(|bytes| decode_committed(&bytes)));
         // A controller, also Apache Kafka's, writes records only when the start of its epoch is committed.
         let last = replayed.last_record;
-        let start = facts.epochs.iter().rfind(|it| Some(it.start_offset) < last);
+        let start = facts.epochs.iter().rfind(|epoch| Some(epoch.start_offset) < last);
         let start = start.filter(|it| self.epoch_checksum(it.start_offset).is_some());
         facts.committed.extend(start.map(|it| EpochEnd { epoch: it.epoch, end_offset: it.start_offset + 1 }));
         Ok(())
@@ -47,7 +47,8 @@ impl MetadataLog {
 
     pub(super) fn store_committed(&self, end: EpochEnd) {
         let file = self.disk.open(&self.path.join(COMMITTED_FILE), Open::Create);
-        let (content, mut stored) = (encode_committed(end), [0; 24]);
+        let content = encode_committed(end);
+        let mut stored = [0; 24];
         // A start that changes nothing leaves the file's modification time alone.
         if file.as_ref().is_ok_and(|file| file.read_exact_at(&mut stored, 0).is_ok()) && content == stored {
             return;

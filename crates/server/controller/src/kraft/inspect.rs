@@ -113,7 +113,8 @@ fn read_segment(
     flushed: Offset,
     found: &mut Inspected,
 ) -> Result<bool, String> {
-    let (from, mut next) = (found.snapshot_end, base);
+    let from = found.snapshot_end;
+    let mut next = base;
     let mut file = open_near(disk, path, from).map_err(|error| unreadable(path, &error))?;
     while let Some(item) = file.next_found().map_err(|error| unreadable(path, &error))? {
         let damage = match item {

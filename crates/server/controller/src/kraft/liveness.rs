@@ -87,7 +87,8 @@ impl Kraft {
 impl Presence {
     /// The broker closed the connection.
     pub fn closed(self, grace: Duration) {
-        let (liveness, broker) = (self.liveness.clone(), self.broker);
+        let liveness = self.liveness.clone();
+        let broker = self.broker;
         drop(self);
         let epoch = liveness.cluster.image().broker(broker).filter(|it| !it.fenced).map(|it| it.epoch);
         if let Some(epoch) = epoch.filter(|_| liveness.kraft.is_active_here()) {

@@ -181,7 +181,9 @@ impl Kraft {
     pub fn reaches_controller(&self) -> bool {
         match self.0.active.get() {
             ActiveController::Here(_) => true,
-            ActiveController::At { id, .. } => self.0.contacts.lock().get(&id).is_none_or(|it| it.problem.is_none()),
+            ActiveController::At { id, .. } => {
+                self.0.contacts.lock().get(&id).is_none_or(|contact| contact.problem.is_none())
+            }
             ActiveController::Unknown | ActiveController::Stopped => false,
         }
     }

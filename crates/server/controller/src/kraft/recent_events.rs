@@ -87,7 +87,8 @@ impl RecentEvents {
                     let event = partitions.entry(change).or_insert_with(|| change.event());
                     event.partition_count += 1;
                     if event.event_partitions.len() < MAX_NAMED_PARTITIONS {
-                        let (topic, partition) = (topic.name.clone(), number);
+                        let topic = topic.name.clone();
+                        let partition = number;
                         event.event_partitions.push(EventPartition { topic, partition, ..Default::default() });
                     }
                 }
@@ -150,7 +151,8 @@ struct Step<'a> {
 
 impl Step<'_> {
     fn changes(&self) -> impl Iterator<Item = Change> {
-        let (old, new) = (&self.old.isr, &self.new.isr);
+        let old = &self.old.isr;
+        let new = &self.new.isr;
         let shrinks = old.iter().filter(|id| !new.contains(id));
         let shrinks = shrinks.map(|&replica| Change::Shrink { replica, cause: self.absence(replica, Cause::Lagged) });
         // A leader from outside the ISR enters it by its election.
@@ -159,7 +161,8 @@ impl Step<'_> {
     }
 
     fn election(&self) -> Option<Change> {
-        let (from, to) = (self.old.leader, self.new.leader);
+        let from = self.old.leader;
+        let to = self.new.leader;
         if from == to {
             None
         } else if !self.new.has_leader() {
@@ -180,9 +183,9 @@ impl Step<'_> {
         let earlier = self.before.broker(id);
         if !self.new.replicas.contains(&id) {
             Cause::Reassigned
-        } else if earlier.is_some_and(|it| it.epoch != broker.epoch) {
+        } else if earlier.is_some_and(|earlier| earlier.epoch != broker.epoch) {
             Cause::Restarted
-        } else if broker.in_controlled_shutdown || earlier.is_some_and(|it| it.in_controlled_shutdown) {
+        } else if broker.in_controlled_shutdown || earlier.is_some_and(|earlier| earlier.in_controlled_shutdown) {
             Cause::ShutDown
         } else if broker.fenced {
             Cause::Fenced

@@ -56,7 +56,8 @@ impl Step {
 
     /// Logs a line if the step changed the role or the epoch. A sole voter has no elections to explain.
     pub(super) fn log(&self, machine: &Quorum, out: &[Output], lines: &RateLimitedLog, now: Duration) {
-        let (role, epoch) = (machine.role(), machine.epoch());
+        let role = machine.role();
+        let epoch = machine.epoch();
         if (role, epoch) == (self.role, self.epoch) || (machine.is_voter() && machine.voters().ids().count() == 1) {
             return;
         }
@@ -65,7 +66,8 @@ impl Step {
             log_abstention(machine, now);
         }
         let has_lost_quorum = out.iter().any(|output| matches!(output, Output::Alarm(Alarm::QuorumLost(_))));
-        let (reason, leader) = (self.reason(role, epoch, has_lost_quorum), machine.leader_id());
+        let reason = self.reason(role, epoch, has_lost_quorum);
+        let leader = machine.leader_id();
         // The driver warns of a lost quorum.
         if has_lost_quorum || self.is_routine(role, epoch, leader) {
             tracing::debug!(target: "quorum", from = %self.role, to = %role, epoch, leader, reason, "took a step of an election");

@@ -78,7 +78,7 @@ impl SlowFsyncs {
     pub(super) fn own(&self, now: Duration) -> Option<Duration> {
         let state = self.0.lock();
         let in_progress = Write::ALL.into_iter().filter_map(|write| state.slow_so_far(write, now));
-        in_progress.chain(state.own.and_then(|it| it.if_recent(now))).max()
+        in_progress.chain(state.own.and_then(|own| own.if_recent(now))).max()
     }
 
     /// Stores what the leader's fetch response has reported.

@@ -63,7 +63,8 @@ impl MetadataLog {
         if image.finalized_metadata_version().is_none() && current.finalized_metadata_version().is_some() {
             return Err("it has no metadata.version".to_owned());
         }
-        let (mut kraft_version, mut voters) = (0, None);
+        let mut kraft_version = 0;
+        let mut voters = None;
         for record in checkpoint.quorum {
             match record {
                 ControlRecord::KRaftVersion(level) => kraft_version = level,
@@ -78,7 +79,8 @@ impl MetadataLog {
     /// Makes a checked download durable and replaces the log with it. After a crash in between, the next start does
     /// the second step.
     pub(super) fn install_snapshot(&self, id: SnapshotId) -> Result<(), String> {
-        let (partial, complete) = (self.partial(id), self.path.join(id.file_name()));
+        let partial = self.partial(id);
+        let complete = self.path.join(id.file_name());
         let stored = self
             .disk
             .open(&partial, Open::ReadWrite)

@@ -203,7 +203,8 @@ impl Notes {
     }
 
     pub(super) fn snapshot(&mut self, bytes: i64, now: Duration) {
-        (self.report.snapshot_bytes, self.report.snapshot_at) = (bytes, now);
+        self.report.snapshot_bytes = bytes;
+        self.report.snapshot_at = now;
     }
 
     /// Publishes the driver's current state in `status`.

@@ -52,7 +52,9 @@ impl<T: Send + 'static> Worker<T> {
             thread.0.wake();
             return Ok(());
         }
-        let (slot, driver, wakeup) = (Arc::downgrade(&self.slot), self.driver.clone(), Arc::<Wakeup>::default());
+        let slot = Arc::downgrade(&self.slot);
+        let driver = self.driver.clone();
+        let wakeup = Arc::<Wakeup>::default();
         let step = move || {
             let slot = slot.upgrade()?;
             let job = slot.lock().job.take();

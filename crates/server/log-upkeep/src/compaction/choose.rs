@@ -50,7 +50,7 @@ pub(super) fn mark_uncleanable(compaction: &Compaction, log: &Log, cause: &dyn s
     raiser.raise(COMPACTION_FAILED.because(cause).partition(&name.topic, name.partition).path(log.path().display()));
 
     let mut taken = compaction.taken.lock();
-    let failures = taken.uncleanable.get(name).map_or(1, |it| it.failures + 1);
+    let failures = taken.uncleanable.get(name).map_or(1, |earlier| earlier.failures + 1);
     let next_attempt = compaction.logs.clock.monotonic() + RETRIES.exact_delay(failures);
     taken.uncleanable.insert(name.clone(), Uncleanable { _raiser: raiser, failures, next_attempt });
 }
@@ -78,13 +78,15 @@ pub(super) fn scan(compaction: &Compaction) -> Vec<Arc<Partition>> {
     let mut compacted = HashSet::new();
     let mut dirtiest = 0.0f64;
     let mut longest_delay_ms = 0;
-    for partition in compaction.logs.partitions.all().iter().filter(|it| it.log().options().compact) {
+
+    for partition in compaction.logs.partitions.all().iter().filter(|partition| partition.log().options().compact) {
         let name = partition.log().partition();
         compacted.insert(name.clone());
         let is_waiting = partition.awaited().iter().any(|awaited| awaited.is_silent);
         if is_waiting && !compaction.taken.lock().running.contains(name) {
             with_silent_replicas.push(partition.clone());
         }
+
         let Some(choice) = examine(compaction, partition) else { continue };
         let ratio = choice.cleanable.dirty_ratio();
         dirtiest = dirtiest.max(ratio);
@@ -95,7 +97,7 @@ pub(super) fn scan(compaction: &Compaction) -> Vec<Arc<Partition>> {
             mark_cleanable(compaction, name);
         }
     }
-    compaction.stats.looked(compaction.logs.clock.now_ms(), dirtiest, longest_delay_ms);
+    compaction.stats.record_scan(compaction.logs.clock.now_ms(), dirtiest, longest_delay_ms);
 
     due.shared_sort_by(|one, other| other.0.total_cmp(&one.0));
     let mut taken = compaction.taken.lock();
@@ -157,7 +159,9 @@ fn examine(compaction: &Compaction, partition: &Arc<Partition>) -> Option<Choice
 
 fn is_taken(compaction: &Compaction, partition: &TopicPartition) -> bool {
     let taken = compaction.taken.lock();
-    let waits = |it: &Uncleanable| compaction.logs.clock.monotonic() < it.next_attempt || !compaction.logs.may_repair();
+    let waits = |uncleanable: &Uncleanable| {
+        compaction.logs.clock.monotonic() < uncleanable.next_attempt || !compaction.logs.may_repair()
+    };
     taken.running.contains(partition) || taken.uncleanable.get(partition).is_some_and(waits)
 }
 
@@ -165,8 +169,9 @@ fn is_taken(compaction: &Compaction, partition: &TopicPartition) -> bool {
 pub(crate) fn uncleanable(compaction: &Compaction) -> Vec<(Arc<LogDirectory>, usize, u64)> {
     let names: HashSet<TopicPartition> = compaction.taken.lock().uncleanable.keys().cloned().collect();
     let grouped = compaction.logs.directories.grouped(&compaction.logs.partitions.all());
-    let is_corrupt =
-        |log: &Log| log.options().compact && replica_of(compaction, log.partition()).is_some_and(|it| it.is_damaged());
+    let is_corrupt = |log: &Log| {
+        log.options().compact && replica_of(compaction, log.partition()).is_some_and(|replica| replica.is_damaged())
+    };
     let of_directory = |(directory, logs): (Arc<LogDirectory>, Vec<Arc<Log>>)| {
         let uncleanable: Vec<_> =
             logs.iter().filter(|log| names.contains(log.partition()) || is_corrupt(log)).collect();

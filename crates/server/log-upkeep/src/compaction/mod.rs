@@ -61,8 +61,9 @@ impl Compaction {
 pub fn awaited(image: &ClusterImage, partition: &Partition) -> Vec<NodeId> {
     let still_behind = partition.awaited().into_iter().filter(|awaited| {
         let registration = image.partition(partition.topic_name(), partition.number());
-        registration.is_some_and(|it| {
-            it.replicas.contains(&awaited.node) && (awaited.is_silent || !it.isr.contains(&awaited.node))
+        registration.is_some_and(|registration| {
+            registration.replicas.contains(&awaited.node)
+                && (awaited.is_silent || !registration.isr.contains(&awaited.node))
         })
     });
     still_behind.map(|awaited| awaited.node).collect()
@@ -105,7 +106,7 @@ pub async fn run(compaction: Arc<Compaction>, group: TaskGroup) {
 /// run has missed the response of a replica.
 fn scan(compaction: &Compaction) -> Vec<Arc<Partition>> {
     let directories = (0..).map_while(|index| compaction.logs.directories.at(index));
-    for directory in directories.filter(|it| it.failure().is_none()) {
+    for directory in directories.filter(|directory| directory.failure().is_none()) {
         if let Err(error) = directory.write_cleaned_offsets() {
             tracing::error!(directory = %directory.path().display(), %error, "cannot write cleaner-offset-checkpoint");
         }
@@ -120,7 +121,9 @@ async fn run_one(
     group: TaskGroup,
     ended: mpsc::UnboundedSender<()>,
 ) {
-    let (log, cleaning, stop) = (choice.log.clone(), compaction.clone(), group.token().clone());
+    let log = choice.log.clone();
+    let cleaning = compaction.clone();
+    let stop = group.token().clone();
     let replicated = other_replicas::query(&compaction, &choice.partition).await;
     let done = group.blocking(move || clean(&cleaning, &choice, replicated, &options, &stop)).await;
     let done = done.unwrap_or_else(|_| {
@@ -130,6 +133,7 @@ async fn run_one(
         }
         Done::Uncleanable
     });
+
     let give_back = || compaction.taken.lock().give_back(log.partition());
     if done != Done::Nothing {
         give_back();
@@ -153,7 +157,8 @@ pub fn compact_one(compaction: &Compaction) -> bool {
     scan(compaction);
     let Some(choice) = choose::next(compaction) else { return false };
     // This thread cannot wait for other replicas.
-    let is_alone = compaction.logs.registration(&choice.partition).is_some_and(|it| it.replicas.len() == 1);
+    let is_alone =
+        compaction.logs.registration(&choice.partition).is_some_and(|registration| registration.replicas.len() == 1);
     let replicated = Replicated { offset: (!is_alone).then_some(0), behind: Vec::new() };
     let done = clean(compaction, &choice, replicated, &Options::of(compaction), &CancellationToken::new());
     compaction.taken.lock().give_back(choice.log.partition());
@@ -237,7 +242,8 @@ fn clean(
 }
 
 fn report_run(compaction: &Compaction, choice: &Choice, cleaned: &Cleaned, took: Duration) {
-    let (partition, stats) = (choice.log.partition(), cleaned.stats);
+    let partition = choice.log.partition();
+    let stats = cleaned.stats;
     compaction.stats.record(&stats, took);
     if cleaned.lacks_space {
         tracing::warn!(%partition, "compaction has skipped a segment whose copy does not fit; free some disk space");

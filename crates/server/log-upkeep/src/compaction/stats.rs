@@ -28,9 +28,11 @@ struct Numbers {
 
 impl Stats {
     /// Records the result of a scan of all logs.
-    pub(super) fn looked(&self, now_ms: TimestampMs, dirtiest: f64, longest_delay_ms: i64) {
+    pub(super) fn record_scan(&self, now_ms: TimestampMs, dirtiest: f64, longest_delay_ms: i64) {
         let mut numbers = self.numbers.lock();
-        (numbers.last_look_ms, numbers.dirtiest, numbers.longest_delay_ms) = (now_ms, dirtiest, longest_delay_ms);
+        numbers.last_look_ms = now_ms;
+        numbers.dirtiest = dirtiest;
+        numbers.longest_delay_ms = longest_delay_ms;
     }
 
     /// Counts bytes that a run has read or written.
@@ -41,12 +43,14 @@ impl Stats {
     /// Records a finished run.
     pub(super) fn record(&self, stats: &CleanStats, took: Duration) {
         let mut numbers = self.numbers.lock();
-        (numbers.last, numbers.last_took) = (*stats, took);
+        numbers.last = *stats;
+        numbers.last_took = took;
     }
 
     pub fn print(&self, compaction: &Compaction, page: &mut Page) {
         let numbers = *self.numbers.lock();
         page.counter("kafka_utils_throttler_cleaner_io_count", &[], self.bytes.value());
+
         let mut cleaner = |name: &str, value: f64| page.gauge(&format!("kafka_log_logcleaner_{name}"), &[], value);
         let share = |part: u64, all: u64| if all == 0 { 0.0 } else { (100.0 * part as f64 / all as f64).trunc() };
         // The threads belong to the runtime, which replaces dead ones.
@@ -55,9 +59,11 @@ impl Stats {
         cleaner("max_buffer_utilization_percent", (100.0 * numbers.last.map_utilization).trunc());
         cleaner("max_clean_time_secs", numbers.last_took.as_secs() as f64);
         cleaner("max_compaction_delay_secs", (numbers.longest_delay_ms / 1000) as f64);
+
         let since = compaction.logs.clock.now_ms().saturating_sub(numbers.last_look_ms);
         page.gauge("kafka_log_logcleanermanager_max_dirty_percent", &[], (100.0 * numbers.dirtiest).trunc());
         page.gauge("kafka_log_logcleanermanager_time_since_last_run_ms", &[], since as f64);
+
         for (directory, count, bytes) in uncleanable(compaction) {
             let path = directory.path().display().to_string();
             let labels = [("logDirectory", path.as_str())];

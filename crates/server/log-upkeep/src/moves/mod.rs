@@ -125,7 +125,9 @@ impl Moves {
     /// Cancels the moves of the balancer.
     pub fn cancel_for_balancer(&self) {
         let table = self.table.lock();
-        table.moving.values().filter(|it| it.origin == Origin::Balancer).for_each(|it| it.cancel.cancel());
+        for moving in table.moving.values().filter(|moving| moving.origin == Origin::Balancer) {
+            moving.cancel.cancel();
+        }
     }
 
     /// Is this partition being moved? Then it is not compacted.
@@ -182,6 +184,7 @@ fn start(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize, origin: 
         None if partition.directory() == target => return ErrorCode::None,
         _ => {}
     }
+
     if moves.stop.is_cancelled() {
         return ErrorCode::KafkaStorageError;
     }
@@ -190,12 +193,18 @@ fn start(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize, origin: 
     {
         return code;
     }
+
     let former = table.moving.remove(&name);
     table.next += 1;
-    let (number, progress, cancel) = (table.next, Arc::new(MoveProgress::default()), moves.stop.child_token());
+    let number = table.next;
+    let progress = Arc::new(MoveProgress::default());
+    let cancel = moves.stop.child_token();
     let task = {
-        let (tasks, moves, partition) = (&moves.tasks, moves.clone(), partition.clone());
-        let (progress, cancel) = (progress.clone(), cancel.clone());
+        let tasks = &moves.tasks;
+        let moves = moves.clone();
+        let partition = partition.clone();
+        let progress = progress.clone();
+        let cancel = cancel.clone();
         tasks.spawn(async move {
             if let Some(former) = former {
                 former.cancel.cancel();
@@ -209,6 +218,7 @@ fn start(moves: &Arc<Moves>, partition: &Arc<Partition>, target: usize, origin: 
             }
         })
     };
+
     table.moving.insert(name, Moving { number, target, origin, started: tasks::now(), progress, cancel, task });
     ErrorCode::None
 }
@@ -246,7 +256,8 @@ async fn run(
     if partition.directory() == target {
         return;
     }
-    let (working, moving) = (moves.clone(), partition.clone());
+    let working = moves.clone();
+    let moving = partition.clone();
     let done = tokio::task::spawn_blocking(move || {
         let _slot = slot;
         move_log(&working, &moving, target, origin, &progress, &cancel)
@@ -276,6 +287,7 @@ fn move_log(
     let to = moves.logs.directories.at(target).ok_or_else(unknown)?;
     let log = partition.log();
     let first_size = partition.size_on_disk();
+
     let pace = |bytes| {
         // What producers write meanwhile is not held to the balancer's rate, or its move might never end.
         let rate = bytes_per_second(moves, origin == Origin::Balancer && progress.bytes() <= first_size);
@@ -288,11 +300,14 @@ fn move_log(
             storage::MoveControl::Continue
         }
     };
+
     let settled = || partition.set_directory(target);
     tracing::info!(%partition, from = %from.path().display(), to = %to.path().display(), "moving a replica to another log directory");
     match to.move_log(log, from, Move::new(progress, &pace, &settled))? {
         Ok(removal) => {
-            removal.into_iter().for_each(|removal| moves.logs.directories.later(removal));
+            for removal in removal {
+                moves.logs.directories.later(removal);
+            }
             tracing::info!(%partition, to = %to.path().display(), bytes = progress.bytes(), "moved a replica to another log directory");
         }
         Err(storage::MoveControl::Stop) => tracing::info!(%partition, "a replica move was interrupted by the shutdown"),

@@ -104,7 +104,9 @@ async fn report(moves: &Moves) -> Result<(), String> {
 
 /// The replicas whose directory differs from the one in the metadata.
 fn misplaced_replicas(moves: &Moves) -> Vec<(Uuid, Uuid, i32)> {
-    let (image, node, directories) = (moves.logs.cluster.image(), moves.logs.node, &moves.logs.directories);
+    let image = moves.logs.cluster.image();
+    let node = moves.logs.node;
+    let directories = &moves.logs.directories;
     let open = moves.logs.partitions.all().into_iter().filter_map(|replica| {
         let registration = image.topic_by_id(replica.topic_id())?.partitions.get(&replica.number())?;
         Some((assignment_due(directories, node, &replica, registration)?, replica.topic_id(), replica.number()))
@@ -112,7 +114,7 @@ fn misplaced_replicas(moves: &Moves) -> Vec<(Uuid, Uuid, i32)> {
     // The only replica stays the leader, so that consumers get CORRUPT_MESSAGE instead of waiting for one.
     let corrupt = directories.damaged().into_iter().filter_map(|name| {
         let topic = image.topic(&name.topic)?;
-        let registration = topic.partitions.get(&name.partition).filter(|it| it.replicas.len() > 1)?;
+        let registration = topic.partitions.get(&name.partition).filter(|partition| partition.replicas.len() > 1)?;
         let is_due = registration.directory_of(node)? != Uuid::DIRECTORY_LOST;
         is_due.then_some((Uuid::DIRECTORY_LOST, topic.id, name.partition))
     });

@@ -13,7 +13,8 @@ impl Scrubber {
     /// Has another replica verify its committed log, and checks that it has each of this log's intact batches that
     /// compaction has not removed.
     pub(super) async fn compare_with(&self, node: NodeId, partition: &Partition) -> Result<(), Unavailable> {
-        let (end, own) = (partition.high_watermark(), self.gap_limits(partition).await.ok_or(Unavailable::Absent)?);
+        let end = partition.high_watermark();
+        let own = self.gap_limits(partition).await.ok_or(Unavailable::Absent)?;
         let mut offset = match partition.log().options().compact {
             true => end,
             false => self.others(partition).known_gaps_on(node).await.max(own.known).min(end),
@@ -39,14 +40,17 @@ impl Scrubber {
         range: Range<Offset>,
     ) -> Result<Offset, Unavailable> {
         let report = self.others(partition).read_on(node, range.clone(), Gaps::Allowed, true).await?;
-        let (mut expected, mut missing) = (range.start, Vec::new());
+        let mut expected = range.start;
+        let mut missing = Vec::new();
         for batch in Batches::stored(&report.records).map_while(Result::ok) {
             // A compressed message of format 0 or 1 names only its last offset.
-            missing
-                .extend((batch.base_offset() > expected && !batch.is_legacy()).then(|| expected..batch.base_offset()));
+            if batch.base_offset() > expected && !batch.is_legacy() {
+                missing.push(expected..batch.base_offset());
+            }
             expected = batch.next_offset();
         }
         missing.push(expected..report.next_offset);
+
         for mut gap in missing {
             while !gap.is_empty() {
                 gap.start = match self.read(partition, gap.clone(), Gaps::Allowed).await.ok_or(Unavailable::Absent)? {

@@ -50,7 +50,8 @@ async fn query_leaders(scrubber: &Scrubber, confirmed: &Notify) {
 
 /// Returns whether the leader has responded.
 async fn query_leader(scrubber: &Scrubber, partition: &Partition) -> bool {
-    let ((leader, epoch), own) = (partition.current_leader(), partition.explained_log_start());
+    let (leader, epoch) = partition.current_leader();
+    let own = partition.explained_log_start();
     let mut query = ReplicaQuery::default();
     query.set_log_start(own.to_field());
     let leader_start = match partition.query(&scrubber.brokers, leader, query).await {
@@ -58,7 +59,8 @@ async fn query_leader(scrubber: &Scrubber, partition: &Partition) -> bool {
         Err(PeerError::Unsupported(_)) => None,
         _ => return false,
     };
-    match leader_start.map(|it| it.offset) {
+
+    match leader_start.map(|start| start.offset) {
         // Apache Kafka and earlier versions accept any start.
         None => partition.set_later_start(epoch, Some(LaterStart::Tolerated)),
         Some(offset) if offset >= own.offset => partition.set_later_start(epoch, None),

@@ -78,7 +78,9 @@ async fn check_inherited_gaps(scrubber: &Scrubber) {
 async fn list_and_save(scrubber: &Scrubber) -> Vec<Arc<Partition>> {
     let mut corrupt = scrubber.logs.partitions.all();
     corrupt.retain(|partition| partition.is_damaged());
-    let first = |it: &Arc<Partition>| Some((it.log().partition().clone(), it.corrupt_segments().pop_first()?.0));
+    let first = |partition: &Arc<Partition>| {
+        Some((partition.log().partition().clone(), partition.corrupt_segments().pop_first()?.0))
+    };
     let entries = corrupt.iter().filter_map(first).collect();
     scrubber.save(ScanFile::Corrupt, entries).await;
     corrupt
@@ -88,16 +90,21 @@ async fn repair(scrubber: &Scrubber, partition: &Partition) {
     let mut unrepaired = None;
     for (base, found_with) in partition.corrupt_segments() {
         let segment = partition.log().segment_range(base);
-        let Some(segment) = segment.filter(|it| it.start == base && it.end > partition.local_start()) else {
+        let Some(segment) = segment.filter(|segment| segment.start == base && segment.end > partition.local_start())
+        else {
             partition.forget_corruption(base);
             continue;
         };
+
         let Some(limits) = scrubber.gap_limits(partition).await else { continue };
+        // Gaps are tolerated only where the log is known to have some. If the strict repair fails, the rule under which
+        // the corruption was found is tried too.
         let gaps = if limits.known > base { found_with } else { Gaps::Rejected };
         let mut is_repaired = patch(scrubber, partition, segment.clone(), gaps).await;
         if is_repaired == Some(false) && found_with < gaps {
             is_repaired = patch(scrubber, partition, segment, found_with).await;
         }
+
         match is_repaired {
             Some(true) => {
                 tracing::warn!(%partition, segment = base, "repaired a corrupt segment; check the disk");
@@ -108,6 +115,7 @@ async fn repair(scrubber: &Scrubber, partition: &Partition) {
             None => {}
         }
     }
+
     let Some(gaps) = unrepaired else { return };
     let is_replaceable = can_be_replaced(scrubber, partition, gaps).await;
     partition.set_replaceable(is_replaceable);
@@ -115,7 +123,9 @@ async fn repair(scrubber: &Scrubber, partition: &Partition) {
 
 /// Returns whether the segment was repaired, or `None` if the local log cannot be changed now.
 async fn patch(scrubber: &Scrubber, partition: &Partition, segment: Range<Offset>, gaps: Gaps) -> Option<bool> {
-    let (mut patches, mut offset, mut max_bytes) = (Patches::new(), segment.start, MAX_PATCH_BYTES);
+    let mut patches = Patches::new();
+    let mut offset = segment.start;
+    let mut max_bytes = MAX_PATCH_BYTES;
     while offset < segment.end {
         offset = match scrubber.read(partition, offset..segment.end, gaps).await? {
             Verified::Intact { next_offset, .. } => next_offset,
@@ -139,6 +149,7 @@ async fn patch(scrubber: &Scrubber, partition: &Partition, segment: Range<Offset
             }
         };
     }
+
     // Only a closed segment can be rewritten.
     if segment.start >= partition.log().closed_end() {
         scrubber.with_log(partition, Log::roll).await?;
@@ -163,7 +174,8 @@ async fn fetch(
     gaps: Gaps,
     max_bytes: usize,
 ) -> Option<Vec<u8>> {
-    let (mut records, mut nodes) = (Vec::new(), scrubber.others(partition).nodes());
+    let mut records = Vec::new();
+    let mut nodes = scrubber.others(partition).nodes();
     'range: while !range.is_empty() {
         for index in 0..nodes.len() {
             if let Ok(response) = scrubber.others(partition).read_on(nodes[index], range.clone(), gaps, true).await
@@ -193,6 +205,7 @@ async fn can_be_replaced(scrubber: &Scrubber, partition: &Partition, gaps: Gaps)
     if others.len() < partition.others_needed() {
         return false;
     }
+
     let mut has_intact_copy = false;
     for node in others {
         // The new copy comes from the leader, and any member of the ISR can succeed this one as the leader.
@@ -216,7 +229,8 @@ async fn can_be_replaced(scrubber: &Scrubber, partition: &Partition, gaps: Gaps)
 async fn check_source(scrubber: &Scrubber, partition: &Partition, node: NodeId) -> Result<(), Unavailable> {
     scrubber.compare_with(node, partition).await?;
     for (base, _) in partition.corrupt_segments().into_iter().filter(|(_, gaps)| *gaps == Gaps::Rejected) {
-        let end = partition.log().segment_range(base).map_or(base, |it| it.end.min(partition.high_watermark()));
+        let end =
+            partition.log().segment_range(base).map_or(base, |segment| segment.end.min(partition.high_watermark()));
         scrubber.others(partition).verify_on(node, base..end, Gaps::Rejected).await?;
     }
     Ok(())

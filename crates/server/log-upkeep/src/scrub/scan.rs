@@ -48,31 +48,38 @@ pub(super) async fn run(scrubber: Arc<Scrubber>) {
 async fn pass(scrubber: &Scrubber, bytes_per_second: f64) -> Duration {
     let position = scrubber.load(ScanFile::Position).await.pop_first();
     let mut partitions = scrubber.logs.partitions.all();
-    partitions.retain(|it| it.local_start() < it.log_end());
+    partitions.retain(|partition| partition.local_start() < partition.log_end());
     partitions.shared_sort_by(|one, other| one.log().partition().cmp(other.log().partition()));
     // A pass can take days, and must not keep the files of deleted partitions open.
-    let partitions: Vec<_> = partitions.into_iter().map(|it| Arc::downgrade(&it)).collect();
-    let (mut duration, mut save_at) = (Duration::ZERO, SAVE_INTERVAL);
+    let partitions: Vec<_> = partitions.into_iter().map(|partition| Arc::downgrade(&partition)).collect();
+
+    let mut duration = Duration::ZERO;
+    let mut save_at = SAVE_INTERVAL;
     for partition in partitions {
         let Some(partition) = partition.upgrade() else { continue };
-        let (name, end) = (partition.log().partition(), partition.log_end());
+        let name = partition.log().partition();
+        let end = partition.log_end();
         let mut offset = match &position {
             Some((saved, _)) if name < saved => continue,
             Some((saved, offset)) if name == saved => *offset,
             _ => 0,
         };
+
         let Some(mut gaps) = scrubber.gap_limits(&partition).await else { continue };
         let mut has_markers = false;
         while let Some((next_offset, read)) = check(scrubber, &partition, offset..end, &mut gaps).await {
             has_markers |= read.has_markers;
             let last = next_offset - 1;
-            let ends_segment = partition.log().segment_range(last).is_none_or(|it| it.end.min(end) == next_offset);
+            let ends_segment =
+                partition.log().segment_range(last).is_none_or(|segment| segment.end.min(end) == next_offset);
             // A corrupt log has its transaction indexes checked in the pass after its repair.
             if ends_segment && std::mem::take(&mut has_markers) && !partition.is_damaged() {
                 scrubber.with_log(&partition, move |log| log.check_txn_index(last)).await;
             }
+
             let cost = Duration::from_secs_f64(read.bytes.max(MIN_READ_COST) as f64 / bytes_per_second);
-            (offset, duration) = (next_offset, duration + cost);
+            offset = next_offset;
+            duration += cost;
             if duration >= save_at {
                 scrubber.save(ScanFile::Position, BTreeMap::from([(name.clone(), offset)])).await;
                 save_at = duration + SAVE_INTERVAL;
@@ -97,6 +104,7 @@ pub(super) async fn check(
     if range.start < gaps.known {
         range.end = range.end.min(gaps.known);
     }
+
     let rule = if is_inherited { Gaps::Rejected } else { Gaps::Allowed };
     let check = |range, rule| scrubber.with_log(partition, move |log| log.check_batches(range, READ_BYTES, rule));
     let Checked { corruption, next_offset, bytes, has_markers } = check(range.clone(), rule).await?;
@@ -104,11 +112,14 @@ pub(super) async fn check(
         scrubber.counts.scanned_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         return Some((next_offset, Read { bytes, has_markers }));
     };
+
     let segment = partition.log().segment_range(range.start)?;
+    // If the batches pass when gaps are allowed, the finding is a gap and no corrupt batch.
     if check(range.start..next_offset, Gaps::Allowed).await?.corruption.is_some() {
         partition.note_corruption(segment.start, Gaps::Allowed, &reason);
         return Some((next_offset, Read::default()));
     }
+
     // The policy can change and compaction can run during a pass.
     gaps.known = gaps.known.max(scrubber.gap_limits(partition).await?.known);
     let rest = range.start..segment.end;
@@ -116,6 +127,7 @@ pub(super) async fn check(
     let Some(gap) = gap.filter(|gap| gaps.judge(gap.end, partition.log_start()) == GapVerdict::Unconfirmed) else {
         return Some((next_offset, Read::default()));
     };
+
     match scrubber.others(partition).examine_gap(gap, gaps.inherited).await {
         Finding::Loss => {
             partition.note_corruption(segment.start, Gaps::Rejected, &reason);

@@ -214,7 +214,9 @@ impl Driver {
         });
         // After a failure, too, the next attempt comes after as many bytes again.
         self.since_snapshot = 0;
-        let (now, log, image) = (self.now(), self.log.clone(), self.committed.published().clone());
+        let now = self.now();
+        let log = self.log.clone();
+        let image = self.committed.published().clone();
         self.disk.snapshots.start(now.monotonic, move || {
             let checkpoint = MetadataSnapshot { quorum, records: Vec::new(), last_contained_ms: now.wall_ms };
             log.sync()?;
