@@ -289,7 +289,10 @@ impl Leader {
     fn advance(&mut self) -> Option<Offset> {
         // A new leader can withhold records that its predecessor has committed, so `local_end` alone is no bound.
         debug_assert!(self.high_watermark <= self.local_end.max(self.start), "high watermark above the log end");
-        debug_assert!(self.followers.iter().all(|it| it.node != self.view.node), "the leader follows itself");
+        debug_assert!(
+            self.followers.iter().all(|follower| follower.node != self.view.node),
+            "the leader follows itself"
+        );
 
         if !self.has_enough_in_sync() {
             return None;

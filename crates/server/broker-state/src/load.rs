@@ -35,13 +35,15 @@ impl Node {
     /// Samples the traffic of all replicas.
     pub fn sample_traffic(&self) {
         let Some(broker) = &self.broker else { return };
-        let (now, window) = (self.clock.monotonic(), self.traffic_window());
+        let now = self.clock.monotonic();
+        let window = self.traffic_window();
         broker.partitions.for_each(|partition| partition.sample_traffic(now, window));
     }
 
     /// The load, with the replicas for which `is_listed` holds. Their `topic` is still empty in that call.
     pub fn load(&self, is_listed: &mut dyn FnMut(&str, &ReplicaLoad) -> bool) -> Load {
-        let (now, window) = (self.clock.monotonic(), self.traffic_window());
+        let now = self.clock.monotonic();
+        let window = self.traffic_window();
         let directories = self.disks().into_iter().flatten().collect();
         let delete_delay_ms = Some(self.delete_delay().as_millis() as u64);
         let mut load = Load { directories, delete_delay_ms, ..Load::default() };
@@ -52,7 +54,8 @@ impl Node {
             // A follower appends the same records as its leader.
             let rates = [if is_leader { measured.recent[0] } else { 0.0 }, measured.recent[1]];
             let [written, served] = measured.means;
-            let (number, bytes) = (partition.number(), partition.size_on_disk());
+            let number = partition.number();
+            let bytes = partition.size_on_disk();
             let replica = ReplicaLoad {
                 topic: String::new(),
                 partition: number,

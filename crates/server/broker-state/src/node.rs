@@ -282,7 +282,8 @@ impl Node {
 
     /// Logs that a disk is full, at most once a minute however many producers are rejected.
     pub fn warn_of_full_disk(&self, error: &StorageError) {
-        let (now, last) = (self.clock.now_ms(), self.full_disk_warned_ms.load(Ordering::Relaxed));
+        let now = self.clock.now_ms();
+        let last = self.full_disk_warned_ms.load(Ordering::Relaxed);
         let due = last == NO_TIMESTAMP || !(0..FULL_DISK_WARNING_EVERY_MS).contains(&now.saturating_sub(last));
         let swap = |last| self.full_disk_warned_ms.compare_exchange(last, now, Ordering::Relaxed, Ordering::Relaxed);
         if due && swap(last).is_ok() {

@@ -159,7 +159,8 @@ fn check_alone(resource: &ConfigResource, name: &Str, value: &Str) -> Result<(),
 /// The history's records have no keys, so compaction would remove them all. A removed policy could inherit it.
 fn check_history_policy(resource: &ConfigResource, present: &Configs, configs: &Configs) -> Result<(), Refusal> {
     let is_history = resource.kind == ConfigResourceType::TOPIC && resource.name.as_str() == CHANGE_HISTORY;
-    let (before, after) = (present.get("cleanup.policy"), configs.get("cleanup.policy"));
+    let before = present.get("cleanup.policy");
+    let after = configs.get("cleanup.policy");
     if is_history && before != after && after.is_none_or(|policy| policy.contains("compact")) {
         let message = format!(
             "{CHANGE_HISTORY} needs cleanup.policy=delete, because compaction would remove all its entries; to keep \

@@ -127,7 +127,8 @@ async fn serve_port(port: Port, probes: Arc<Probes>, stop: CancellationToken) {
             let listener = socket.and_then(TcpListener::from_std);
             listener.inspect_err(|error| tracing::error!(%error, "cannot serve the metrics listener")).ok()
         });
-        stop.run_until_cancelled(tasks::join_all(listeners.map(|it| serve(it, probes.clone())).collect())).await;
+        stop.run_until_cancelled(tasks::join_all(listeners.map(|listener| serve(listener, probes.clone())).collect()))
+            .await;
     };
     if let Err(error) = tasks::run_isolated("http", Box::pin(work)).await {
         tracing::error!(%error, "cannot serve the metrics listener");
@@ -169,8 +170,8 @@ async fn health(State(probes): State<Arc<Probes>>) -> (StatusCode, String) {
     let not_serving = (StatusCode::SERVICE_UNAVAILABLE, "not serving\n".to_owned());
     let Some(node) = probes.node.get() else { return not_serving };
     // In an outage of the store, the brokers still serve all other topics, and a load balancer must keep them.
-    let is_outage =
-        !node.fitness.has_fit_peer() && node.fitness.problems().iter().all(|it| it.cause == Cause::DeniedStore);
+    let is_outage = !node.fitness.has_fit_peer()
+        && node.fitness.problems().iter().all(|problem| problem.cause == Cause::DeniedStore);
     match health_problems(node) {
         Some(reason) if !is_outage => (StatusCode::SERVICE_UNAVAILABLE, format!("not serving: {reason}\n")),
         _ if !is_serving(node) || lacks_token_keys(node) => not_serving,
@@ -181,7 +182,9 @@ async fn health(State(probes): State<Arc<Probes>>) -> (StatusCode, String) {
 /// The cause and the remedy of each problem; `None` for a fit node.
 fn health_problems(node: &Node) -> Option<String> {
     let problems = node.fitness.problems();
-    let texts = problems.iter().map(|it| format!("{}: {}; {}", it.cause.name(), it.describe(), it.cause.remedy()));
+    let texts = problems
+        .iter()
+        .map(|problem| format!("{}: {}; {}", problem.cause.name(), problem.describe(), problem.cause.remedy()));
     (!problems.is_empty()).then(|| texts.collect::<Vec<_>>().join("\n"))
 }
 
@@ -221,7 +224,7 @@ fn is_serving(node: &Node) -> bool {
                 .image()
                 .broker(node.id)
                 .is_some_and(|it| it.is_active() && it.incarnation_id == node.incarnation_id)
-                && node.directories.iter().any(|it| !it.is_offline())
+                && node.directories.iter().any(|directory| !directory.is_offline())
         }
         None => node.kraft.reaches_controller(),
     }
@@ -236,6 +239,7 @@ fn lacks_token_keys(node: &Node) -> bool {
 fn replicas_out_of_sync(node: &Node) -> usize {
     let image = node.cluster.image();
     let partitions = image.topics().flat_map(|topic| topic.partitions.values());
-    let own = partitions.filter(|it| it.replicas.contains(&node.id) && !it.adding_replicas.contains(&node.id));
+    let own = partitions
+        .filter(|partition| partition.replicas.contains(&node.id) && !partition.adding_replicas.contains(&node.id));
     own.filter(|it| !it.isr.contains(&node.id)).count()
 }

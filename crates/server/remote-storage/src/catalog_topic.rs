@@ -32,12 +32,12 @@ const LIFTED: [(&str, &str); 4] = [
 
 /// This prevents mistakes. Only ACLs stop a client that uses a broker's client id.
 pub fn may_produce(client_id: &str) -> bool {
-    client_id == ADMIN_CLIENT_ID || BROKER_CLIENT_IDS.iter().any(|it| client_id.starts_with(it))
+    client_id == ADMIN_CLIENT_ID || BROKER_CLIENT_IDS.iter().any(|id| client_id.starts_with(id))
 }
 
 /// Why this client may not delete the topic. An operator must be able to replace one that is beyond repair.
 pub fn why_needed(image: &ClusterImage, client_id: &str) -> Option<String> {
-    let user = image.topics().find(|it| is_enabled(image, &it.name, "remote.storage.enable"));
+    let user = image.topics().find(|topic| is_enabled(image, &topic.name, "remote.storage.enable"));
     user.filter(|_| client_id != ADMIN_CLIENT_ID).map(|_| {
         format!(
             "{CATALOG_TOPIC} lists the remote segments of tiered and diskless topics; delete those topics first. If it \

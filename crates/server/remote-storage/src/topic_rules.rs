@@ -112,7 +112,7 @@ impl Remote {
             )
         };
         // First, so that no segment is deleted between the check of the offsets and the change.
-        for broker in topic.partitions.values().flat_map(|it| electable(it)).collect::<BTreeSet<_>>() {
+        for broker in topic.partitions.values().flat_map(|partition| electable(partition)).collect::<BTreeSet<_>>() {
             let problem = match self.has_unlimited_local_retention(name, broker).await {
                 Ok(true) => continue,
                 Ok(false) => format!("broker {broker} applies a local retention to it"),
@@ -162,7 +162,7 @@ impl Remote {
             return Err(code);
         }
         let value = |key: &str| -> Option<i64> {
-            described.configs.iter().find(|it| it.name.as_str() == key)?.value.as_ref()?.trim().parse().ok()
+            described.configs.iter().find(|config| config.name.as_str() == key)?.value.as_ref()?.trim().parse().ok()
         };
         Ok(RETENTION_KEYS.into_iter().all(|[local, total]| {
             value(local).filter(|it| *it != -2).or_else(|| value(total)).is_some_and(|limit| limit < 0)

@@ -102,7 +102,7 @@ impl MetadataCache {
     pub fn is_adding(&self, broker: NodeId, topic_id: Uuid, number: i32) -> bool {
         let image = self.image();
         let partition = image.topic_by_id(topic_id).and_then(|topic| topic.partitions.get(&number));
-        partition.is_some_and(|it| it.adding_replicas.contains(&broker))
+        partition.is_some_and(|partition| partition.adding_replicas.contains(&broker))
     }
 
     /// True if the broker stopped being active within this time.
@@ -116,8 +116,9 @@ impl MetadataCache {
     }
 
     fn record_departures(&self, next: &ClusterImage) {
-        let (image, mut departures) = (self.image(), self.0.departures.lock());
-        let left = image.brokers().values().filter(|it| it.is_active() && !next.is_active(it.id));
+        let image = self.image();
+        let mut departures = self.0.departures.lock();
+        let left = image.brokers().values().filter(|broker| broker.is_active() && !next.is_active(broker.id));
         departures.extend(left.map(|it| (it.id, tasks::now())));
         departures.retain(|&id, _| next.broker(id).is_some());
     }

@@ -171,7 +171,9 @@ impl Directories {
             loaded.retain(|name, (log, _)| log.log_end_offset() > 0 || spellings.claim(name).is_ok());
             spellings
         });
-        let (damaged, loaded, removals) = (Mutex::new(damaged), Mutex::new(loaded), Arc::default());
+        let damaged = Mutex::new(damaged);
+        let loaded = Mutex::new(loaded);
+        let removals = Arc::default();
         let deleted_topics = Mutex::default();
         let incomplete = all
             .all()

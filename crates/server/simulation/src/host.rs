@@ -34,7 +34,8 @@ impl Host {
     /// Does what [`Server::start`] does, with the simulation's clock, randomness, network and object store. The
     /// listeners are reached at `127.0.0.1`.
     pub fn start(&self, options: ServerOptions) -> oneshot::Receiver<Result<Server, StartError>> {
-        let (simulation, id) = (self.simulation.clone(), self.id);
+        let simulation = self.simulation.clone();
+        let id = self.id;
         let options = ServerOptions {
             clock: simulation.clock.clone(),
             random: Random::seeded(simulation.random.next_u64()),

@@ -99,7 +99,9 @@ impl Outbound {
 impl Network {
     /// A network whose latencies follow from the seed.
     pub fn new(seed: u64, executor: Executor, clock: Clock) -> Network {
-        let (random, healed, state) = (Random::seeded(seed ^ 0x4e7), Notify::new(), Mutex::default());
+        let random = Random::seeded(seed ^ 0x4e7);
+        let healed = Notify::new();
+        let state = Mutex::default();
         Network(Arc::new(Shared { executor, clock, random, healed, added_latency: Mutex::default(), state }))
     }
 
@@ -178,7 +180,8 @@ impl Network {
 
     /// Blocks all connections between a node and its peers until the network heals. New connections work.
     pub fn make_half_open(&self, node: NodeId) {
-        let (state, until) = (self.0.state.lock(), self.0.clock.monotonic() + Duration::from_secs(3_600));
+        let state = self.0.state.lock();
+        let until = self.0.clock.monotonic() + Duration::from_secs(3_600);
         let wires = state.wires.iter().filter_map(Weak::upgrade);
         wires.filter(|wire| wire.hosts.contains(&node)).for_each(|wire| *wire.silent_until.lock() = until);
     }
@@ -278,8 +281,10 @@ impl Network {
     /// Starts the task that carries the frames of one direction, also after their sender has ended. The close follows
     /// the last frame.
     fn direction(&self, wire: &Arc<Wire>, from: NodeId, to: NodeId) -> End {
-        let ((frames, mut on_the_way), (arrived, inbound)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
-        let (network, wire) = (self.clone(), wire.clone());
+        let (frames, mut on_the_way) = mpsc::unbounded_channel();
+        let (arrived, inbound) = mpsc::unbounded_channel();
+        let network = self.clone();
+        let wire = wire.clone();
         let _network = self.0.executor.enter(CLIENTS);
         tasks::spawn(async move {
             let blocked_until = || network.cut_until(from, to).max(*wire.silent_until.lock());

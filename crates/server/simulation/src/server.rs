@@ -69,7 +69,8 @@ impl Ports {
         let numbers: Vec<u16> =
             listeners.all.iter().map(|it| if it.port == 0 { network.free_port() } else { it.port }).collect();
         numbers.iter().for_each(|port| network.bind((host, *port)));
-        let (network, node) = (network.clone(), node.clone());
+        let network = network.clone();
+        let node = node.clone();
         Ports { network, host, owner, node, numbers, is_strict: false, by_role: Default::default() }
     }
 
@@ -96,7 +97,8 @@ impl Ports {
 impl Listeners for Ports {
     fn open(&mut self, node: &Arc<Node>, role: Role) {
         for index in self.of_role(role) {
-            let (configured, security) = (&node.settings.listeners().all[index], node.listener_security[index].clone());
+            let configured = &node.settings.listeners().all[index];
+            let security = node.listener_security[index].clone();
             let router = broker::parts::router(node, &configured.name, security, role == Role::Controller);
             let listener = Listener {
                 owner: self.owner,
@@ -151,7 +153,8 @@ async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &Cance
     let mut may_close = router.for_controllers || !is_strict;
     let session = router.connected(info);
     let mut in_flight: VecDeque<InFlight> = VecDeque::new();
-    let (mut is_open, mut stopped) = (true, pin!(stop.cancelled()));
+    let mut is_open = true;
+    let mut stopped = pin!(stop.cancelled());
     // A throttled connection is not read until this ends.
     let mut pause: Option<BoxFuture<'static, ()>> = None;
     poll_fn(|context| {
@@ -174,7 +177,8 @@ async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &Cance
                 }
             }
             pause.take_if(|pause| pause.as_mut().poll(context).is_ready());
-            let (mut started, mut has_closed) = (0, false);
+            let mut started = 0;
+            let mut has_closed = false;
             while is_open && pause.is_none() && !router.blocks_later_requests(&session) {
                 match end.inbound.poll_recv(context) {
                     Poll::Ready(Some(frame)) => {

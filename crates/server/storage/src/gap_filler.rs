@@ -80,7 +80,7 @@ impl GapFiller {
             aborted.entries.push(entry);
             last_offset += 1;
         }
-        aborted.entries.shared_sort_by_key(|it| it.last_offset);
+        aborted.entries.shared_sort_by_key(|entry| entry.last_offset);
 
         let mut index = IndexBuilder::new(gap.start);
         index.add(&batches).ok()?;

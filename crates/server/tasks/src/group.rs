@@ -45,7 +45,8 @@ impl TaskGroup {
     /// receiver gets an error if the work was skipped or panicked.
     pub fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
         let (sender, result) = oneshot::channel();
-        let (tracked, stop) = (self.tracker.token(), self.stop.clone());
+        let tracked = self.tracker.token();
+        let stop = self.stop.clone();
         super::spawn_blocking(move || {
             let _tracked = tracked;
             // Skipped work is dropped before `stop` returns, because it may hold the lock of a log directory.

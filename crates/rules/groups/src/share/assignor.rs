@@ -38,7 +38,8 @@ pub(super) fn assign(group: &ShareGroup, topics: &Topics) -> Vec<Partitions> {
         let target = group.targets.get(id).into_iter().flat_map(|target| each(target));
         target.for_each(|partition| previous.entry(partition).or_default().push(index));
     }
-    let (mut targets, mut totals) = (vec![Partitions::new(); group.members.len()], vec![0; group.members.len()]);
+    let mut targets = vec![Partitions::new(); group.members.len()];
+    let mut totals = vec![0; group.members.len()];
     for (members, partitions) in classes.iter().filter(|(_, partitions)| !partitions.is_empty()) {
         for (&(id, number), owners) in partitions.iter().zip(balance(members, partitions, &previous, &totals)) {
             for member in owners {
@@ -59,7 +60,8 @@ fn balance(
 ) -> Vec<BTreeSet<usize>> {
     let sharing = members.len().div_ceil(partitions.len());
     let pairs = sharing * partitions.len();
-    let (quota, mut extras) = (pairs / members.len(), pairs % members.len());
+    let quota = pairs / members.len();
+    let mut extras = pairs % members.len();
     let mut loads: BTreeMap<usize, usize> = members.iter().map(|&member| (member, 0)).collect();
     let mut all_owners = vec![BTreeSet::new(); partitions.len()];
     for (partition, owners) in partitions.iter().zip(&mut all_owners) {

@@ -31,11 +31,12 @@ impl DecisionContext<'_> {
             self.remove_share_member(draft, &member_id, RebalanceReason::Left)?;
             return Ok(ShareAnswer::Heartbeat { member_epoch: LEAVES, interval_ms: 0, assignment: None });
         }
-        let (live, topics) = (self.soft.shares.get(&group_id), &self.soft.topics);
-        if live.is_some_and(|it| it.waiting().is_some()) {
+        let live = self.soft.shares.get(&group_id);
+        let topics = &self.soft.topics;
+        if live.is_some_and(|live| live.waiting().is_some()) {
             return Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, "The group's offsets are being changed."));
         }
-        let is_stale = !live.is_some_and(|it| it.is_current) && has_other_topics(&draft.group, topics);
+        let is_stale = !live.is_some_and(|live| live.is_current) && has_other_topics(&draft.group, topics);
         let reason = draft.update_member(&member_id, request).or(is_stale.then_some(RebalanceReason::TopicsChanged));
         if let Some(reason) = reason {
             draft.bump_epoch(topics);
@@ -43,7 +44,8 @@ impl DecisionContext<'_> {
         }
         draft.update_targets(topics, &options, self.now.wall_ms);
         let (assignment, is_new) = draft.reconcile(&member_id, topics, reason.is_some());
-        let (members, has_changed) = (draft.group.members.len(), !draft.records.is_empty());
+        let members = draft.group.members.len();
+        let has_changed = !draft.records.is_empty();
         let is_assigning = draft.group.epoch > draft.group.target_epoch;
         self.commit_share(draft, joins)?;
         self.restart_share_session(&group_id, &member_id);
@@ -115,7 +117,7 @@ impl Draft {
         let group = self.group.clone();
         let is_recent =
             (0..options.assignment_interval_ms.into()).contains(&wall_ms.saturating_sub(group.target_timestamp));
-        if group.epoch <= group.target_epoch || (is_recent && group.targets.values().any(|it| !it.is_empty())) {
+        if group.epoch <= group.target_epoch || (is_recent && group.targets.values().any(|target| !target.is_empty())) {
             return;
         }
         for (id, target) in group.members.keys().zip(assign(&group, topics)) {
@@ -128,7 +130,8 @@ impl Draft {
 
     /// Gives the member its target, without topics that it has dropped since. Also returns whether that is a change.
     fn reconcile(&mut self, id: &Str, topics: &Topics, has_rebalanced: bool) -> (ShareAssignment, bool) {
-        let (old, epoch) = (self.group.assignments.get(id).cloned().unwrap_or_default(), self.group.target_epoch);
+        let old = self.group.assignments.get(id).cloned().unwrap_or_default();
+        let epoch = self.group.target_epoch;
         if old.epoch == epoch && !has_rebalanced {
             return (old, false);
         }
@@ -179,7 +182,8 @@ fn find_member(
     options: &ShareOptions,
     rejections: &Rejections,
 ) -> Result<Str, Refusal> {
-    let (group, received) = (&draft.group, request.member_epoch);
+    let group = &draft.group;
+    let received = request.member_epoch;
     let Some((id, _)) = group.members.get_key_value(&request.member_id) else {
         return if received != JOINS {
             let message = format!("Member {} is not a member of group {}.", request.member_id, draft.id);

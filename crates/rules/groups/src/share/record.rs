@@ -77,7 +77,9 @@ impl Entry {
     }
 
     pub(super) fn estimated_bytes(&self) -> usize {
-        let of = |partitions: &Partitions| partitions.values().map(|it| TOPIC_BYTES + 4 * it.len()).sum::<usize>();
+        let of = |partitions: &Partitions| {
+            partitions.values().map(|partition| TOPIC_BYTES + 4 * partition.len()).sum::<usize>()
+        };
         match self {
             Entry::Group(_) | Entry::TargetEpoch(_) | Entry::Topics(None) => 0,
             Entry::Member(id, None) | Entry::Target(id, None) | Entry::Assignment(id, None) => id.len(),
@@ -219,9 +221,9 @@ fn assignment_value(assignment: ShareAssignment) -> Value {
 }
 
 fn topics(value: TopicsValue) -> Arc<StateTopics> {
-    let initializing = value.initializing_topics.iter().map(|it| (it.topic_id, it.topic_name.detached()));
-    let initialized = value.initialized_topics.iter().map(|it| (it.topic_id, it.topic_name.detached()));
-    let deleting = value.deleting_topics.iter().map(|it| (it.topic_id, it.topic_name.detached()));
+    let initializing = value.initializing_topics.iter().map(|topic| (topic.topic_id, topic.topic_name.detached()));
+    let initialized = value.initialized_topics.iter().map(|topic| (topic.topic_id, topic.topic_name.detached()));
+    let deleting = value.deleting_topics.iter().map(|topic| (topic.topic_id, topic.topic_name.detached()));
     let names = initializing.chain(initialized).chain(deleting).collect();
     let deleted = value.deleted_topics().into_iter().flat_map(|names| names.split(','));
     Arc::new(StateTopics {
@@ -230,7 +232,7 @@ fn topics(value: TopicsValue) -> Arc<StateTopics> {
         carried: value.carried_offsets().and_then(|bytes| carried::decode(bytes)).unwrap_or_default(),
         initializing: partitions!(value.initializing_topics),
         initialized: partitions!(value.initialized_topics),
-        deleting: value.deleting_topics.iter().map(|it| it.topic_id).collect(),
+        deleting: value.deleting_topics.iter().map(|topic| topic.topic_id).collect(),
     })
 }
 

@@ -132,7 +132,8 @@ impl DecisionContext<'_> {
         ids: &BTreeSet<Uuid>,
         ticket: Option<Ticket>,
     ) -> Result<(), Refusal> {
-        let (mut changes, mut unknown) = (BTreeMap::new(), StateFailures::new());
+        let mut changes = BTreeMap::new();
+        let mut unknown = StateFailures::new();
         draft.change_topics(|state| {
             for &id in ids {
                 let topics = &self.soft.topics;

@@ -74,7 +74,8 @@ impl Basis {
     }
 
     pub(super) fn to_entry(self, epoch: i32) -> Entry {
-        let (key, value) = (Str::from_static(STANDBY_REPLICAS), self.standby_replicas.to_string().into());
+        let key = Str::from_static(STANDBY_REPLICAS);
+        let value = self.standby_replicas.to_string().into();
         Entry::Group(Some(StreamsGroupMetadataValue {
             epoch,
             metadata_hash: self.metadata_hash,
@@ -149,12 +150,13 @@ impl StreamsGroup {
     /// The partitions that its active tasks read. A topic can have fewer partitions than its subtopology has tasks.
     pub(crate) fn active_inputs(&self) -> Vec<(&Str, i32)> {
         let mut tasks: BTreeMap<&Str, Vec<i32>> = BTreeMap::new();
-        for (subtopology, number) in self.members.values().flat_map(|it| &it.assignment.tasks.active) {
+        for (subtopology, number) in self.members.values().flat_map(|member| &member.assignment.tasks.active) {
             tasks.entry(subtopology).or_default().push(*number);
         }
         let mut inputs = Vec::new();
         for (topic, readers) in &self.topology.readers {
-            inputs.extend(readers.iter().filter_map(|it| tasks.get(it)).flatten().map(|number| (topic, *number)));
+            inputs
+                .extend(readers.iter().filter_map(|reader| tasks.get(reader)).flatten().map(|number| (topic, *number)));
         }
         inputs
     }

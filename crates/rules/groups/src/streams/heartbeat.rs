@@ -79,7 +79,8 @@ impl DecisionContext<'_> {
             draft.write(Entry::Assignment(member_id.clone(), Some(next.to_value())));
         }
 
-        let (group_id, group) = (draft.id.clone(), draft.group.clone());
+        let group_id = draft.id.clone();
+        let group = draft.group.clone();
         if !draft.records.is_empty() {
             live.recent_change.note(self.now);
         }
@@ -205,7 +206,8 @@ fn update_member(
         }
         None => {}
     }
-    let (is_new, before) = (known.is_none(), known.unwrap_or_default());
+    let is_new = known.is_none();
+    let before = known.unwrap_or_default();
     let metadata = request.metadata(&before.metadata);
     let has_moved = metadata.process_id != before.metadata.process_id;
     if is_new || metadata != before.metadata {
@@ -233,7 +235,8 @@ pub(super) fn unknown_member(request: &StreamsHeartbeat) -> Refusal {
 
 /// The previous epoch is accepted from a member that owns only assigned tasks: it probably missed the last response.
 fn check_epoch(assignment: &Assignment, request: &StreamsHeartbeat) -> Result<(), Refusal> {
-    let (received, tasks) = (request.member_epoch, &assignment.tasks);
+    let received = request.member_epoch;
+    let tasks = &assignment.tasks;
     let owns_no_more = request.owned.as_ref().is_some_and(|owned| {
         owned.active.is_subset(&tasks.active)
             && owned.standby.iter().all(|task| tasks.standby.contains(task) || tasks.active.contains(task))

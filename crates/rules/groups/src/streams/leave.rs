@@ -54,7 +54,8 @@ impl DecisionContext<'_> {
     ) -> Result<(), Refusal> {
         Entry::member_tombstones(member_id).into_iter().for_each(|entry| draft.write(entry));
         draft.bump_epoch(draft.group.basis, reason, member_id);
-        let (group_id, is_empty) = (draft.id.clone(), draft.group.is_empty());
+        let group_id = draft.id.clone();
+        let is_empty = draft.group.is_empty();
         if is_empty {
             // The retention of the group's offsets starts at this timestamp.
             draft.write(Entry::target_epoch(draft.group.epoch, self.now.wall_ms));
@@ -70,7 +71,8 @@ impl DecisionContext<'_> {
     }
 
     pub(super) fn cancel_streams_timers(&mut self, group_id: &Str, member_id: &Str) {
-        let (group, member) = (group_id.clone(), member_id.clone());
+        let group = group_id.clone();
+        let member = member_id.clone();
         self.soft.timers.cancel(Timer::StreamsSession { group: group.clone(), member: member.clone() });
         self.soft.timers.cancel(Timer::StreamsRevocation { group, member });
     }

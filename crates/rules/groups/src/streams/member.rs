@@ -133,7 +133,8 @@ impl Assignment {
     }
 
     pub(super) fn from_value(value: &AssignmentValue) -> Assignment {
-        let assigned = value.active_tasks.iter().map(|it| (&it.subtopology_id, &it.partitions, &it.assignment_epochs));
+        let assigned =
+            value.active_tasks.iter().map(|task| (&task.subtopology_id, &task.partitions, &task.assignment_epochs));
         let revoking = value.active_tasks_pending_revocation.iter();
         let revoking = revoking.map(|it| (&it.subtopology_id, &it.partitions, &it.assignment_epochs));
         // Kafka 4.1 wrote no assignment epochs.
@@ -220,7 +221,8 @@ pub(super) fn detached(value: &StreamsGroupMemberMetadataValue) -> StreamsGroupM
     let texts = [&mut value.client_id, &mut value.client_host, &mut value.process_id];
     texts.into_iter().chain(&mut value.instance_id).chain(&mut value.rack_id).for_each(|text| *text = text.detached());
     if let Some(endpoint) = &mut value.user_endpoint {
-        (endpoint.host, endpoint.unknown_tags) = (endpoint.host.detached(), Default::default());
+        endpoint.host = endpoint.host.detached();
+        endpoint.unknown_tags = Default::default();
     }
     for tag in &mut value.client_tags {
         (tag.key, tag.value, tag.unknown_tags) = (tag.key.detached(), tag.value.detached(), Default::default());

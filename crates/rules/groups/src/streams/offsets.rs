@@ -32,7 +32,8 @@ impl TasksSince {
 impl StreamsGroup {
     /// Checks a commit. `Some` limits it to the partitions of those tasks.
     pub(crate) fn check_commit(&self, command: &CommitOffsets) -> Result<Option<TasksSince>, ErrorCode> {
-        let (epoch, is_transactional) = (command.generation, command.transaction.is_some());
+        let epoch = command.generation;
+        let is_transactional = command.transaction.is_some();
         // Old producers commit in transactions without a member id.
         let is_anonymous = epoch == -1 && command.member_id.is_empty() && command.instance_id.is_none();
         if (epoch < 0 && self.is_empty()) || (is_transactional && is_anonymous) {

@@ -35,7 +35,8 @@ pub(super) fn next(
 
     let target = group.targets.get(member_id).cloned().unwrap_or_default();
     let split = |tasks: &BTreeSet<Task>, stays: &dyn Fn(&Task) -> bool| tasks.iter().cloned().partition(stays);
-    let (mut tasks, mut revoking) = (TaskSets::default(), TaskSets::default());
+    let mut tasks = TaskSets::default();
+    let mut revoking = TaskSets::default();
     (tasks.active, revoking.active) = split(&current.tasks.active, &|task| target.active.contains(task));
     (tasks.standby, revoking.standby) =
         split(&current.tasks.standby, &|task| target.standby.contains(task) || target.active.contains(task));
@@ -59,7 +60,8 @@ fn add_free_tasks(group: &StreamsGroup, member_id: &Str, member: &Member, target
     let mut active: Vec<Task> = target.active.difference(&tasks.active).cloned().collect();
     let mut standby: Vec<Task> = target.standby.difference(&tasks.standby).cloned().collect();
     for (_, other) in group.members.iter().filter(|(id, _)| *id != member_id) {
-        let (has, is_local) = (&other.assignment, other.metadata.process_id == member.metadata.process_id);
+        let has = &other.assignment;
+        let is_local = other.metadata.process_id == member.metadata.process_id;
         active.retain(|task| !(has.has_active(task) || (is_local && has.has_standby(task))));
         if is_local {
             standby.retain(|task| !(has.has_active(task) || has.has_standby(task)));

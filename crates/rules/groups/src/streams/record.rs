@@ -57,7 +57,7 @@ macro_rules! list_bytes {
     ($numbers:expr; $($lists:expr),+) => {
         0 $(+ $lists
             .iter()
-            .map(|it| LIST_BYTES + it.subtopology_id.len() + it.partitions.len() * $numbers * NUMBER_BYTES)
+            .map(|list| LIST_BYTES + list.subtopology_id.len() + list.partitions.len() * $numbers * NUMBER_BYTES)
             .sum::<usize>())+
     };
 }

@@ -90,7 +90,8 @@ pub(super) struct Outcome<'a> {
 
 impl Outcome<'_> {
     pub(super) fn response(&self, before: &Assignment, options: &StreamsOptions, now: Now) -> StreamsHeartbeatAnswer {
-        let (request, assignment) = (self.request, &self.member.assignment);
+        let request = self.request;
+        let assignment = &self.member.assignment;
         let joins = request.member_epoch == JOINS;
         // A member that reports other tasks or an old epoch may have missed a response.
         let has_tasks = self.live.delivered_with.get(&request.member_id) == Some(&request.member_epoch);
@@ -127,7 +128,8 @@ impl Outcome<'_> {
 
     fn statuses(&self) -> Vec<(StreamsStatus, String)> {
         let mut statuses = Vec::new();
-        let (own, current) = (self.member.metadata.topology_epoch, self.group.topology.epoch);
+        let own = self.member.metadata.topology_epoch;
+        let current = self.group.topology.epoch;
         if own < current {
             let detail = format!("The member's topology epoch {own} is behind the group's topology epoch {current}.");
             statuses.push((StreamsStatus::StaleTopology, detail));
@@ -181,7 +183,12 @@ impl Outcome<'_> {
     /// The input topics of each subtopology, with their partition counts.
     fn input_counts(&self) -> BTreeMap<&str, Vec<(Str, i32)>> {
         let count = |name: &String| (Str::from(name), self.topics.topic(name).map_or(0, |topic| topic.partitions));
-        self.group.topology.subtopologies.iter().map(|it| (it.id.as_str(), inputs(it).map(count).collect())).collect()
+        self.group
+            .topology
+            .subtopologies
+            .iter()
+            .map(|subtopology| (subtopology.id.as_str(), inputs(subtopology).map(count).collect()))
+            .collect()
     }
 }
 

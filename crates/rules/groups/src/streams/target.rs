@@ -40,19 +40,25 @@ impl Draft {
 
 /// The targets of all members, in the order of their ids.
 fn assign(group: &StreamsGroup, plan: &Plan, standby_replicas: usize) -> Vec<TaskSets> {
-    let ids: Vec<Str> = group.topology.subtopologies.iter().map(|it| Str::from(&it.id)).collect();
+    let ids: Vec<Str> = group.topology.subtopologies.iter().map(|subtopology| Str::from(&subtopology.id)).collect();
     let indexes: BTreeMap<&Str, usize> = ids.iter().zip(0..).collect();
     let indexed = |tasks: &BTreeSet<Task>| {
         let task_id = |(id, partition): &Task| Some(TaskId { subtopology: *indexes.get(id)?, partition: *partition });
         tasks.iter().filter_map(task_id).collect()
     };
     let members = group.members.iter().map(|(id, member)| {
-        let previous =
-            group.targets.get(id).map(|it| Assignment { active: indexed(&it.active), standby: indexed(&it.standby) });
+        let previous = group
+            .targets
+            .get(id)
+            .map(|target| Assignment { active: indexed(&target.active), standby: indexed(&target.standby) });
         Member { process_id: member.metadata.process_id.to_string(), previous: previous.unwrap_or_default() }
     });
-    let named =
-        |tasks: BTreeSet<TaskId>| tasks.into_iter().map(|it| (ids[it.subtopology].clone(), it.partition)).collect();
+    let named = |tasks: BTreeSet<TaskId>| {
+        tasks.into_iter().map(|task| (ids[task.subtopology].clone(), task.partition)).collect()
+    };
     let assignments = streams_plan::assign(&plan.tasks, &members.collect::<Vec<_>>(), standby_replicas);
-    assignments.into_iter().map(|it| TaskSets { active: named(it.active), standby: named(it.standby) }).collect()
+    assignments
+        .into_iter()
+        .map(|assignment| TaskSets { active: named(assignment.active), standby: named(assignment.standby) })
+        .collect()
 }

@@ -56,7 +56,11 @@ macro_rules! internal_topics {
                 name: topic.name.to_string(),
                 partitions: topic.partitions,
                 replication_factor: topic.replication_factor,
-                configs: topic.topic_configs.iter().map(|it| (it.key.to_string(), it.value.to_string())).collect(),
+                configs: topic
+                    .topic_configs
+                    .iter()
+                    .map(|config| (config.key.to_string(), config.value.to_string()))
+                    .collect(),
             })
             .collect()
     };
@@ -66,7 +70,8 @@ impl Topology {
     pub(super) fn from_value(value: &StreamsGroupTopologyValue) -> Topology {
         let mut topology = Topology { epoch: value.epoch, ..Topology::default() };
         for stored in &value.subtopologies {
-            let (id, subtopology) = (stored.subtopology_id.detached(), subtopology(stored));
+            let id = stored.subtopology_id.detached();
+            let subtopology = subtopology(stored);
             for name in inputs(&subtopology) {
                 topology.readers.entry(name.into()).or_default().push(id.clone());
             }
@@ -86,7 +91,8 @@ impl Topology {
         let without_settings = |subtopology: &Subtopology| {
             let mut copy = subtopology.clone();
             for topic in copy.repartition_source_topics.iter_mut().chain(&mut copy.changelog_topics) {
-                (topic.configs, topic.replication_factor) = (Vec::new(), 0);
+                topic.configs = Vec::new();
+                topic.replication_factor = 0;
             }
             copy
         };
@@ -167,7 +173,8 @@ pub(super) fn validate(value: &StreamsGroupTopologyValue, max_bytes: usize) -> R
             "The topology is larger than {max_bytes} bytes (max.message.bytes of __consumer_offsets)."
         ));
     }
-    let (mut ids, mut copartitioned_count) = (BTreeSet::new(), 0);
+    let mut ids = BTreeSet::new();
+    let mut copartitioned_count = 0;
     for subtopology in &value.subtopologies {
         let id = &subtopology.subtopology_id;
         if id.len() > MAX_SUBTOPOLOGY_ID_BYTES {

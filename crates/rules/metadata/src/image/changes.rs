@@ -62,7 +62,8 @@ pub struct Changes {
 impl Changes {
     /// The differences between the published states of two images.
     pub fn between(older: &ClusterImage, newer: &ClusterImage) -> Changes {
-        let (old, new) = (older.published(), newer.published());
+        let old = older.published();
+        let new = newer.published();
         let mut changes = Changes { producer_ids: old.next_producer_id != new.next_producer_id, ..Changes::default() };
         old.features.differences(&new.features, |a, b| a == b, |name, _, _| changes.features.push(name.clone()));
         old.brokers.differences(&new.brokers, same, |id, _, _| changes.brokers.push(*id));
@@ -93,7 +94,8 @@ fn same<T: PartialEq>(a: &Arc<T>, b: &Arc<T>) -> bool {
 }
 
 fn topic_changes(old: &ClusterImage, new: &ClusterImage) -> Vec<TopicChange> {
-    let (mut deleted, mut others) = (Vec::new(), Vec::new());
+    let mut deleted = Vec::new();
+    let mut others = Vec::new();
     // Topics are compared by address here and by content below, where only partitions that differ are looked at.
     old.topics.differences(&new.topics, Arc::ptr_eq, |_, before, after| match (before, after) {
         (Some(before), Some(after)) => {

@@ -214,7 +214,8 @@ impl ClusterImage {
     /// The state of a topic that is or was mirrored.
     #[inline]
     pub fn mirrored_topic(&self, name: &str) -> Option<MirroredTopic> {
-        let (stored, id) = (self.configs.get(&topic_resource(name))?, self.topic_id(name)?);
+        let stored = self.configs.get(&topic_resource(name))?;
+        let id = self.topic_id(name)?;
         // An Apache Kafka controller leaves the state of a deleted topic behind.
         let is_same = stored.get(key::TOPIC_ID).is_none_or(|it| it.parse::<Uuid>().ok() == Some(id));
         is_same.then(|| MirroredTopic(stored.clone()))

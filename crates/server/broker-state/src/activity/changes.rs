@@ -202,7 +202,7 @@ impl Changes {
             self.push(state, json);
         }
 
-        let timeouts_ms = state.instances.values().map(|it| it.heard_ms + Heartbeat::TIMEOUT_MS);
+        let timeouts_ms = state.instances.values().map(|instance| instance.heard_ms + Heartbeat::TIMEOUT_MS);
         timeouts_ms.chain(state.budgets.next_due_ms()).min()
     }
 
@@ -216,7 +216,8 @@ impl Changes {
         } else if let Some(instance) = instances.get_mut(&id) {
             *instance = heard;
         } else if instances.len() < MAX_INSTANCES
-            && instances.values().filter(|it| it.service == heard.service).count() < MAX_INSTANCES_PER_SERVICE
+            && instances.values().filter(|instance| instance.service == heard.service).count()
+                < MAX_INSTANCES_PER_SERVICE
         {
             instances.insert(id, heard);
             self.added.notify_one();

@@ -59,7 +59,9 @@ fn describe(acl: &Acl) -> Str {
         Granted::One(operation) => operation.name(),
     };
     let pattern = if acl.pattern == PatternType::Prefixed { "with prefix " } else { "" };
-    let (principal, kind, name) = (acl.principal.to_string(), acl.kind.name(), shortened(&acl.name));
+    let principal = acl.principal.to_string();
+    let kind = acl.kind.name();
+    let name = shortened(&acl.name);
     let host = acl.host.to_string();
     format!("DENY {} {operation} on {kind} {pattern}{name} from host {}", shortened(&principal), shortened(&host))
         .into()

@@ -61,7 +61,8 @@ pub struct Row {
 impl Row {
     fn new(key: Key, progress: Progress, last: Option<&Row>, now_ms: TimestampMs) -> Row {
         let Progress { finished, lag, .. } = progress;
-        let (rate_from, awaited) = ((now_ms, finished), (now_ms, finished.saturating_add(lag)));
+        let rate_from = (now_ms, finished);
+        let awaited = (now_ms, finished.saturating_add(lag));
         let mut row = Row { key, progress, rate: 0.0, waited_ms: 0, rate_from, awaited };
         // Sums over other partitions cannot be compared.
         let Some(last) = last.filter(|last| last.progress.partitions == progress.partitions) else { return row };

@@ -257,7 +257,8 @@ impl Source<'_> {
     fn config(&self, files: &Files) -> Result<(Arc<tls::rustls::ServerConfig>, Ends), String> {
         let client_auth = self.client_auth();
         let roots = if client_auth == ClientAuth::None { Vec::new() } else { self.roots(files)? };
-        let (protocols, ciphers) = (self.value("ssl.enabled.protocols"), self.value("ssl.cipher.suites"));
+        let protocols = self.value("ssl.enabled.protocols");
+        let ciphers = self.value("ssl.cipher.suites");
         let choice = Choice::read(protocols.items(), ciphers.items())
             .map_err(|error| self.failed("ssl.enabled.protocols, ssl.cipher.suites", error))?;
         let identity = self.identity(files)?;
@@ -311,7 +312,8 @@ impl Source<'_> {
                  ssl.keystore.certificate.chain";
             return Err(self.failed("ssl.keystore.location", missing));
         };
-        let (kind, password) = (self.kind("ssl.keystore.type")?, self.text("ssl.keystore.password"));
+        let kind = self.kind("ssl.keystore.type")?;
+        let password = self.text("ssl.keystore.password");
         store::identity(bytes, kind, password.as_deref(), key_password.as_deref())
             .map_err(|error| self.unreadable("keystore", error))
     }
@@ -326,7 +328,8 @@ impl Source<'_> {
                  ssl.truststore.certificates";
             return Err(self.failed("ssl.truststore.location", missing));
         };
-        let (kind, password) = (self.kind("ssl.truststore.type")?, self.text("ssl.truststore.password"));
+        let kind = self.kind("ssl.truststore.type")?;
+        let password = self.text("ssl.truststore.password");
         store::roots(bytes, kind, password.as_deref()).map_err(|error| self.unreadable("truststore", error))
     }
 }

@@ -281,7 +281,8 @@ fn plain_users(settings: &Settings, listener: &str) -> Result<PlainUsers, String
 /// The configured callback handler class of a mechanism. As in Kafka, the key must have the listener and mechanism
 /// prefix. A custom class would admit other clients than Vltava does.
 fn callback_handler<'a>(settings: &'a Settings, listener: &str, mechanism: Mechanism) -> Result<&'a str, String> {
-    let (listener, name) = (listener.to_lowercase(), mechanism.name().to_lowercase());
+    let listener = listener.to_lowercase();
+    let name = mechanism.name().to_lowercase();
     let key = format!("listener.name.{listener}.{name}.sasl.server.callback.handler.class");
     let usual = match mechanism {
         Mechanism::Plain => "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler",

@@ -121,7 +121,8 @@ impl Authorization {
         if !changes.acls.is_empty() {
             tracing::info!(entries = acls.len(), "ACLs changed");
         }
-        let (epoch, allow_without_acl) = (standard.epoch + 1, self.allow_without_acl);
+        let epoch = standard.epoch + 1;
+        let allow_without_acl = self.allow_without_acl;
         let updated = StandardAuthorizer { acls: Arc::new(acls), epoch, allow_without_acl, ..standard.clone() };
         self.current.store(Arc::new(Authorizer::Standard(updated)));
         self.version.fetch_add(1, Ordering::Release);

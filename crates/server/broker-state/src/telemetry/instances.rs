@@ -36,7 +36,9 @@ impl Instance {
         if !may_be_early && now + TOLERANCE < self.due {
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }
-        (self.due, self.may_push_early, self.may_subscribe_early) = (now + interval, false, false);
+        self.due = now + interval;
+        self.may_push_early = false;
+        self.may_subscribe_early = false;
         Ok(())
     }
 
@@ -51,7 +53,8 @@ impl Instance {
             return Err(ErrorCode::InvalidRequest);
         }
         if is_last {
-            (self.is_terminated, self.expires) = (true, now + MIN_RETENTION);
+            self.is_terminated = true;
+            self.expires = now + MIN_RETENTION;
         }
         self.begin_interval(self.may_push_early || is_last, interval, now)
     }

@@ -80,7 +80,7 @@ impl Telemetry {
         Ok(GetTelemetrySubscriptionsResponse {
             client_instance_id: sender.instance_id,
             subscription_id: requested.id,
-            accepted_compression_types: CODECS.iter().map(|it| it.id() as i8).collect(),
+            accepted_compression_types: CODECS.iter().map(|codec| codec.id() as i8).collect(),
             push_interval_ms: requested.interval.as_millis() as i32,
             telemetry_max_bytes: self.max_push_bytes as i32,
             delta_temporality: true,

@@ -45,7 +45,8 @@ pub(super) fn read(
         _ => MALFORMED,
     })?;
     for resource_metrics in Message::parse(&data)?.children(1) {
-        let (resource_metrics, mut attributes) = (resource_metrics?, Vec::new());
+        let resource_metrics = resource_metrics?;
+        let mut attributes = Vec::new();
         for resource in resource_metrics.children(1) {
             read_attributes(resource?, 1, &mut attributes)?;
         }
@@ -63,10 +64,12 @@ fn read_metric<'a>(
     attributes: &mut Vec<Attribute<'a>>,
     visit: &mut dyn FnMut(Point<'_>),
 ) -> Result<(), ErrorCode> {
-    let (name, of_resource) = (metric.text(NAME)?.unwrap_or(""), attributes.len());
+    let name = metric.text(NAME)?.unwrap_or("");
+    let of_resource = attributes.len();
     for (kind, attributes_field) in [(GAUGE, 7), (SUM, 7), (HISTOGRAM, 9), (EXPONENTIAL_HISTOGRAM, 1), (SUMMARY, 7)] {
         let Some(data) = metric.children(kind).last().transpose()? else { continue };
-        let (is_delta, is_monotonic) = (data.number(2) == Some(1), data.number(3) == Some(1));
+        let is_delta = data.number(2) == Some(1);
+        let is_monotonic = data.number(3) == Some(1);
         for point in data.children(1) {
             let point = point?;
             read_attributes(point, attributes_field, attributes)?;
@@ -76,7 +79,8 @@ fn read_metric<'a>(
                 }
             };
             if matches!(kind, GAUGE | SUM) {
-                let (double, int) = (point.number(4).map(f64::from_bits), point.number(6).map(|it| it as i64 as f64));
+                let double = point.number(4).map(f64::from_bits);
+                let int = point.number(6).map(|it| it as i64 as f64);
                 emit(if is_monotonic { "_total" } else { "" }, double.or(int));
             } else {
                 emit("_count", Some(point.number(4).unwrap_or(0) as f64));

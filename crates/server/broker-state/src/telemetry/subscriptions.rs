@@ -95,7 +95,8 @@ impl Subscription {
             let source = if own.is_some() { Source::ClientMetrics } else { Source::Default };
             let default = if kind == Kind::Int { DEFAULT_INTERVAL_MS.to_string() } else { String::new() };
             let synonym = own.map(|it| SourcedValue { name: name.to_owned(), value: Some(it.clone()), source });
-            let (value, synonyms) = (Some(own.cloned().unwrap_or(default)), synonym.into_iter().collect());
+            let value = Some(own.cloned().unwrap_or(default));
+            let synonyms = synonym.into_iter().collect();
             Resolved { name: name.to_owned(), value, source, synonyms, read_only: false, sensitive: false, kind, words }
         });
         resolved.collect()
@@ -166,7 +167,8 @@ impl Subscriptions {
                 Ok(subscription) => parsed.push(subscription),
                 // Kafka's controller accepts patterns with look-around and backreferences.
                 Err(error) => {
-                    let (subscription, error) = (&resource.name, error.message);
+                    let subscription = &resource.name;
+                    let error = error.message;
                     tracing::warn!(%subscription, %error, "ignoring a client metrics subscription; alter or delete it");
                 }
             }
@@ -183,9 +185,11 @@ impl Subscriptions {
     }
 
     pub(super) fn requested_from(&self, sender: &Sender) -> Requested {
-        let (id, port) = (sender.instance_id.to_string(), sender.port.to_string());
+        let id = sender.instance_id.to_string();
+        let port = sender.port.to_string();
         let values = [&id, &sender.client_id, &sender.software_name, &sender.software_version, &sender.address, &port];
-        let (mut prefixes, mut interval_ms) = (BTreeSet::<Str>::new(), DEFAULT_INTERVAL_MS);
+        let mut prefixes = BTreeSet::<Str>::new();
+        let mut interval_ms = DEFAULT_INTERVAL_MS;
         for subscription in &self.parsed {
             if subscription.patterns.iter().all(|(index, pattern)| pattern.is_match(values[*index].as_bytes())) {
                 prefixes.extend(subscription.prefixes.iter().cloned());
@@ -193,7 +197,7 @@ impl Subscriptions {
             }
         }
         if prefixes.contains(ALL_METRICS) {
-            prefixes.retain(|it| it.as_str() == ALL_METRICS);
+            prefixes.retain(|prefix| prefix.as_str() == ALL_METRICS);
         }
         let mut hasher = DefaultHasher::new();
         (&prefixes, interval_ms, sender.instance_id).hash(&mut hasher);

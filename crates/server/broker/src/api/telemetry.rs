@@ -23,15 +23,18 @@ pub(crate) async fn get_subscriptions(
     context: Context,
     request: GetTelemetrySubscriptionsRequest,
 ) -> GetTelemetrySubscriptionsResponse {
-    let (node, id) = (&context.node, request.client_instance_id);
+    let node = &context.node;
+    let id = request.client_instance_id;
     let sender = sender(&context, if id.is_zero() { Uuid::from_random(node.random.next_16()) } else { id });
     let result = node.broker().telemetry.subscribe(&node.cluster.image(), &sender, node.clock.monotonic());
     result.unwrap_or_else(|code| GetTelemetrySubscriptionsResponse { error_code: code.code(), ..Default::default() })
 }
 
 pub(crate) async fn push(context: Context, request: PushTelemetryRequest) -> PushTelemetryResponse {
-    let (node, sender) = (&context.node, sender(&context, request.client_instance_id));
-    let (telemetry, work) = (&node.broker().telemetry, &node.memory.work);
+    let node = &context.node;
+    let sender = sender(&context, request.client_instance_id);
+    let telemetry = &node.broker().telemetry;
+    let work = &node.memory.work;
     let push = || telemetry.push(&node.cluster.image(), &sender, &request, node.clock.monotonic(), node.clock.now_ms());
     let code =
         if telemetry.max_push_bytes <= work.small_limit().decompressed_bytes() { push() } else { work.run_large(push) };

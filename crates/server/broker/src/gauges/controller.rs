@@ -24,7 +24,8 @@ pub(super) fn cluster(node: &Node, page: &mut Page) {
     let image = node.cluster.image();
     let active = image.brokers().values().filter(|broker| broker.is_active()).count();
     let leaving = image.brokers().values().filter(|broker| !broker.fenced && broker.in_controlled_shutdown).count();
-    let (mut leaderless, mut elsewhere) = (0, 0);
+    let mut leaderless = 0;
+    let mut elsewhere = 0;
     for partition in image.topics().flat_map(|topic| topic.partitions.values()) {
         leaderless += usize::from(!partition.has_leader());
         elsewhere += usize::from(partition.preferred_leader().is_some_and(|preferred| preferred != partition.leader));
@@ -45,7 +46,8 @@ pub(super) fn cluster(node: &Node, page: &mut Page) {
         gauge("preferredreplicaimbalancecount", elsewhere);
     }
     for broker in image.brokers().values() {
-        let (id, state) = (broker.id.to_string(), registration_state(broker.fenced, broker.in_controlled_shutdown));
+        let id = broker.id.to_string();
+        let state = registration_state(broker.fenced, broker.in_controlled_shutdown);
         page.gauge("kafka_controller_kafkacontroller_brokerregistrationstate", &[("broker", id.as_str())], state);
     }
     let version = f64::from(image.metadata_version().level());
@@ -80,7 +82,8 @@ fn registration_state(fenced: bool, leaving: bool) -> f64 {
 impl ControllerRates {
     /// Prints the metrics of the metadata log's thread, which serves the quorum, the controller and the broker.
     pub(super) fn print(&self, node: &Node, page: &mut Page) {
-        let (status, now) = (node.kraft.status(), node.clock.monotonic());
+        let status = node.kraft.status();
+        let now = node.clock.monotonic();
         let idle = self.idle.ratio(now, status.idle().as_secs_f64(), now.as_secs_f64()).clamp(0.0, 1.0);
         for bean in ["controller_controllereventmanager", "server_metadataloader"] {
             page.gauge(&format!("kafka_{bean}_avgidleratio"), &[], idle);
@@ -98,7 +101,8 @@ impl ControllerRates {
     }
 
     fn quorum(&self, node: &Node, idle: f64, now: Duration, page: &mut Page) {
-        let (status, report) = (node.kraft.status(), node.kraft.status().report());
+        let status = node.kraft.status();
+        let report = node.kraft.status().report();
         let is_observer = report.role == Some(RoleName::Follower) && !report.is_voter;
         let state =
             [("current_state", if is_observer { "observer" } else { report.role.map_or("unattached", role_name) })];
@@ -115,7 +119,7 @@ impl ControllerRates {
         let contacts = node.kraft.contacts();
         gauge(
             "number_unknown_voter_connections",
-            contacts.iter().filter(|it| it.id >= 0 && it.is_misconfigured()).count() as f64,
+            contacts.iter().filter(|contact| contact.id >= 0 && contact.is_misconfigured()).count() as f64,
         );
         gauge("uncommitted_voter_change", 0.0);
         let elections = (status.elections.sum() as f64 / 1_000.0, status.elections.count().max(1) as f64);
@@ -143,7 +147,8 @@ fn heartbeats(node: &Node, now: Duration, page: &mut Page) {
     let status = node.kraft.status();
     for &broker in node.cluster.image().brokers().keys().filter(|_| node.kraft.is_active_here()) {
         let Some(last) = status.last_heartbeat(broker) else { continue };
-        let (id, silence_ms) = (broker.to_string(), now.saturating_sub(last).as_millis() as f64);
+        let id = broker.to_string();
+        let silence_ms = now.saturating_sub(last).as_millis() as f64;
         page.gauge(
             "kafka_controller_kafkacontroller_timesincelastheartbeatreceivedms",
             &[("broker", id.as_str())],
@@ -169,7 +174,8 @@ fn loader(node: &Node, page: &mut Page) {
 }
 
 fn controller(node: &Node, page: &mut Page) {
-    let (status, report) = (node.kraft.status(), node.kraft.status().report());
+    let status = node.kraft.status();
+    let report = node.kraft.status().report();
     let published = node.cluster.published_offset() as f64;
     let mut gauge = |name: &str, value: f64| {
         page.gauge(&format!("kafka_controller_kafkacontroller_{name}"), &[], value);

@@ -9,7 +9,9 @@ use remote_storage::tier::evict::Cached;
 use replica_manager::partition::Partition;
 
 pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
-    let (image, mut offline, mut cordoned) = (node.cluster.image(), 0, 0);
+    let image = node.cluster.image();
+    let mut offline = 0;
+    let mut cordoned = 0;
     let is_cordoned = |id| image.broker(node.id).is_some_and(|broker| broker.cordoned_log_dirs.contains(&id));
     let full_in = node.surveyed.full_in.lock().clone();
     for (index, directory) in node.directories.iter().enumerate() {

@@ -9,7 +9,8 @@ use observe::Page;
 use replica_manager::partition::Partition;
 
 pub(super) fn print(node: &Node, partitions: &[Arc<Partition>], page: &mut Page) {
-    let (counts, image) = (&node.broker().scrubber.counts, node.cluster.image());
+    let counts = &node.broker().scrubber.counts;
+    let image = node.cluster.image();
     page.counter("vltava_log_scan_bytes_total", &[], counts.scanned_bytes.load(Ordering::Relaxed));
     page.counter("vltava_log_scan_passes_total", &[], counts.passes.load(Ordering::Relaxed));
     page.counter("vltava_log_repaired_segments_total", &[], counts.repaired_segments.load(Ordering::Relaxed));

@@ -43,7 +43,9 @@ pub fn register(node: &Arc<Node>) {
         directory.watch_syncs(move |time| syncs.record(time.as_micros() as u64));
     }
     let started_ms = node.clock.now_ms();
-    let (threads, controller_rates, rates) = (Threads::of_this_node(), ControllerRates::default(), Rates::default());
+    let threads = Threads::of_this_node();
+    let controller_rates = ControllerRates::default();
+    let rates = Rates::default();
     let printer = Printer { started_ms, threads, controller_rates, rates, syncs };
     let weak: Weak<Node> = Arc::downgrade(node);
     node.metrics.registry.collect_with(move |page| {
@@ -60,7 +62,7 @@ impl Printer {
         node.conditions.print_with(problems::findings(node, &all), page);
         let problems = node.fitness.problems();
         for cause in wire::fitness::Cause::ALL {
-            let is_unfit = problems.iter().any(|it| it.cause == cause);
+            let is_unfit = problems.iter().any(|problem| problem.cause == cause);
             page.gauge("vltava_node_unfit", &[("cause", cause.name())], f64::from(u8::from(is_unfit)));
         }
         if let Some(broker) = &node.broker {
@@ -117,8 +119,8 @@ impl Printer {
 
         requests(node, page);
         sockets::print(node, &self.rates, now, page);
-        let remote = node.broker.as_ref().and_then(|it| it.remote.as_ref());
-        let has_problem = remote.is_some_and(|it| it.problem().is_some());
+        let remote = node.broker.as_ref().and_then(|broker| broker.remote.as_ref());
+        let has_problem = remote.is_some_and(|remote| remote.problem().is_some());
         node.store.iter().for_each(|store| object_store::print(store, has_problem, page));
         budgets::print(node, page);
         node.quotas.print(now, page);

@@ -38,7 +38,8 @@ pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: 
     page.gauge("kafka_server_replicamanager_offlinereplicacount", &[], offline as f64);
     let producers: usize = partitions.iter().map(|partition| partition.log().producer_count()).sum();
     page.gauge("kafka_server_replicamanager_produceridcount", &[], producers as f64);
-    let (counts, fetchers) = (&node.metrics.replication, &node.broker().fetchers);
+    let counts = &node.metrics.replication;
+    let fetchers = &node.broker().fetchers;
     for (name, count) in [
         ("isrshrinks", &counts.isr_shrinks),
         ("isrexpands", &counts.isr_expands),
@@ -46,7 +47,8 @@ pub(super) fn replica_manager(node: &Node, partitions: &[Arc<Partition>], page: 
     ] {
         page.counter(&format!("kafka_server_replicamanager_{name}_total"), &[], count.value());
     }
-    let (max_lag, failed) = (fetchers.max_lag() as f64, fetchers.failed_partitions() as f64);
+    let max_lag = fetchers.max_lag() as f64;
+    let failed = fetchers.failed_partitions() as f64;
     for (name, value) in [("maxlag", max_lag), ("failedpartitionscount", failed), ("deadthreadcount", 0.0)] {
         page.gauge(&format!("kafka_server_replicafetchermanager_{name}"), &[("clientId", "Replica")], value);
     }
@@ -60,7 +62,7 @@ pub(super) fn lacks_replica(image: &ClusterImage, partition: &Partition) -> bool
         return false;
     }
     let registered = image.partition(partition.topic_name(), partition.number());
-    registered.is_none_or(|it| it.adding_replicas.is_empty() || is_under_replicated(it))
+    registered.is_none_or(|registered| registered.adding_replicas.is_empty() || is_under_replicated(registered))
 }
 
 /// Prints which brokers have the replicas that this leader's partitions lack. An alert can then tell a broker that is
@@ -94,7 +96,8 @@ fn missing(node: &Node) -> usize {
 pub(super) fn one(node: &Node, partition: &Partition, page: &mut Page) {
     let number = partition.number().to_string();
     let labels = [("topic", partition.topic_name()), ("partition", number.as_str())];
-    let (size, limit) = (partition.size_on_disk() as f64, partition.log().options().retention_bytes as f64);
+    let size = partition.size_on_disk() as f64;
+    let limit = partition.log().options().retention_bytes as f64;
     page.gauge("kafka_log_log_size", &labels, size);
     page.gauge("kafka_log_log_logendoffset", &labels, partition.log_end() as f64);
     page.gauge("kafka_log_log_logstartoffset", &labels, partition.log_start() as f64);

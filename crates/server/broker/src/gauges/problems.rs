@@ -39,7 +39,7 @@ fn stopped_nodes(node: &Node, image: &ClusterImage) -> Vec<Finding> {
     for (id, report) in node.fitness.describe().reports() {
         for problem in report.established().filter(|it| it.cause != Cause::DeniedStore) {
             unfit.insert(id);
-            let leads = || image.topics().flat_map(|it| it.partitions.values()).any(|it| it.leader == id);
+            let leads = || image.topics().flat_map(|topic| topic.partitions.values()).any(|it| it.leader == id);
             let clients = if problem.stage == Stage::Confirmed && leads() {
                 ClientImpact::Affected
             } else if problem.stage == Stage::Confirmed && problem.cause.stops_node() && image.broker(id).is_some() {
@@ -53,7 +53,7 @@ fn stopped_nodes(node: &Node, image: &ClusterImage) -> Vec<Finding> {
         }
     }
 
-    let down = image.brokers().values().filter(|it| !it.is_active() && !unfit.contains(&it.id));
+    let down = image.brokers().values().filter(|broker| !broker.is_active() && !unfit.contains(&broker.id));
     found.extend(down.map(|broker| finding(&BROKER_DOWN).nodes([broker.id])));
     found
 }

@@ -18,7 +18,8 @@ pub(super) fn print(node: &Node, rates: &Rates, now: Duration, page: &mut Page) 
     }
     node.connections.print(now, page);
     for listener in &node.settings.listeners().all {
-        let (traffic, labels) = (metrics.traffic(&listener.name), [("listener", listener.name.as_str())]);
+        let traffic = metrics.traffic(&listener.name);
+        let labels = [("listener", listener.name.as_str())];
         for (name, bytes) in [("incoming", traffic.incoming), ("outgoing", traffic.outgoing)] {
             rates.print(&format!("{GROUP}_{name}_byte_rate"), &labels, now, bytes.value(), page);
         }
@@ -28,7 +29,8 @@ pub(super) fn print(node: &Node, rates: &Rates, now: Duration, page: &mut Page) 
     let expired = metrics.expired_sessions.value() as f64;
     page.gauge(&format!("{GROUP}_expired_connections_killed_count"), &[], expired);
     page.gauge("kafka_network_socketserver_expiredconnectionskilledcount", &[], expired);
-    let (used, limit) = (node.memory.requests.used(), node.memory.requests.limit());
+    let used = node.memory.requests.used();
+    let limit = node.memory.requests.limit();
     page.gauge("kafka_network_socketserver_memorypoolused", &[], used as f64);
     page.gauge("kafka_network_socketserver_memorypoolavailable", &[], limit.saturating_sub(used) as f64);
 }

@@ -30,7 +30,8 @@ pub(super) async fn check(node: &Node) -> Result<(), &'static str> {
 
 async fn check_with_peers(node: &Node) -> Result<(), &'static str> {
     let addresses: Vec<Address> = {
-        let (image, listener) = (node.cluster.image(), &node.settings.listeners().inter_broker_name);
+        let image = node.cluster.image();
+        let listener = &node.settings.listeners().inter_broker_name;
         let others = active_brokers(&image).into_iter().filter(|&id| id != node.id);
         others.filter_map(|id| Address::of_broker(&image, id, listener).ok()).take(MAX_QUERIED).collect()
     };
@@ -72,14 +73,14 @@ impl View {
     fn of_response(response: &MetadataResponse, image: &ClusterImage) -> View {
         let mut lagging = BTreeSet::new();
         for topic in &response.topics {
-            for it in topic.partitions.iter().filter(|it| it.leader_id >= 0) {
+            for it in topic.partitions.iter().filter(|partition| partition.leader_id >= 0) {
                 let known = topic.name.as_ref().and_then(|name| image.partition(name, it.partition_index));
                 let adding = known.map(|known| known.adding_replicas.as_slice()).unwrap_or_default();
                 let replicas = it.replica_nodes.iter().copied();
                 lagging.extend(replicas.filter(|id| !it.isr_nodes.contains(id) && !adding.contains(id)));
             }
         }
-        View { active: response.brokers.iter().map(|it| it.node_id).collect(), lagging }
+        View { active: response.brokers.iter().map(|broker| broker.node_id).collect(), lagging }
     }
 
     /// If all brokers lag, the first one passes so that clients can still bootstrap. The others block a drain.

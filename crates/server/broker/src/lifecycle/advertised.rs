@@ -29,7 +29,8 @@ pub(super) fn advertised(settings: &Settings, addresses: &[(String, SocketAddr)]
 /// Returns warnings about advertised names that do not resolve here, which is normal in containers. With
 /// `vltava.advertised.listeners.verify=true` an unknown name is an error, but a name server that is down is not.
 pub(super) async fn verify(settings: &Settings) -> Result<Vec<String>, StartError> {
-    let (mut warnings, is_strict) = (Vec::new(), settings.get_bool(VERIFY));
+    let mut warnings = Vec::new();
+    let is_strict = settings.get_bool(VERIFY);
     if !is_strict && settings.explicit(VERIFY).is_some() {
         return Ok(warnings);
     }

@@ -84,11 +84,12 @@ pub fn assemble(
     options.disk = options.disk.watching(&identity.paths);
     let bootstrap = preflight::check(&options.disk, &settings, &identity)?;
     let opened = open::open(&options, &settings, &identity)?;
-    let (id, clock) = (settings.node_id(), options.clock.clone());
+    let id = settings.node_id();
+    let clock = options.clock.clone();
     let metadata = (opened.metadata_directory.clone(), opened.metadata_log.clone());
     let directories = Directories::new(LogDirectories::new(opened.for_topics)?, metadata, opened.damaged, opened.logs);
-    let (cluster, kraft) =
-        (MetadataCache::new(ControllerOptions::default().supported_features), Kraft::new(clock.clone()));
+    let cluster = MetadataCache::new(ControllerOptions::default().supported_features);
+    let kraft = Kraft::new(clock.clone());
     let peers = Peers::new(id, transport, options.random.clone());
     let quotas = Arc::new(Quotas::new(&settings));
     let request_timeout = tasks::millis(settings.get_int(key!("request.timeout.ms")));
@@ -133,7 +134,8 @@ pub fn assemble(
         random: options.random,
         settings,
     };
-    let (background, (proposals, isr_changes)) = (TaskGroup::default(), mpsc::unbounded_channel());
+    let background = TaskGroup::default();
+    let (proposals, isr_changes) = mpsc::unbounded_channel();
     node.broker =
         node.settings.is_broker().then(|| broker(&node, &options.disk, &peers, &background, options.schema_registry));
     let mirror_guard = MirrorGuard::open(options.disk.clone(), node.settings.metadata_log_dir().as_ref());
@@ -162,10 +164,8 @@ pub fn assemble(
         directory: opened.metadata_directory,
         log: opened.metadata_log,
     });
-    let (driver, publisher) = (
-        driver.map_err(|error| StartError::Metadata(format!("the metadata log cannot be used: {error}")))?,
-        publisher(&node, peers, proposals, mirror_guard),
-    );
+    let driver = driver.map_err(|error| StartError::Metadata(format!("the metadata log cannot be used: {error}")))?;
+    let publisher = publisher(&node, peers, proposals, mirror_guard);
     Ok(Assembled {
         node: Arc::new(node),
         driver,
@@ -187,7 +187,9 @@ fn broker(
     background: &TaskGroup,
     registry: Option<Arc<dyn SchemaRegistry>>,
 ) -> Broker {
-    let (settings, clock, cluster) = (&node.settings, &node.clock, &node.cluster);
+    let settings = &node.settings;
+    let clock = &node.clock;
+    let cluster = &node.cluster;
     let partitions = Arc::new(Partitions::default());
     let commit_timeout = tasks::millis(settings.get_int(key!("offsets.commit.timeout.ms")));
     let topics = Arc::new(ClusterTopics::new());

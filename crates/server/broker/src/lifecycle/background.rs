@@ -47,7 +47,8 @@ pub(super) fn start_services(node: &Arc<Node>, group: &TaskGroup, isr_changes: U
         repeat_blocking(node, group, STORES_CHECK, reload_certificates);
     }
     let Some(broker) = &node.broker else { return };
-    let (groups, transactions) = (broker.groups.clone(), broker.transactions.clone());
+    let groups = broker.groups.clone();
+    let transactions = broker.transactions.clone();
     group.spawn(async move { groups.keep_time().await });
     group.spawn(async move { transactions.keep_time().await });
     let share_state = broker.persister.coordinators.clone();
@@ -116,7 +117,8 @@ pub(super) fn start_periodic_work(node: &Arc<Node>, group: &TaskGroup) {
     group.spawn(moves::keep_reported(broker.moves.clone()));
     group.spawn(broker.mirrors.clone().run());
     group.spawn(super::lag_sampler::run(node.clone(), group.clone()));
-    let (directories, all_moves) = (node.directories.clone(), broker.moves.clone());
+    let directories = node.directories.clone();
+    let all_moves = broker.moves.clone();
     drop(group.blocking(move || {
         let moving = directories.remove_leftovers();
         moving.into_iter().for_each(|(target, partitions)| moves::resume(&all_moves, partitions, target));
@@ -154,13 +156,15 @@ fn reload_certificates(node: &Node) {
 /// Repeats work that waits for the disk.
 fn repeat_blocking(node: &Arc<Node>, group: &TaskGroup, every: Duration, work: impl Fn(&Node) + Send + Sync + 'static) {
     let work: Arc<dyn Fn(&Node) + Send + Sync> = Arc::new(work);
-    let (node, runner) = (node.clone(), group.clone());
+    let node = node.clone();
+    let runner = group.clone();
     group.spawn(async move {
         loop {
             // Frequent work shares one wake-up. Rare work can be heavy, so the nodes must not start it together.
             let aligned = tasks::until_multiple(node.clock.now_ms(), every);
             tasks::sleep(if every == FLUSH_CHECK { aligned } else { every }).await;
-            let (node, work) = (node.clone(), work.clone());
+            let node = node.clone();
+            let work = work.clone();
             // An error means that the work panicked; the next round tries again.
             let _ = runner.blocking(move || work(&node)).await;
         }
@@ -177,7 +181,8 @@ fn usable(node: &Node) -> impl Iterator<Item = (Arc<LogDirectory>, Vec<Arc<Log>>
 /// Deletes the segments that retention no longer keeps.
 pub fn retain(node: &Node) {
     let now_ms = node.clock.now_ms();
-    let starts: Vec<_> = node.all_partitions().into_iter().map(|it| (it.log_start(), it)).collect();
+    let starts: Vec<_> =
+        node.all_partitions().into_iter().map(|partition| (partition.log_start(), partition)).collect();
     for log in usable(node).flat_map(|(_, logs)| logs) {
         node.directories.retain(&log, now_ms);
         // Reading an old segment opens its file, and nothing else closes it.

@@ -34,7 +34,8 @@ pub(super) fn start(node: &Arc<Node>, group: &TaskGroup) {
 }
 
 fn record(node: &Node, moved: &Move, cancelled: Option<&'static str>) {
-    let (partition, reason) = (&moved.key, moved.reason.name());
+    let partition = &moved.key;
+    let reason = moved.reason.name();
     match cancelled {
         None => {
             tracing::info!(%partition, from = ?moved.from, to = ?moved.to, reason, "the balancer moves a partition")
@@ -89,7 +90,8 @@ async fn report(node: Arc<Node>, group: TaskGroup) {
             node.broker().moves.cancel_for_balancer();
         }
         node.cluster.wait_for(|image| node.balancer.may_be_enabled(image)).await;
-        let (settings, controller) = (node.balancer.settings(&node.cluster.image()), node.kraft.active().get());
+        let settings = node.balancer.settings(&node.cluster.image());
+        let controller = node.kraft.active().get();
         // A voter's removal does not change the image, so this polls.
         let has_foreign_controller = node.balancer.foreign_controller(&node.cluster.image()).is_some();
         if has_foreign_controller {
@@ -97,7 +99,8 @@ async fn report(node: Arc<Node>, group: TaskGroup) {
             continue;
         }
 
-        let (worker, now) = (node.clone(), node.clock.monotonic());
+        let worker = node.clone();
+        let now = node.clock.monotonic();
         let is_relief_due = is_accepted && now >= next_relief;
         let measured = group.blocking(move || {
             if is_relief_due {
@@ -153,7 +156,8 @@ fn relieve_directories(node: &Node) {
     if node.directories.iter().count() < 2 || broker.moves.count() > 0 || tasks::is_simulated() {
         return;
     }
-    let (image, disks) = (node.cluster.image(), node.disks());
+    let image = node.cluster.image();
+    let disks = node.disks();
     let mut replicas = vec![Vec::new(); disks.len()];
     for partition in node.all_partitions() {
         let is_pinned = is_enabled(&image, &partition.topic_name().into(), "vltava.balancer.pinned");
@@ -167,7 +171,7 @@ fn relieve_directories(node: &Node) {
         Some(it) => Directory {
             disk: disk_of(it),
             is_cordoned: it.is_cordoned,
-            sizes: replicas.iter().map(|it| it.size_on_disk()).collect(),
+            sizes: replicas.iter().map(|replica| replica.size_on_disk()).collect(),
         },
     });
     let Some(relocation) = directories::relieve(&described.collect::<Vec<_>>()) else { return };

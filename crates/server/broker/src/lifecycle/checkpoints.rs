@@ -22,13 +22,16 @@ const MAX_FILE_LAG: Duration = Duration::from_secs(1);
 pub(super) async fn run(node: Arc<Node>, group: TaskGroup, directory: Arc<LogDirectory>, interval: Duration) {
     // A step fails only if it panics; the next round tries again.
     let step = |logs: Vec<Arc<Log>>, writes_files: bool| {
-        let (node, directory) = (node.clone(), directory.clone());
+        let node = node.clone();
+        let directory = directory.clone();
         group.blocking(move || checkpoint(&node, &directory, &logs, writes_files))
     };
     loop {
         // The first quarter shows which logs are busy.
         tasks::sleep(interval / 4).await;
-        let (began, span, logs) = (tasks::now(), interval - interval / 4, logs_of(&node, &directory));
+        let began = tasks::now();
+        let span = interval - interval / 4;
+        let logs = logs_of(&node, &directory);
         let busy = logs.iter().filter(|log| log.recovery_point() < log.log_end_offset()).count();
         let logs: Vec<Weak<Log>> = logs.into_iter().map(|log| Arc::downgrade(&log)).collect();
         if busy <= MAX_BURST {
@@ -36,7 +39,8 @@ pub(super) async fn run(node: Arc<Node>, group: TaskGroup, directory: Arc<LogDir
             let _ = step(logs_of(&node, &directory), true).await;
             continue;
         }
-        let (mut done, mut written) = (0, began);
+        let mut done = 0;
+        let mut written = began;
         while done < logs.len() {
             tasks::sleep(MIN_STEP.max(span / logs.len() as u32)).await;
             // After a slow step, more logs are due, and they get more threads.
@@ -45,7 +49,8 @@ pub(super) async fn run(node: Arc<Node>, group: TaskGroup, directory: Arc<LogDir
             let writes_files = due == logs.len() || now - written >= MAX_FILE_LAG;
             let next = logs[done..due].iter().filter_map(Weak::upgrade).collect();
             let _ = step(next, writes_files).await;
-            (done, written) = (due, if writes_files { now } else { written });
+            done = due;
+            written = if writes_files { now } else { written };
         }
     }
 }

@@ -6,7 +6,7 @@ use config::{Listener, SecurityProtocol, Settings};
 pub(super) fn of(settings: &Settings, listener: &Listener) -> Option<&'static str> {
     let has_authorizer = !settings.get_str("authorizer.class.name").is_empty();
     let value = |key: &str| settings.listener_value(&listener.name, None, key);
-    let takes = |mechanism: &str| value("sasl.enabled.mechanisms").items().iter().any(|it| it == mechanism);
+    let takes = |mechanism: &str| value("sasl.enabled.mechanisms").items().iter().any(|item| item == mechanism);
     let is_super_user = settings.get_str("super.users").split(';').any(|user| user.trim() == "User:ANONYMOUS");
     let lets_anybody = !has_authorizer || is_super_user || settings.get_bool("allow.everyone.if.no.acl.found");
     match listener.security_protocol {

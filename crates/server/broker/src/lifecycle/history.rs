@@ -108,7 +108,9 @@ async fn append(node: &Node, brokers: &BrokerClient, changes: &[Vec<u8>]) -> Res
         history_topic::create(node).await?;
     }
     let topic = node.cluster.image().topic(CHANGE_HISTORY).cloned();
-    let led = topic.and_then(|topic| Some((topic.id, topic.partitions.get(&0).filter(|it| it.has_leader())?.leader)));
+    let led = topic.and_then(|topic| {
+        Some((topic.id, topic.partitions.get(&0).filter(|partition| partition.has_leader())?.leader))
+    });
     let (topic_id, leader) = led.ok_or_else(|| format!("{CHANGE_HISTORY} has no leader"))?;
 
     let mut builder = BatchBuilder::new(0);
@@ -225,8 +227,8 @@ pub(super) fn close(node: &Node) {
     changes.add_sums(node.clock.now_ms());
     let mut rest = changes.oldest(usize::MAX);
     let image = node.cluster.image();
-    let others = image.brokers().values().filter(|it| it.id != node.id && it.is_active());
-    for instance in changes.heard_only_here(others.map(|it| it.epoch).min()) {
+    let others = image.brokers().values().filter(|broker| broker.id != node.id && broker.is_active());
+    for instance in changes.heard_only_here(others.map(|other| other.epoch).min()) {
         rest.push(serde_json::to_vec(&instance).expect("an instance has only numbers and text"));
     }
 

@@ -82,7 +82,8 @@ pub(super) fn survey(
         };
         match &survey.cluster_id {
             Some(expected) if *expected != found => {
-                let (path, expected) = (path.clone(), expected.clone());
+                let path = path.clone();
+                let expected = expected.clone();
                 return Err(DirectoryError::Foreign { path, what: "cluster", found, expected }.into());
             }
             _ => survey.cluster_id = Some(found),
@@ -116,8 +117,8 @@ impl Survey {
 /// voters, because it could then start a second cluster, and not if the log is only in another directory than the
 /// settings say.
 fn can_fetch_metadata(disk: &Disk, settings: &Settings, paths: &[PathBuf]) -> bool {
-    let (metadata, name) =
-        (Path::new(settings.metadata_log_dir()), TopicPartition::new(CLUSTER_METADATA, 0).to_string());
+    let metadata = Path::new(settings.metadata_log_dir());
+    let name = TopicPartition::new(CLUSTER_METADATA, 0).to_string();
     let has_other_voters = match settings.quorum_voters().len() {
         0 => !settings.get_list("controller.quorum.bootstrap.servers").is_empty(),
         voters => voters > 1,

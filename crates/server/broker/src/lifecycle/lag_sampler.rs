@@ -65,7 +65,9 @@ async fn sample(node: &Arc<Node>, group: &TaskGroup, kept: &Arc<Mutex<Assignment
     let partitions = group.blocking(move || partitions_of(&all)).await.ok()?;
     let measured = logs::query(node, group, partitions).await;
 
-    let (own, all, assigned) = (node.clone(), readers.clone(), kept.clone());
+    let own = node.clone();
+    let all = readers.clone();
+    let assigned = kept.clone();
     let plan = move || {
         let mut assigned = assigned.lock();
         *assigned = assignments(&all, &assigned, started_ms);
@@ -74,7 +76,8 @@ async fn sample(node: &Arc<Node>, group: &TaskGroup, kept: &Arc<Mutex<Assignment
     let searches = group.blocking(plan).await.ok()?;
     let searched = logs::query(node, group, searches.into_iter().collect()).await;
 
-    let (node, assigned) = (node.clone(), kept.clone());
+    let node = node.clone();
+    let assigned = kept.clone();
     let record = move || {
         let mut backlogs = node.activity.lags.backlogs.lock();
         searched.iter().for_each(|it| backlogs.learn(it.id, &it.unread));
@@ -138,7 +141,7 @@ fn read_groups(node: &Node) -> (Vec<Reader>, usize) {
 
 async fn add_share_offsets(node: &Arc<Node>, group: &TaskGroup, readers: &mut Vec<Reader>) {
     let mut keys = Vec::new();
-    for reader in readers.iter().filter(|it| it.is_share) {
+    for reader in readers.iter().filter(|reader| reader.is_share) {
         for position in &reader.positions {
             keys.push(ShareKey { group: reader.key.0.clone(), topic_id: reader.key.1, partition: position.partition });
         }
@@ -147,7 +150,7 @@ async fn add_share_offsets(node: &Arc<Node>, group: &TaskGroup, readers: &mut Ve
         return;
     }
     let mut results = share_offsets::query(node, group, keys).await.into_iter();
-    for reader in readers.iter_mut().filter(|it| it.is_share) {
+    for reader in readers.iter_mut().filter(|reader| reader.is_share) {
         reader.positions.retain_mut(|position| {
             let Some((start_offset, complete_count)) = results.next().flatten() else { return true };
             position.offset = Some(start_offset);
@@ -176,7 +179,11 @@ fn assignments(readers: &[Reader], earlier: &Assignments, now_ms: TimestampMs) -
     // The last sample may be an interval old, and its coordinator may have had the assignment for as long.
     let new_ms = now_ms - 2 * INTERVAL.as_millis() as TimestampMs;
     let uncommitted = readers.iter().flat_map(|reader| {
-        reader.positions.iter().filter(|it| it.is_uncommitted).map(|it| (reader.key.clone(), it.partition))
+        reader
+            .positions
+            .iter()
+            .filter(|position| position.is_uncommitted)
+            .map(|position| (reader.key.clone(), position.partition))
     });
     uncommitted.map(|key| (key.clone(), earlier.get(&key).copied().unwrap_or(new_ms))).collect()
 }

@@ -24,10 +24,10 @@ pub fn forget_silent(memory: &LogAccounts, partitions: impl Fn() -> Vec<Arc<Part
     }
     let expire = |mut partitions: Vec<Arc<Partition>>, from: ProducerPressure| {
         // Chosen first, so that all partitions of a topic expire and it does not stay just below its limit.
-        partitions.retain(|it| it.log().options().memory.producer_pressure() >= from);
-        partitions.iter().for_each(|it| it.log().expire_producers_after(SILENT_MS));
+        partitions.retain(|partition| partition.log().options().memory.producer_pressure() >= from);
+        partitions.iter().for_each(|partition| partition.log().expire_producers_after(SILENT_MS));
     };
-    let (leaders, followers) = partitions().into_iter().partition(|it| it.is_leader());
+    let (leaders, followers) = partitions().into_iter().partition(|partition| partition.is_leader());
     let is_short = memory.is_short_of_producer_memory();
     expire(leaders, if is_short { ProducerPressure::Normal } else { ProducerPressure::High });
     expire(followers, ProducerPressure::Full);
@@ -56,7 +56,9 @@ fn shrink_largest(node: &Node, target: usize, shrink: fn(&Log) -> Result<(), Sto
     let memory = &node.memory.logs;
     let mut partitions = node.all_partitions();
     partitions.sort_by_cached_key(|partition| Reverse(partition.log().index_bytes()));
-    for partition in partitions.iter().take_while(|it| memory.index_bytes() > target && it.log().index_bytes() > 0) {
+    for partition in
+        partitions.iter().take_while(|partition| memory.index_bytes() > target && partition.log().index_bytes() > 0)
+    {
         match shrink(partition.log()) {
             Ok(())
             | Err(

@@ -11,7 +11,8 @@ use types::{LeaderEpoch, NO_EPOCH, NO_NODE, Uuid};
 /// The report for a heartbeat; `None` if every replica has a leader.
 pub(crate) fn report(node: &Node) -> Option<LogReport> {
     // The image comes first, so that the list is at least as new.
-    let (image, mut report) = (node.cluster.image(), LogReport::default());
+    let image = node.cluster.image();
+    let mut report = LogReport::default();
     let (inherited, replicas) = node.directories.log_reports.leaderless()?;
     // The checks of the files cannot find every loss. So for one session timeout the election waits for the other
     // replicas, which are probably starting too.
@@ -24,7 +25,8 @@ pub(crate) fn report(node: &Node) -> Option<LogReport> {
     report.has_rebooted = inherited.has_rebooted;
     for (key, is_unconfirmed) in replicas {
         let registration = image.topic_by_id(key.0).and_then(|topic| topic.partitions.get(&key.1));
-        let is_confirmed = !is_unconfirmed && registration.is_some_and(|it| is_electable(it, node.id));
+        let is_confirmed =
+            !is_unconfirmed && registration.is_some_and(|registration| is_electable(registration, node.id));
         let completeness = if is_confirmed { Completeness::Complete } else { unconfirmed };
         report.logs.extend(describe(node, &image, key, completeness).map(|log| (key, log)));
         report.incomplete.extend(remains(node, &image, key).map(|it| (key, it.missing())));
@@ -54,8 +56,9 @@ fn deleted_epoch(node: &Node, (topic_id, number): Key) -> Option<LeaderEpoch> {
 
 /// `None` if the replica's role has changed since the image.
 fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completeness) -> Option<ReportedLog> {
-    let (topic, number) = (image.topic_by_id(key.0)?, key.1);
-    let registration = topic.partitions.get(&number).filter(|it| !it.has_leader())?;
+    let topic = image.topic_by_id(key.0)?;
+    let number = key.1;
+    let registration = topic.partitions.get(&number).filter(|partition| !partition.has_leader())?;
     let leader_epoch = registration.leader_epoch;
     let without_log = |completeness| ReportedLog {
         leader_epoch,
@@ -82,7 +85,7 @@ fn describe(node: &Node, image: &ClusterImage, key: Key, completeness: Completen
         }
         let may_exist = directories.is_damaged(&topic.name, number)
             || directories.replaced.may_exceed(&topic.name, number, 0)
-            || directories.iter().any(|it| it.is_offline());
+            || directories.iter().any(|directory| directory.is_offline());
         return Some(without_log(if may_exist { Completeness::Unreadable } else { Completeness::Doubtful }));
     };
     if directories.at(replica.directory())?.failure().is_some() {

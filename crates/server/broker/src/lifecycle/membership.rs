@@ -67,7 +67,7 @@ pub(super) async fn register_controller(node: &Node) -> Result<(), String> {
         }
     }
     let is_own = |image: &ClusterImage| {
-        image.controllers().get(&node.id).is_some_and(|it| it.incarnation_id == node.incarnation_id)
+        image.controllers().get(&node.id).is_some_and(|controller| controller.incarnation_id == node.incarnation_id)
     };
     node.cluster.wait_for(is_own).await;
     Ok(())
@@ -114,20 +114,22 @@ pub(super) fn registration(
 /// Could the controller elect a replica whose log directory, log or segments this broker no longer has? An
 /// unclean registration ends that, so that the replica can be fetched again.
 fn lacks_replicas(node: &Node) -> bool {
-    let (image, online) = (node.cluster.image(), node.directories.ids_where(false));
+    let image = node.cluster.image();
+    let online = node.directories.ids_where(false);
     let is_gone = |id: Uuid| id == Uuid::DIRECTORY_LOST || !id.is_reserved() && !online.contains(&id);
     let mut partitions = image.topics().flat_map(|topic| topic.partitions.values());
     let mut incomplete = node.directories.incomplete().filter_map(|name| image.partition(&name.topic, name.partition));
     let replaced = node.directories.replaced.names();
     let mut replaced = replaced.iter().filter_map(|name| image.partition(&name.topic, name.partition));
-    partitions.any(|it| is_electable(it, node.id) && it.directory_of(node.id).is_some_and(is_gone))
+    partitions.any(|partition| is_electable(partition, node.id) && partition.directory_of(node.id).is_some_and(is_gone))
         || incomplete.any(|it| it.replicas.len() > 1)
         || replaced.any(|partition| partition.replicas.len() > 1 && is_electable(partition, node.id))
 }
 
 /// Registers the broker, and stores its epoch.
 pub(super) async fn register_broker(node: &Node, registration: &RegisterBroker) -> Result<(), String> {
-    let (mut duplicate_until, mut controller) = (None, node.kraft.active().get());
+    let mut duplicate_until = None;
+    let mut controller = node.kraft.active().get();
     let mut predecessor = None;
     let mut backoff = Backoff::constant(RETRY_INTERVAL);
     loop {
@@ -220,7 +222,8 @@ pub(super) async fn send_heartbeats(node: Arc<Node>, registration: RegisterBroke
     let raiser = node.conditions.raiser();
     loop {
         register_directories(&node, &registration, timeout).await;
-        let (offset, controller) = (node.cluster.published_offset(), node.kraft.active().get());
+        let offset = node.cluster.published_offset();
+        let controller = node.kraft.active().get();
         let pause = match heartbeat(&node, false, timeout).await.inspect(|_| raiser.clear()) {
             Ok(reply) if !reply.is_fenced => interval,
             Ok(_) => RETRY_INTERVAL.min(interval),
@@ -231,7 +234,7 @@ pub(super) async fn send_heartbeats(node: Arc<Node>, registration: RegisterBroke
         };
         // A broker that shuts down waits until the others report that they have seen its partitions move.
         let is_awaited = |image: &ClusterImage| {
-            let is_leaving = image.brokers().values().any(|it| it.in_controlled_shutdown && !it.fenced);
+            let is_leaving = image.brokers().values().any(|broker| broker.in_controlled_shutdown && !broker.fenced);
             node.cluster.published_offset() > offset && (is_leaving || !image.is_active(node.id))
         };
         tokio::select! {

@@ -36,7 +36,8 @@ pub(super) fn open(options: &ServerOptions, settings: &Settings, identity: &Iden
     let mut failures = Failures::none(settings);
     let mut all = Vec::with_capacity(identity.paths.len());
     for path in &identity.paths {
-        let (disk, clock) = (&options.disk, options.clock.clone());
+        let disk = &options.disk;
+        let clock = options.clock.clone();
         let opened = LogDirectory::open(disk, path, &identity.cluster_id, settings.node_id(), clock.clone());
         all.push(Arc::new(match opened {
             Ok(directory) => directory,

@@ -62,7 +62,8 @@ pub async fn preview(options: &ServerOptions) -> Result<Preview, StartError> {
 /// Like [`preview`], for use beside a running broker. Ports and directories that another process holds are added to
 /// `in_use`, and everything else is still checked.
 pub async fn preview_beside(options: &ServerOptions, in_use: &mut Vec<StartError>) -> Result<Preview, StartError> {
-    let (settings, disk) = (&options.settings, &options.disk);
+    let settings = &options.settings;
+    let disk = &options.disk;
     check_served(settings)?;
     let listener_security = listener_security(&Arc::new(settings.clone()), disk)?;
     let opened = try_listeners(settings, in_use).await?;
@@ -108,7 +109,9 @@ pub async fn preview_beside(options: &ServerOptions, in_use: &mut Vec<StartError
 }
 
 fn survey_beside(options: &ServerOptions, in_use: &mut Vec<StartError>) -> Result<Survey, StartError> {
-    let (settings, disk, in_use) = (&options.settings, &options.disk, RefCell::new(in_use));
+    let settings = &options.settings;
+    let disk = &options.disk;
+    let in_use = RefCell::new(in_use);
     survey(disk, settings, |path| match LogDirectory::inspect(disk, path, settings.node_id()) {
         Err(error @ DirectoryError::Locked(_)) => {
             in_use.borrow_mut().push(error.into());

@@ -140,7 +140,8 @@ impl Process {
 
     async fn stop_broker(&self, broker: &Broker, listeners: &mut dyn Listeners) {
         let node = &*self.node;
-        let has_successors = node.cluster.image().brokers().values().any(|it| it.id != node.id && it.is_active());
+        let has_successors =
+            node.cluster.image().brokers().values().any(|broker| broker.id != node.id && broker.is_active());
         // The only broker finishes its requests first, because no other could take them.
         if !has_successors {
             listeners.close(Role::Broker).await;

@@ -22,7 +22,7 @@ pub(super) async fn watch(node: &Node) -> String {
         if !has_leader && is_rejected_by_quorum(node, &contacts) {
             return format!(
                 "cannot join the controller quorum: {}",
-                list(contacts.iter().filter(|it| it.is_misconfigured()))
+                list(contacts.iter().filter(|contact| contact.is_misconfigured()))
             );
         }
         if tasks::now() < next_report {
@@ -66,10 +66,10 @@ pub(super) async fn warn_without_quorum(node: Arc<Node>) {
 
 /// Whether this node is rejected by all bootstrap servers, or by at least half of the voters.
 fn is_rejected_by_quorum(node: &Node, contacts: &[Contact]) -> bool {
-    let misconfigured = contacts.iter().filter(|it| it.is_misconfigured());
+    let misconfigured = contacts.iter().filter(|contact| contact.is_misconfigured());
     let (as_voters, as_servers) = misconfigured.partition::<Vec<_>, _>(|it| it.id >= 0);
-    let (voters, servers) =
-        (node.kraft.status().report().voters, node.settings.get_list("controller.quorum.bootstrap.servers").len());
+    let voters = node.kraft.status().report().voters;
+    let servers = node.settings.get_list("controller.quorum.bootstrap.servers").len();
     let servers = if servers == 0 { voters } else { servers };
     (voters > 0 && as_voters.len() * 2 >= voters) || (servers > 0 && as_servers.len() >= servers)
 }

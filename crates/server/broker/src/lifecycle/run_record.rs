@@ -35,7 +35,8 @@ pub(crate) fn inherited(
     };
     let Some(predecessor) = predecessor else { return inherited };
     // A directory that failed is no longer in the registration, and may have lost its page cache.
-    let (before, now) = (&predecessor.log_dirs, &registration.log_dirs);
+    let before = &predecessor.log_dirs;
+    let now = &registration.log_dirs;
     let has_same_directories =
         before.is_empty() || before.len() == now.len() && now.iter().all(|id| before.contains(id));
     let runs = log_directories(node).map(|it| it.previous_run().filter(|run| run.broker_epoch == predecessor.epoch));
@@ -68,12 +69,14 @@ pub(super) fn record_stop(node: &Node, directory: &LogDirectory, broker_epoch: i
 
 /// Runs from the broker's registration on. The only broker of a cluster writes only `vltava-boot`.
 pub(crate) async fn keep_recorded(node: Arc<Node>, group: TaskGroup) {
-    let (cluster, interval) = (&node.cluster, tasks::millis(node.settings.get_int("broker.session.timeout.ms").max(1)));
+    let cluster = &node.cluster;
+    let interval = tasks::millis(node.settings.get_int("broker.session.timeout.ms").max(1));
     let worker = node.clone();
     let _ = group.blocking(move || record_boot(&worker)).await;
     let is_ready = || node.directories.are_claimed() && !node.directories.log_reports.has_doubtful_replica();
     cluster.wait_for(|image| image.brokers().len() > 1 && is_ready()).await;
-    let (mut recorded, mut absent) = (None, Vec::new());
+    let mut recorded = None;
+    let mut absent = Vec::new();
     loop {
         let fenced = fenced_brokers(&cluster.image(), node.id);
         let worker = node.clone();
@@ -96,7 +99,12 @@ pub(super) fn record_boot(node: &Node) {
 }
 
 fn fenced_brokers(image: &ClusterImage, node: NodeId) -> Vec<(NodeId, i64)> {
-    image.brokers().values().filter(|it| it.fenced && it.id != node).map(|it| (it.id, it.epoch)).collect()
+    image
+        .brokers()
+        .values()
+        .filter(|broker| broker.fenced && broker.id != node)
+        .map(|broker| (broker.id, broker.epoch))
+        .collect()
 }
 
 fn is_fenced(image: &ClusterImage, (id, epoch): (NodeId, i64)) -> bool {
@@ -135,7 +143,8 @@ fn record(node: &Node, before: Option<Run>, mut absent: Vec<(NodeId, i64)>) -> R
 /// Is `node` in the ISR of every partition that it shares with `other`?
 fn has_committed_records_of(image: &ClusterImage, node: NodeId, other: NodeId) -> bool {
     let partitions = image.topics().flat_map(|topic| topic.partitions.values());
-    let mut shared = partitions.filter(|it| it.replicas.contains(&node) && it.replicas.contains(&other));
+    let mut shared =
+        partitions.filter(|partition| partition.replicas.contains(&node) && partition.replicas.contains(&other));
     shared.all(|it| it.has_leader() && it.isr.contains(&node))
 }
 

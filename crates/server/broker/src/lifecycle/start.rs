@@ -145,7 +145,8 @@ impl Server {
         let memory = Memory::of(&settings);
         let listeners = open_listeners(&settings, &memory).await?;
         let mut warnings = Vec::new();
-        let metrics_port = open_metrics(&options, &mut warnings).await.map_err(|it| metrics_error(&settings, &it))?;
+        let metrics_port =
+            open_metrics(&options, &mut warnings).await.map_err(|error| metrics_error(&settings, &error))?;
         let addresses: Vec<(String, SocketAddr)> =
             listeners.iter().map(|listener| (listener.name().to_owned(), listener.address())).collect();
         warnings.extend(exposures(&settings, &addresses));
@@ -300,7 +301,8 @@ pub(super) fn check_served(settings: &Settings) -> Result<(), StartError> {
 
 /// If all nodes list broker ports as voters, none of them serves, so no peer's response can reveal the mistake.
 fn check_own_voter_entry(settings: &Settings) -> Result<(), StartError> {
-    let (voters, listeners) = (settings.quorum_voters(), settings.listeners());
+    let voters = settings.quorum_voters();
+    let listeners = settings.listeners();
     let Some(own) = voters.iter().find(|voter| voter.id == settings.node_id() && voters.len() > 1) else {
         return Ok(());
     };

@@ -18,8 +18,8 @@ const MAX_RECEIVERS: usize = 3;
 pub(super) async fn send(node: &Node) {
     let epoch = node.cluster.broker_epoch();
     let image = node.cluster.image();
-    let others = image.brokers().values().filter(|it| it.id != node.id && it.is_active());
-    let receivers: Vec<NodeId> = others.map(|it| it.id).take(MAX_RECEIVERS).collect();
+    let others = image.brokers().values().filter(|broker| broker.id != node.id && broker.is_active());
+    let receivers: Vec<NodeId> = others.map(|other| other.id).take(MAX_RECEIVERS).collect();
     if epoch < 0 || receivers.is_empty() {
         return;
     }

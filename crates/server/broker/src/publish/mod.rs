@@ -66,7 +66,8 @@ impl Publisher {
 
     fn publish(&mut self, committed: Committed) {
         let Committed { image, offset, kraft_version, origin, deleted_topics } = committed;
-        let (began, before) = (self.clock.monotonic(), Arc::clone(&self.cluster.image()));
+        let began = self.clock.monotonic();
+        let before = Arc::clone(&self.cluster.image());
         let changes = Changes::between(&before, &image);
         self.cluster.begin_applying(image.clone(), offset, origin);
         self.kraft.status().count_elections(&changes, &before, &image);
@@ -100,7 +101,7 @@ impl Publisher {
     }
 
     fn update_listeners(&self, changes: &Changes, before: &ClusterImage, image: &ClusterImage) {
-        if !changes.configs.iter().any(|it| it.kind == ConfigResourceType::BROKER) {
+        if !changes.configs.iter().any(|config| config.kind == ConfigResourceType::BROKER) {
             return;
         }
         let live = LiveConfig::of(image, self.node);

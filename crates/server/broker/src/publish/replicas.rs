@@ -61,7 +61,7 @@ impl ReplicaPublisher {
         self.publish(&Changes::between(&nothing, image), &nothing, image, show);
         self.directories.remove_strays(|name, topic_id| {
             let partition = image.topic_by_id(topic_id).and_then(|topic| topic.partitions.get(&name.partition));
-            partition.is_some_and(|it| it.has_leader() && !it.replicas.contains(&self.node))
+            partition.is_some_and(|partition| partition.has_leader() && !partition.replicas.contains(&self.node))
         });
     }
 
@@ -132,7 +132,7 @@ impl ReplicaPublisher {
 
     /// Precedes the changes of role, so that no new leader acts on a mirrored topic's earlier state.
     fn update_mirrored(&self, changes: &Changes, image: &ClusterImage) {
-        let changed = changes.configs.iter().filter(|it| it.kind == metadata::image::mirror::RESOURCE_TYPE);
+        let changed = changes.configs.iter().filter(|config| config.kind == metadata::image::mirror::RESOURCE_TYPE);
         for topic in changed.filter_map(|it| self.partitions.topic_by_id(image.topic_id(&it.name)?)) {
             let state = image.mirrored_topic(topic.name());
             topic.partitions().iter().for_each(|partition| Mirrored::of(partition).set_topic(state.clone()));
@@ -154,7 +154,9 @@ impl ReplicaPublisher {
                 let is_deleted =
                     deleted.iter().any(|it| it.id == id || id.is_zero() && *it.name.as_str() == *name.topic);
                 let partition = image.topic_by_id(id).and_then(|topic| topic.partitions.get(&name.partition));
-                is_deleted || partition.is_some_and(|it| it.has_leader() && !it.replicas.contains(&self.node))
+                is_deleted
+                    || partition
+                        .is_some_and(|partition| partition.has_leader() && !partition.replicas.contains(&self.node))
             });
         }
     }
@@ -199,7 +201,9 @@ impl ReplicaPublisher {
         };
         let known = self.partitions.topic_by_id(topic.id);
         let mut is_report_due = false;
-        let (mut opened, mut removed, mut changed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut opened = Vec::new();
+        let mut removed = Vec::new();
+        let mut changed = Vec::new();
         for (number, registration) in numbers.iter().filter_map(|number| Some((*number, topic.partitions.get(number)?)))
         {
             let mut here = known.as_ref().and_then(|topic| topic.partition(number));
@@ -207,7 +211,8 @@ impl ReplicaPublisher {
                 removed.extend(here.filter(|_| !types::canary::planted("removed-replica-keeps-leading")));
                 continue;
             }
-            let (was_here, place) = (was_here(number), LogPlacement::of(registration, self.node));
+            let was_here = was_here(number);
+            let place = LogPlacement::of(registration, self.node);
             let is_given_up = place.can_be_fetched && place.assigned == Uuid::DIRECTORY_LOST;
             if let Some(corrupt) = here.take_if(|it| is_given_up && (it.is_replaceable() || it.lacks_first_records())) {
                 known.iter().for_each(|known| known.remove(std::slice::from_ref(&corrupt)));
@@ -318,8 +323,9 @@ impl ReplicaPublisher {
             partition_epoch: registration.partition_epoch,
             is_recovering: registration.leader_recovery_state == LeaderRecoveryState::Recovering,
         };
-        let (groups, transactions, share_state) =
-            (self.groups.clone(), self.transactions.clone(), self.share_state.clone());
+        let groups = self.groups.clone();
+        let transactions = self.transactions.clone();
+        let share_state = self.share_state.clone();
         let led = partition.clone();
         let lead = move || match (led.topic_name(), led.become_leader(view)) {
             (CONSUMER_OFFSETS, Some(term)) => groups.lead(led.clone(), term),
@@ -373,13 +379,13 @@ impl ReplicaPublisher {
         image: &ClusterImage,
         live: &LiveConfig,
     ) -> bool {
-        let has_changed = |kind| changes.configs.iter().any(|it| it.kind == kind);
+        let has_changed = |kind| changes.configs.iter().any(|config| config.kind == kind);
         let brokers_changed = has_changed(ConfigResourceType::BROKER) && LiveConfig::of(before, self.node) != *live;
         if brokers_changed {
             self.groups.set_options(group_options(&live.settings(&self.settings), live, image));
         } else if has_changed(ConfigResourceType::GROUP) {
-            let groups = changes.configs.iter().filter(|it| it.kind == ConfigResourceType::GROUP);
-            let names: Vec<types::Str> = groups.map(|it| it.name.clone()).collect();
+            let groups = changes.configs.iter().filter(|config| config.kind == ConfigResourceType::GROUP);
+            let names: Vec<types::Str> = groups.map(|group| group.name.clone()).collect();
             self.groups.update_groups(&names, &live.settings(&self.settings), live, image);
         }
         if brokers_changed || changes.features.iter().any(|name| name == TRANSACTION_VERSION) {
@@ -393,7 +399,10 @@ impl ReplicaPublisher {
     fn update_topic_configs(&self, changes: &Changes, all: bool, image: &ClusterImage, live: &LiveConfig) {
         // Retention also depends on the state of a mirrored topic, and on the settings of its mirror.
         use metadata::image::mirror::{RESOURCE_TYPE, settings_resource};
-        let own = changes.configs.iter().filter(|it| it.kind == ConfigResourceType::TOPIC || it.kind == RESOURCE_TYPE);
+        let own = changes
+            .configs
+            .iter()
+            .filter(|config| config.kind == ConfigResourceType::TOPIC || config.kind == RESOURCE_TYPE);
         let all = all || image.mirrors().any(|(name, _)| changes.configs.contains(&settings_resource(name)));
         let topics = match all {
             true => self.partitions.topics(),
@@ -439,7 +448,8 @@ impl ReplicaPublisher {
 /// Returns true if the topic's partitions or their replicas have changed. Leader changes do not affect groups.
 fn concerns_groups(change: &TopicChange, before: &ClusterImage, image: &ClusterImage) -> bool {
     let (Some(old), Some(new)) = (before.topic_by_id(change.id), image.topic_by_id(change.id)) else { return true };
-    let replicas = |topic: &TopicImage, number: &i32| topic.partitions.get(number).map(|it| it.replicas.clone());
+    let replicas =
+        |topic: &TopicImage, number: &i32| topic.partitions.get(number).map(|partition| partition.replicas.clone());
     old.partitions.len() != new.partitions.len()
         || change.partitions.iter().any(|number| replicas(old, number) != replicas(new, number))
 }

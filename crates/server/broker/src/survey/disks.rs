@@ -46,7 +46,7 @@ impl Disks {
         if now >= self.due {
             self.due = now + SAMPLE_INTERVAL;
             for (directory, bytes) in self.copies.sample(replicas(node)) {
-                self.growths.get_mut(directory).into_iter().for_each(|it| it.disregard(bytes));
+                self.growths.get_mut(directory).into_iter().for_each(|growth| growth.disregard(bytes));
             }
             *node.surveyed.full_in.lock() = self.sample(&measured, now);
         }
@@ -89,7 +89,8 @@ pub(crate) fn measure_disks(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
 fn measure(node: &Node) -> Vec<Option<(DiskUse, u64)>> {
     let remote = node.broker().remote.as_ref();
     let partitions = node.all_partitions();
-    let file_systems: Vec<Option<u64>> = node.directories.iter().map(|it| it.file_system_id().ok()).collect();
+    let file_systems: Vec<Option<u64>> =
+        node.directories.iter().map(|directory| directory.file_system_id().ok()).collect();
     let mut log_bytes: BTreeMap<u64, u64> = BTreeMap::new();
     // If log directories share a file system, the partitions of all of them count for each.
     for partition in &partitions {
@@ -189,7 +190,8 @@ impl Growth {
 
     /// `None` if the disk is not filling, or if that is not known yet.
     fn time_to_use(&self, bytes: u64) -> Option<Duration> {
-        let (first, last) = (self.0.front()?.0, self.0.back()?.0);
+        let first = self.0.front()?.0;
+        let last = self.0.back()?.0;
         let time_at = |rate: f64| Duration::try_from_secs_f64(bytes as f64 / rate).ok().filter(|_| rate > 0.0);
         // The shorter window ends a warning soon after the growth has ended.
         let trend = self.rate(TREND).zip(self.rate(last - first)).and_then(|(recent, all)| time_at(recent.min(all)));

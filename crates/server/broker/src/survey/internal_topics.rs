@@ -20,7 +20,8 @@ pub(crate) fn note_missing_topic(node: &Node, name: &'static str, wanted: &Topic
         flags += &format!(" --config {}={value}", config.name);
     }
     let cause = format!("its replication factor is {}, and {brokers} of the brokers run", wanted.replication_factor);
-    let (mut missing, needed_at) = (node.surveyed.missing_topics.lock(), node.clock.monotonic());
+    let mut missing = node.surveyed.missing_topics.lock();
+    let needed_at = node.clock.monotonic();
     // Requests wait for this lock, so its holder must not write to the log.
     let first_need = || MissingTopic { needed_at, raiser: node.conditions.non_blocking_raiser() };
     let topic = missing.entry(name).or_insert_with(first_need);
@@ -29,7 +30,8 @@ pub(crate) fn note_missing_topic(node: &Node, name: &'static str, wanted: &Topic
 }
 
 pub(super) fn clear_ended(node: &Node) {
-    let (image, now) = (node.cluster.image(), node.clock.monotonic());
+    let image = node.cluster.image();
+    let now = node.clock.monotonic();
     let mut missing = node.surveyed.missing_topics.lock();
     missing.retain(|name, it| image.topic(name).is_none() && now < it.needed_at + FORGET_AFTER);
 }

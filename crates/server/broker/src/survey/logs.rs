@@ -31,7 +31,8 @@ fn incomplete_cause(node: &Node, name: &TopicPartition, remains: &Remains) -> St
         false => "no records".to_owned(),
     };
     if !holes.is_empty() {
-        let listed: Vec<_> = holes.iter().take(MAX_HOLES).map(|it| format!("{} to {}", it.start, it.end - 1)).collect();
+        let listed: Vec<_> =
+            holes.iter().take(MAX_HOLES).map(|hole| format!("{} to {}", hole.start, hole.end - 1)).collect();
         let more = if holes.len() > MAX_HOLES { " and more" } else { "" };
         offsets = format!("{offsets} except {}{more}", listed.join(", "));
     }
@@ -74,7 +75,8 @@ fn waiting_replicas(node: &Node, image: &ClusterImage) -> Vec<Condition> {
         let registration = image.topic_by_id(topic_id)?.partitions.get(&number)?;
         let replica = node.broker().partitions.topic_by_id(topic_id)?.partition(number)?;
         let remains = node.directories.remains_of_open(&replica, registration, node.id)?;
-        let (name, path) = (replica.log().partition(), replica.log().path());
+        let name = replica.log().partition();
+        let path = replica.log().path();
         Some(about(&CORRUPT_LOG, name, &incomplete_cause(node, name, &remains)).path(path.display()))
     });
     waiting.collect()
@@ -128,7 +130,9 @@ fn needed_strays(node: &Node, directory: &LogDirectory) -> Result<Vec<Stray>, St
 
 /// The logs in use. Only a broker has them.
 pub(crate) fn logs(node: &Node) -> Vec<Condition> {
-    let (mut found, mut has_tiered, image) = (Vec::new(), false, node.cluster.image());
+    let mut found = Vec::new();
+    let mut has_tiered = false;
+    let image = node.cluster.image();
     let usual = |kind: &'static Kind, name: &TopicPartition| about(kind, name, kind.usual_cause);
     for (name, path) in node.directories.damaged_paths() {
         let cause = match node.directories.remains(&name.topic, name.partition) {

@@ -55,7 +55,7 @@ fn review(node: &Node, image: &ClusterImage, loss: &mut Loss) -> bool {
     }
 
     // The other replicas had all committed records, or the reassignment would not have ended.
-    if !topic.partitions.get(partition).is_some_and(|it| it.replicas.contains(&node.id)) {
+    if !topic.partitions.get(partition).is_some_and(|partition| partition.replicas.contains(&node.id)) {
         return false;
     }
     let Some(replica) = node.broker().partitions.topic_by_id(topic.id).and_then(|it| it.partition(*partition)) else {

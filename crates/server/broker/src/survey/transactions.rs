@@ -21,7 +21,8 @@ impl OpenTransactions {
         else {
             return Vec::new();
         };
-        let (now, earlier) = (node.clock.monotonic(), std::mem::take(&mut self.0));
+        let now = node.clock.monotonic();
+        let earlier = std::mem::take(&mut self.0);
         broker.partitions.for_each(|partition| {
             let offset = partition.log().last_stable_offset();
             // A mirror's transactions end when the source's markers arrive.

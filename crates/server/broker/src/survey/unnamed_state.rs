@@ -42,7 +42,9 @@ impl UnnamedState {
 
             // Most partitions of an offset topic are empty.
             let partitions = topic.partitions();
-            let mut filled = partitions.iter().filter(|it| it.is_leader() && it.high_watermark() > it.local_start());
+            let mut filled = partitions
+                .iter()
+                .filter(|partition| partition.is_leader() && partition.high_watermark() > partition.local_start());
             let Some(partition) = filled.next() else { continue };
             let mut holds = earlier.get(&partition.topic_id()).copied();
             if holds.is_none() && reads < MAX_READS {

@@ -21,7 +21,8 @@ pub struct GroupLog {
 impl GroupLog {
     pub(super) fn event(&self, event: &GroupEvent, now: Duration) {
         self.rebalances.add(event, now);
-        let (group, member) = (shortened(&event.group_id), event.member_id.as_deref().map(shortened));
+        let group = shortened(&event.group_id);
+        let member = event.member_id.as_deref().map(shortened);
         match event.kind {
             EventKind::ClassicRebalance { generation, reason } => {
                 let reason = reason.to_string();
@@ -52,7 +53,9 @@ impl GroupLog {
     /// Logs the reason that a client gave in LeaveGroup (KIP-800), such as an expired `max.poll.interval.ms`.
     pub fn left(&self, group: &str, member: &str, reason: &str, now: Duration) {
         self.rebalances.add_client_reason(group, member, reason);
-        let (group, member, client_reason) = (shortened(group), shortened(member), shortened(reason));
+        let group = shortened(group);
+        let member = shortened(member);
+        let client_reason = shortened(reason);
         info_up_to!(self.lines, MAX_LINES, now, target: "groups", group, member, client_reason, "a member left its group");
     }
 }

@@ -57,8 +57,10 @@ impl Hosted for GroupCoordinator {
             Command::StreamsHeartbeat(heartbeat) => &heartbeat.group_id,
             Command::Share(group_id, ShareCommand::Heartbeat(_)) => group_id,
             Command::FetchOffsets(fetch) => {
-                let parts =
-                    fetch.groups.iter().flat_map(|it| [MEMBERS, OFFSETS].map(|kind| Part::of(kind, &it.group_id)));
+                let parts = fetch
+                    .groups
+                    .iter()
+                    .flat_map(|group| [MEMBERS, OFFSETS].map(|kind| Part::of(kind, &group.group_id)));
                 return Some(parts.chain([Part::of(TRANSACTIONS, "")]).collect());
             }
             _ => return None,

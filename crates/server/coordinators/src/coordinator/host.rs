@@ -342,7 +342,8 @@ impl<L: Hosted> Host<L> {
 
     /// Queues the responses behind the log's end, except those that depend on committed records only.
     fn hold_back(&self, state: &mut State<L>, decision: Decision<L::Record, L::Answer>) {
-        let (end, committed) = (self.partition.log_end(), self.safe_end());
+        let end = self.partition.log_end();
+        let committed = self.safe_end();
         if end > committed {
             decision.records.iter().for_each(|record| state.uncommitted.wrote(L::writes(record), end));
         }

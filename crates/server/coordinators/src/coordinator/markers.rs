@@ -223,19 +223,20 @@ impl MarkerWriter {
         let work = TaskTracker::new();
         loop {
             tokio::select! {
-                biased;
-                () = stop.cancelled() => break,
-                Some((host, epoch, order)) = orders.recv() => {
-                    let (writer, stop) = (self.clone(), stop.clone());
-                    tasks::spawn(work.track_future(async move {
-                        tokio::select! {
                             biased;
-                            () = stop.cancelled() => {}
-                            () = writer.carry_out(&host, epoch, order) => {}
+                            () = stop.cancelled() => break,
+                            Some((host, epoch, order)) = orders.recv() => {
+            let writer = self.clone();
+            let stop = stop.clone();
+                                tasks::spawn(work.track_future(async move {
+                                    tokio::select! {
+                                        biased;
+                                        () = stop.cancelled() => {}
+                                        () = writer.carry_out(&host, epoch, order) => {}
+                                    }
+                                }));
+                            }
                         }
-                    }));
-                }
-            }
         }
         work.close();
         work.wait().await;
@@ -243,7 +244,8 @@ impl MarkerWriter {
 
     async fn carry_out(&self, host: &Arc<Host<TransactionCoordinator>>, epoch: LeaderEpoch, order: MarkerOrder) {
         if order.ending == Ending::TimedOut {
-            let (id, producer) = (&order.transactional_id, order.producer.id);
+            let id = &order.transactional_id;
+            let producer = order.producer.id;
             tracing::info!(target: "transactions", transactional_id = %id, producer, "aborting a transaction that exceeded its timeout");
         }
         let name = (host.number(), epoch, order.transactional_id.clone());

@@ -76,7 +76,8 @@ pub struct Coordinators<L: Hosted> {
 
 impl<L: Hosted> Coordinators<L> {
     pub fn new(options: L::Options, world: L::World, clock: Clock, commit_timeout: Duration) -> Coordinators<L> {
-        let (hosts, options) = (RwLock::default(), RwLock::new(options));
+        let hosts = RwLock::default();
+        let options = RwLock::new(options);
         Coordinators { hosts, options, world, clock, commit_timeout, sooner: Arc::default(), counted: Arc::default() }
     }
 
@@ -85,7 +86,9 @@ impl<L: Hosted> Coordinators<L> {
     pub fn lead(&self, partition: Arc<Partition>, term: Term) {
         let number = partition.number();
         let options = self.options.read().clone();
-        let (world, clock, sooner) = (self.world.clone(), self.clock.clone(), self.sooner.clone());
+        let world = self.world.clone();
+        let clock = self.clock.clone();
+        let sooner = self.sooner.clone();
         let counted = self.counted.clone();
         let host = Arc::new(Host::new(partition, term, options, world, clock, self.commit_timeout, sooner, counted));
         self.hosts.write().insert(number, host.clone());

@@ -28,7 +28,12 @@ pub(super) async fn write(brokers: &BrokerClient, leader: NodeId, marker: &Marke
     let response = brokers.ask(leader, &WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() }).await;
     let mut codes = BTreeMap::new();
     for topic in response.iter().flat_map(|it| &it.markers).flat_map(|marker| &marker.topics) {
-        codes.extend(topic.partitions.iter().map(|it| ((topic.name.clone(), it.partition_index), it.error_code)));
+        codes.extend(
+            topic
+                .partitions
+                .iter()
+                .map(|partition| ((topic.name.clone(), partition.partition_index), partition.error_code)),
+        );
     }
     places
         .iter()

@@ -49,7 +49,7 @@ impl ClusterTopics {
 impl PartitionView for ClusterTopics {
     fn leader_epoch(&self, topic_id: Uuid, partition: i32) -> Option<LeaderEpoch> {
         let image = self.image.load();
-        image.topic_by_id(topic_id)?.partitions.get(&partition).map(|it| it.leader_epoch)
+        image.topic_by_id(topic_id)?.partitions.get(&partition).map(|partition| partition.leader_epoch)
     }
 }
 

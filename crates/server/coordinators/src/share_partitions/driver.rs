@@ -101,7 +101,8 @@ impl LedPartition {
         loop {
             match self.next_job(has_read) {
                 Job::Write(write, deleted, began) => {
-                    (start_offset, has_read) = (write.start_offset, false);
+                    start_offset = write.start_offset;
+                    has_read = false;
                     end = end.max(end_of(start_offset, &write.batches));
                     Box::pin(self.write(state_epoch, write, deleted, end)).await?;
                     let is_awaited = {
@@ -119,7 +120,8 @@ impl LedPartition {
                     if (stored.state_epoch, stored.start_offset) != (state_epoch, start_offset) {
                         return Err(ErrorCode::NotLeaderOrFollower);
                     }
-                    (self.state.lock().reads_done, has_read) = (number, true);
+                    self.state.lock().reads_done = number;
+                    has_read = true;
                     self.waiters.wake();
                 }
                 Job::Wait => self.writer.notified().await,
@@ -148,13 +150,15 @@ impl LedPartition {
 
     /// Returns the state epoch, and the start and the end of the stored offsets.
     async fn load(&self) -> Result<(i32, Offset, Offset), ErrorCode> {
-        let (began, read) = (tasks::now(), self.state.lock().reads_requested);
+        let began = tasks::now();
+        let read = self.state.lock().reads_requested;
         let unclean = self.unclean_elections().await;
         let has_backoff = self.state.lock().config.options.backoff_ms > 0;
         let predecessor = if has_backoff || unclean[1] > NO_EPOCH { self.predecessor().await? } else { None };
         // Kafka stores no log epoch, but its last leader has finished no record of a later unclean leader.
         // This comes first, because a read with this leader's epoch overwrites that of the predecessor.
-        let (mut superseded, mut truncated) = (None, None::<ShareState>);
+        let mut superseded = None;
+        let mut truncated = None::<ShareState>;
         if let Some(first) = predecessor
             && let Some((epoch, mut stored)) =
                 self.read_as_predecessor(first..unclean[1].min(self.leader_epoch)).await?
@@ -177,13 +181,15 @@ impl LedPartition {
             tasks::sleep(LEASE).await;
         }
         let is_truncated = self.follow_truncation(&mut stored, unclean).await?;
-        let (start_offset, end) = (stored.start_offset, end_of(stored.start_offset, &stored.batches));
+        let start_offset = stored.start_offset;
+        let end = end_of(stored.start_offset, &stored.batches);
         let has_epoch = matches!(stored.log_epoch, Some(LogEpoch::Record { .. }));
         // A first start offset is stored before any delivery: another leader would choose a later one.
         if is_new || is_truncated || (!has_epoch && end > self.partition.log_start()) {
-            let finished = stored.batches.iter().filter(|it| it.state.is_final());
+            let finished = stored.batches.iter().filter(|batch| batch.state.is_final());
             let count: i64 = finished.map(|it| it.last_offset + 1 - it.first_offset).sum();
-            let (complete_count, batches) = (count.try_into().unwrap_or(i32::MAX), stored.batches.clone());
+            let complete_count = count.try_into().unwrap_or(i32::MAX);
+            let batches = stored.batches.clone();
             self.write(stored.state_epoch, StateWrite { start_offset, complete_count, batches }, None, end).await?;
         }
         let mut state = self.state.lock();
@@ -204,10 +210,11 @@ impl LedPartition {
 
     /// Waits for the image of this leader's election, which is published after the partition has acted on it.
     async fn unclean_elections(&self) -> [LeaderEpoch; 2] {
-        let (cluster, key) = (&self.shares.parts.cluster, &self.key);
+        let cluster = &self.shares.parts.cluster;
+        let key = &self.key;
         let is_published = |image: &metadata::ClusterImage| {
             let partition = image.topic_by_id(key.topic_id).and_then(|topic| topic.partitions.get(&key.partition));
-            partition.is_some_and(|it| it.leader_epoch >= self.leader_epoch)
+            partition.is_some_and(|partition| partition.leader_epoch >= self.leader_epoch)
         };
         cluster.wait_for(is_published).await;
         cluster.image().unclean_elections(key.topic_id, key.partition)
@@ -230,7 +237,8 @@ impl LedPartition {
         &self,
         epochs: Range<LeaderEpoch>,
     ) -> Result<Option<(LeaderEpoch, ShareState)>, ErrorCode> {
-        let (persister, key) = (&self.shares.parts.persister, &self.key);
+        let persister = &self.shares.parts.persister;
+        let key = &self.key;
         loop {
             match truncation::first_unfenced(epochs.clone(), move |epoch| persister.read(key, epoch)).await {
                 Ok(found) => return Ok(found),
@@ -261,7 +269,9 @@ impl LedPartition {
 
     /// Applies `share.auto.offset.reset`.
     async fn initial_offset(&self) -> Result<Offset, ErrorCode> {
-        let (partition, parts, reset) = (&self.partition, &self.shares.parts, self.state.lock().config.reset);
+        let partition = &self.partition;
+        let parts = &self.shares.parts;
+        let reset = self.state.lock().config.reset;
         let since = match reset {
             OffsetReset::Earliest => return Ok(partition.log_start()),
             OffsetReset::Latest => None,

@@ -32,13 +32,16 @@ pub(super) struct GroupConfig {
 /// The time up to which an operator has dismissed a group's deleted records.
 pub(super) fn dismissed_ms(image: &ClusterImage, group: &Str) -> TimestampMs {
     let value = image.config(&ConfigResource::group(group.clone()), "vltava.share.deleted.records.dismissed.ms");
-    value.and_then(|it| it.trim().parse().ok()).unwrap_or(0)
+    value.and_then(|value| value.trim().parse().ok()).unwrap_or(0)
 }
 
 impl GroupConfig {
     pub(super) fn of(parts: &ShareParts, group: &Str) -> GroupConfig {
-        let (offset, image, settings) = (parts.cluster.published_offset(), parts.cluster.image(), &parts.settings);
-        let (resource, level) = (ConfigResource::group(group.clone()), image.feature_level(SHARE_VERSION));
+        let offset = parts.cluster.published_offset();
+        let image = parts.cluster.image();
+        let settings = &parts.settings;
+        let resource = ConfigResource::group(group.clone());
+        let level = image.feature_level(SHARE_VERSION);
         let own = LiveConfig::of(&image, settings.node_id()).group_options(settings, Some(&set_for(&image, &resource)));
         let within = |value: i32, key: &str| {
             let bound = |end: &str| settings.get_int(&format!("group.share.{end}.{key}"));

@@ -180,7 +180,8 @@ impl LedPartition {
         state: &mut State,
         change: impl FnOnce(&mut SharePartition, Now) -> T,
     ) -> Option<T> {
-        let (machine, now) = (state.machine.as_mut()?, self.shares.now());
+        let machine = state.machine.as_mut()?;
+        let now = self.shares.now();
         if state.config.refresh(&self.shares.parts, &self.key.group) {
             machine.configure(now, state.config.options);
         }
@@ -329,7 +330,8 @@ impl Attachment {
             return Ok(Fetched::Pending);
         }
         let isolation = state.config.isolation;
-        let is_redelivery = state.machine.as_ref().is_some_and(|it| from < it.start_offset() + it.usage().in_flight);
+        let is_redelivery =
+            state.machine.as_ref().is_some_and(|machine| from < machine.start_offset() + machine.usage().in_flight);
         drop(state);
         self.led.acquire(session, limits, from, is_redelivery, isolation)
     }

@@ -82,7 +82,7 @@ async fn list(
     let mut offsets = Offsets::new();
     for topic in response.topics {
         let id = topics.get(&topic.name)?.0;
-        let found = topic.partitions.iter().filter(|it| it.error_code == 0);
+        let found = topic.partitions.iter().filter(|partition| partition.error_code == 0);
         offsets.extend(found.map(|it| ((id, it.partition_index), it.offset)));
     }
     Some(offsets)

@@ -143,14 +143,15 @@ impl SharePartitions {
                 counts.print("vltava_topic", &[("topic", topic.name())], page);
             }
         }
-        let sessions: Vec<_> = self.sessions.lock().values().map(|it| it.partition_count()).collect();
+        let sessions: Vec<_> = self.sessions.lock().values().map(|session| session.partition_count()).collect();
         page.gauge("kafka_server_sharesessioncache_sharesessionscount", &[], sessions.len() as f64);
         page.gauge("kafka_server_sharesessioncache_sharepartitionscount", &[], sessions.iter().sum::<usize>() as f64);
         let all: Vec<_> =
             self.led.lock().values().filter(|it| it.key.group.len() <= MAX_LABEL_BYTES).cloned().collect();
         for led in all {
             let Some(usage) = led.state.lock().machine.as_ref().map(|it| it.usage()) else { continue };
-            let (topic, number) = (led.partition.topic_name(), led.key.partition.to_string());
+            let topic = led.partition.topic_name();
+            let number = led.key.partition.to_string();
             let labels = [("group", led.key.group.as_str()), ("topic", topic), ("partition", number.as_str())];
             let name = |name: &str| format!("kafka_server_sharepartitionmetrics_{name}");
             page.gauge(&name("inflightmessagecount"), &labels, usage.in_flight as f64);

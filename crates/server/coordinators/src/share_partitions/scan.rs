@@ -38,7 +38,8 @@ pub(super) struct Scanned {
 impl Scanned {
     /// Cuts the data to the batches from the first to the last acquired record.
     pub(super) fn delivery(&self, acquired: Vec<Acquired>) -> Option<Delivery> {
-        let (first, end) = (acquired.first()?.first, acquired.last()?.end);
+        let first = acquired.first()?.first;
+        let end = acquired.last()?.end;
         let from = self.positions[self.log.batches.partition_point(|batch| batch.end <= first)];
         let to = self.positions[self.log.batches.partition_point(|batch| batch.first < end)];
         Some(Delivery { data: self.data.part(from, to - from), acquired })
@@ -94,7 +95,7 @@ pub(super) fn batches(
     loop {
         max_bytes = max_bytes.min(limits.max_bytes);
         let scanned = scan(partition, from, &FetchLimits { max_bytes, ..*limits }, is_redelivery, isolation)?;
-        if max_bytes == limits.max_bytes || scanned.as_ref().is_some_and(|it| it.is_enough) {
+        if max_bytes == limits.max_bytes || scanned.as_ref().is_some_and(|scanned| scanned.is_enough) {
             return Ok(scanned);
         }
         max_bytes = max_bytes.saturating_mul(READ_GROWTH);
@@ -115,9 +116,13 @@ fn scan(
         slice.bytes = None;
     }
     let readable_end = if isolation == Isolation::Committed { read.last_stable_offset } else { read.high_watermark };
-    let (mut aborted, mut aborting) = (read.aborted.into_iter().flatten().peekable(), BTreeSet::new());
+    let mut aborted = read.aborted.into_iter().flatten().peekable();
+    let mut aborting = BTreeSet::new();
     let mut headers = Headers { checks_all: is_redelivery, ..Headers::new(partition, &data) };
-    let (mut batches, mut positions, mut next, mut records) = (Vec::new(), vec![0], from, 0);
+    let mut batches = Vec::new();
+    let mut positions = vec![0];
+    let mut next = from;
+    let mut records = 0;
     while headers.position < data.length() && records < limits.max_records && batches.len() < MAX_BATCHES {
         let header = match headers.read(next..readable_end) {
             Ok(header) => header,

@@ -75,7 +75,8 @@ impl SharePartitions {
         (group, member): &(Str, Str),
         connection: &ConnectionSessions,
     ) -> Option<Arc<ShareSession>> {
-        let (key, config) = ((group.detached(), member.detached()), GroupConfig::of(&self.parts, group));
+        let key = (group.detached(), member.detached());
+        let config = GroupConfig::of(&self.parts, group);
         let memory = self.reserve(SESSION_BYTES + group.len())?;
         let mut sessions = self.sessions.lock();
         let (owner, mut slots) = match sessions.get(&key).and_then(|old| Some((old.owner, old.take_slots()?))) {
@@ -124,8 +125,9 @@ fn epoch_after(epoch: i32) -> i32 {
 
 impl Slot {
     fn has_locks_of(&self, owner: Owner) -> bool {
-        let has_locks = |led: &LedPartition| led.state.lock().machine.as_ref().is_some_and(|it| it.is_locked_by(owner));
-        self.attachment.as_ref().is_some_and(|it| has_locks(&it.led))
+        let has_locks =
+            |led: &LedPartition| led.state.lock().machine.as_ref().is_some_and(|machine| machine.is_locked_by(owner));
+        self.attachment.as_ref().is_some_and(|attachment| has_locks(&attachment.led))
     }
 }
 

@@ -53,7 +53,9 @@ impl SharePartitions {
         let mut found = Vec::new();
         self.parts.persister.coordinators.for_each_state(|key, state| {
             let deleted = state.deleted.filter(|it| it.last_ms > dismissed_ms(&image, &key.group));
-            found.extend(deleted.and_then(|it| Some((key.clone(), image.topic_by_id(key.topic_id)?.name.clone(), it))));
+            found.extend(
+                deleted.and_then(|deleted| Some((key.clone(), image.topic_by_id(key.topic_id)?.name.clone(), deleted))),
+            );
         });
         // One command dismisses all of a group's deletions that this broker knows.
         found.sort_by(|one, other| one.0.cmp(&other.0));

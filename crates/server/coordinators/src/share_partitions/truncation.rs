@@ -21,12 +21,12 @@ pub(super) fn epochs_of(partition: &Partition) -> Result<Vec<EpochStart>, ErrorC
 
 /// The leader epoch of the record at this offset, or -1.
 pub(super) fn epoch_at(epochs: &[EpochStart], offset: Offset) -> LeaderEpoch {
-    epochs.iter().rfind(|it| it.start_offset <= offset).map_or(NO_EPOCH, |it| it.epoch)
+    epochs.iter().rfind(|epoch| epoch.start_offset <= offset).map_or(NO_EPOCH, |it| it.epoch)
 }
 
 /// The leader epoch of the record before this offset.
 pub(super) fn epoch_before(epochs: &[EpochStart], end: Offset) -> Option<LogEpoch> {
-    let EpochStart { epoch, start_offset } = *epochs.iter().rfind(|it| it.start_offset < end)?;
+    let EpochStart { epoch, start_offset } = *epochs.iter().rfind(|epoch| epoch.start_offset < end)?;
     Some(LogEpoch::Record { epoch, start_offset, previous: epoch_at(epochs, start_offset - 1) })
 }
 
@@ -39,7 +39,8 @@ pub(super) fn common_end(
     unclean: [LeaderEpoch; 2],
 ) -> Result<Offset, ErrorCode> {
     let Some(known) = known else { return Ok(partition.log_end()) };
-    let (epochs, end_here) = (epochs_of(partition)?, end.min(partition.log_end()));
+    let epochs = epochs_of(partition)?;
+    let end_here = end.min(partition.log_end());
     let common = match (known, common_by_epochs(&epochs, known)) {
         (_, Some(common)) => common,
         (LogEpoch::Reset(epoch), None) => common_by_elections(&epochs, epoch, end_here, unclean),
@@ -103,7 +104,8 @@ pub(super) async fn first_unfenced<F: Future<Output = Result<ShareState, ErrorCo
 
 /// Removes the state from this offset on.
 pub(super) fn truncate(stored: &mut ShareState, end: Offset) {
-    (stored.start_offset, stored.log_epoch) = (stored.start_offset.min(end), None);
+    stored.start_offset = stored.start_offset.min(end);
+    stored.log_epoch = None;
     stored.batches.retain(|batch| batch.first_offset < end);
     stored.batches.iter_mut().for_each(|batch| batch.last_offset = batch.last_offset.min(end - 1));
 }

@@ -100,7 +100,7 @@ impl Cache {
     /// The bytes that were read ahead and still wait for their readers.
     pub(super) fn read_ahead_bytes(&self) -> usize {
         let now = tasks::now();
-        self.entries.lock().values().filter(|it| it.awaits_reader(now)).map(|it| it.bytes).sum()
+        self.entries.lock().values().filter(|entry| entry.awaits_reader(now)).map(|entry| entry.bytes).sum()
     }
 
     /// Drops a segment in which a reader has found corruption, so that it is downloaded again.
@@ -109,7 +109,8 @@ impl Cache {
     }
 
     fn find(entries: &mut BTreeMap<Key, Entry>, key: Key, is_read_ahead: bool) -> Option<Slot> {
-        let (entry, now) = (entries.get_mut(&key)?, tasks::now());
+        let entry = entries.get_mut(&key)?;
+        let now = tasks::now();
         match entry.slot.get() {
             Some(Err(_)) if now >= entry.used + FAILURE_LIFETIME => return entries.remove(&key).and(None),
             Some(Err(_)) => {}
@@ -122,11 +123,11 @@ impl Cache {
     fn make_space(&self, entries: &mut BTreeMap<Key, Entry>, bytes: usize, is_read_ahead: bool) -> bool {
         let now = tasks::now();
         let is_kept = |it: &Entry| it.slot.get().is_none() || is_read_ahead && it.awaits_reader(now);
-        let kept: usize = entries.values().filter(|it| is_kept(it)).map(|it| it.bytes).sum();
+        let kept: usize = entries.values().filter(|entry| is_kept(entry)).map(|entry| entry.bytes).sum();
         if kept + bytes > if is_read_ahead { self.capacity / 5 * 3 } else { self.capacity.max(bytes) } {
             return false;
         }
-        let mut total = bytes + entries.values().map(|it| it.bytes).sum::<usize>();
+        let mut total = bytes + entries.values().map(|entry| entry.bytes).sum::<usize>();
         if total > self.capacity {
             let mut oldest: Vec<_> =
                 entries.iter().filter(|it| !is_kept(it.1)).map(|(key, it)| (it.used, *key)).collect();
@@ -158,18 +159,21 @@ impl Remote {
 
     /// Starts a download unless it has begun. `None` if the cache has no space for it now.
     pub(super) fn request(self: &Arc<Self>, wanted: &Wanted, is_read_ahead: bool) -> Option<Slot> {
-        let (mut entries, key, min_bytes) =
-            (self.cache.entries.lock(), wanted.key(), self.cache.capacity / MAX_ENTRIES);
+        let mut entries = self.cache.entries.lock();
+        let key = wanted.key();
+        let min_bytes = self.cache.capacity / MAX_ENTRIES;
         if let Some(slot) = Cache::find(&mut entries, key, is_read_ahead) {
             return Some(slot);
         }
-        let (slot, bytes) = (Slot::default(), wanted.expected_bytes().max(min_bytes));
+        let slot = Slot::default();
+        let bytes = wanted.expected_bytes().max(min_bytes);
         if !self.cache.make_space(&mut entries, bytes, is_read_ahead) {
             return None;
         }
         entries.insert(key, Entry { slot: slot.clone(), bytes, used: tasks::now(), is_read_ahead });
         drop(entries);
-        let (remote, wanted) = (self.clone(), wanted.clone());
+        let remote = self.clone();
+        let wanted = wanted.clone();
         self.tasks.spawn(async move {
             let result = download(|| remote.download_once(&wanted)).await;
             if let Some(entry) = remote.cache.entries.lock().get_mut(&key) {
@@ -178,7 +182,8 @@ impl Remote {
                     Ok(Value::Chunk(bytes)) => bytes.len(),
                     Err(_) => 0,
                 };
-                (entry.bytes, entry.used) = (bytes.max(min_bytes), tasks::now());
+                entry.bytes = bytes.max(min_bytes);
+                entry.used = tasks::now();
                 entry.slot.get_or_init(|| result);
             }
             remote.cache.downloaded.notify_waiters();
@@ -205,7 +210,8 @@ impl Remote {
                 })))
             }
             Wanted::Chunk(layout, chunk) => {
-                let (shared, chunk) = (layout.clone(), *chunk);
+                let shared = layout.clone();
+                let chunk = *chunk;
                 let stored = self.store.get_range(&layout.name, layout.chunks.stored(chunk)).await?;
                 let bytes = self.blocking(move || Ok(shared.chunks.decode(chunk, stored))).await?;
                 bytes.map(Value::Chunk).map_err(|error| RemoteError::corrupt(&layout.name, error))

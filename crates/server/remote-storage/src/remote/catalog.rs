@@ -62,7 +62,8 @@ impl SharedCatalog {
         read: impl FnOnce(&PartitionCatalog) -> T,
     ) -> Result<Option<T>, RemoteError> {
         let topic = self.topic.lock();
-        let shard = topic.shards.get(topic.number_of(key)).filter(|it| it.is_loaded).ok_or(RemoteError::Loading)?;
+        let shard =
+            topic.shards.get(topic.number_of(key)).filter(|shard| shard.is_loaded).ok_or(RemoteError::Loading)?;
         Ok(shard.catalog.partition(key).map(read))
     }
 
@@ -121,7 +122,7 @@ impl SharedCatalog {
     /// A snapshot of one partition of the topic, if one is due.
     pub(super) fn take_snapshot(&self, number: i32) -> Option<Vec<u8>> {
         let Topic { id, shards, .. } = &mut *self.topic.lock();
-        let shard = shards.get_mut(number as usize).filter(|it| it.is_loaded)?;
+        let shard = shards.get_mut(number as usize).filter(|shard| shard.is_loaded)?;
         let surplus = usize::try_from(shard.next_offset - shard.snapshot_offset - min_snapshot_records()).ok()?;
         if surplus < 4 * shard.catalog.partitions().map(|it| it.all().len()).sum::<usize>() {
             return None;
@@ -153,8 +154,10 @@ impl SharedCatalog {
         batches: &Bytes,
         high_watermark: Offset,
     ) -> Result<BTreeSet<PartitionKey>, BatchError> {
-        let (mut topic, mut changed, version) = (self.topic.lock(), BTreeSet::new(), self.version.get() + 1);
-        let Some(shard) = topic.shards.get_mut(number as usize).filter(|it| !it.is_loaded || !batches.is_empty())
+        let mut topic = self.topic.lock();
+        let mut changed = BTreeSet::new();
+        let version = self.version.get() + 1;
+        let Some(shard) = topic.shards.get_mut(number as usize).filter(|shard| !shard.is_loaded || !batches.is_empty())
         else {
             return Ok(changed);
         };
@@ -173,7 +176,8 @@ impl SharedCatalog {
                     None => {}
                 }
             }
-            (shard.next_offset, shard.last_epoch) = (batch.next_offset(), Some(batch.leader_epoch()));
+            shard.next_offset = batch.next_offset();
+            shard.last_epoch = Some(batch.leader_epoch());
         }
         shard.is_loaded |= shard.next_offset >= high_watermark;
         Ok(changed)
@@ -195,7 +199,8 @@ impl SharedCatalog {
 impl Remote {
     /// Fails if the catalog has no memory for another segment.
     pub(crate) fn check_catalog_limit(&self) -> Result<(), RemoteError> {
-        let (limit, mut count) = (self.logs.settings.get_long("vltava.store.max.segments") as usize, 0);
+        let limit = self.logs.settings.get_long("vltava.store.max.segments") as usize;
+        let mut count = 0;
         self.catalog.each(|_, partition| count += partition.all().len());
         if count < limit { Ok(()) } else { Err(RemoteError::TooManySegments(limit)) }
     }
@@ -206,7 +211,8 @@ impl Remote {
             return Ok(());
         }
         let topic = self.logs.settings.remote_log_topic();
-        let (retention_ms, min_isr) = (topic.retention_ms.to_string(), topic.min_isr.to_string());
+        let retention_ms = topic.retention_ms.to_string();
+        let min_isr = topic.min_isr.to_string();
         let configs = [
             ("cleanup.policy", "delete"),
             ("retention.ms", retention_ms.as_str()),
@@ -230,7 +236,8 @@ impl Remote {
             return Ok(());
         }
         let (topic_id, number) = self.catalog.loaded(partition.key()).await?;
-        let (author, mut batch) = (self.author(leader_epoch), BatchBuilder::new(0));
+        let author = self.author(leader_epoch);
+        let mut batch = BatchBuilder::new(0);
         for (segment, event) in events {
             let value = internal_records::remote_log::encode(&author.record(partition, segment, *event));
             let value = value.map_err(|_| RemoteError::Catalog(ErrorCode::InvalidRecord))?;
@@ -258,7 +265,7 @@ impl Remote {
                 let state = self.catalog.state(partition.key(), segment)?;
                 events.extend(state.is_none().then(|| (segment.clone(), Event::CopyStarted)));
                 events.extend(
-                    state.is_none_or(|it| it == State::Copying).then(|| (segment.clone(), Event::CopyFinished)),
+                    state.is_none_or(|state| state == State::Copying).then(|| (segment.clone(), Event::CopyFinished)),
                 );
             }
             self.record(partition, NO_EPOCH, &events).await?;

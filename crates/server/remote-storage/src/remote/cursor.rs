@@ -91,7 +91,9 @@ impl<'c> Cursor<'c> {
 
     async fn fill(&mut self, batches: &mut Vec<u8>, max_bytes: usize) -> Result<(), RemoteError> {
         while !self.offsets.is_empty() {
-            let (remote, offset, waits) = (self.remote, self.offsets.start, self.access.waits && batches.is_empty());
+            let remote = self.remote;
+            let offset = self.offsets.start;
+            let waits = self.access.waits && batches.is_empty();
             let Some(open) = &mut self.open else {
                 let piece = self.chain.within(offset..offset + 1).first().ok_or(RemoteError::Gap(offset))?;
                 let layout = remote.layout(&self.partition, piece, waits).await?;
@@ -104,7 +106,8 @@ impl<'c> Cursor<'c> {
             let Some(header) = header.filter(|header| header.base_offset() < end) else {
                 // Without a marker, a consumer would also drop the producer's later records in the same response.
                 let may_lack_marker = open.piece.segment.has_aborted;
-                (self.offsets.start, self.open) = (end.max(offset), None);
+                self.offsets.start = end.max(offset);
+                self.open = None;
                 if may_lack_marker && !batches.is_empty() {
                     break;
                 }
@@ -122,7 +125,8 @@ impl<'c> Cursor<'c> {
                 self.has_transactions |= header.is_transactional();
                 self.offsets.start = header.next_offset();
             }
-            (open.position, open.previous_end) = (open.position + header.size() as u32, Some(header.next_offset()));
+            open.position = open.position + header.size() as u32;
+            open.previous_end = Some(header.next_offset());
         }
         Ok(())
     }
@@ -172,7 +176,8 @@ impl Open<'_> {
         length: usize,
         waits: bool,
     ) -> Result<Bytes, RemoteError> {
-        let (length, mut joined) = (length.min(self.piece.segment.size.saturating_sub(position) as usize), Vec::new());
+        let length = length.min(self.piece.segment.size.saturating_sub(position) as usize);
+        let mut joined = Vec::new();
         while joined.len() < length {
             let position = position + joined.len() as u32;
             if !(self.chunk.0..self.chunk.0 + self.chunk.1.len() as u32).contains(&position) {
@@ -201,8 +206,9 @@ impl Open<'_> {
         wanted: Offset,
         waits: bool,
     ) -> Result<Option<Header>, RemoteError> {
-        let (size, end, is_from_index) =
-            (self.piece.segment.size, self.piece.segment.end, self.previous_end.is_none() && self.position > 0);
+        let size = self.piece.segment.size;
+        let end = self.piece.segment.end;
+        let is_from_index = self.previous_end.is_none() && self.position > 0;
         if self.position == size && !is_from_index {
             return Ok(None);
         }
@@ -287,11 +293,15 @@ impl Remote {
         offsets: Range<Offset>,
         waits: bool,
     ) -> Result<AbortedList, RemoteError> {
-        let (id, start, mut list) = (Tiered::of(partition).id(), offsets.start, AbortedList::new(offsets.clone()));
-        let (covered, local_start) = (chain.covered_from(start), partition.local_start());
+        let id = Tiered::of(partition).id();
+        let start = offsets.start;
+        let mut list = AbortedList::new(offsets.clone());
+        let covered = chain.covered_from(start);
+        let local_start = partition.local_start();
         // The local cleaner drops the index entries of transactions whose records are not on the disk.
         let local_from = local_start.max(partition.log().gap_limits()?.known);
-        let (end, has_gap) = (covered.min(local_from.max(offsets.end)), covered < local_start);
+        let end = covered.min(local_from.max(offsets.end));
+        let has_gap = covered < local_start;
         for piece in chain.within(start..end) {
             let is_last_read = (piece.start..piece.end).contains(&(offsets.end - 1));
             if !(piece.segment.has_aborted || is_last_read || (has_gap && piece.end == end)) {

@@ -107,8 +107,9 @@ impl Remote {
     async fn fetch_here(&self, topic_id: Uuid, numbers: &[i32], wait: Duration) -> Vec<Fetched> {
         let partitions: Vec<_> = numbers.iter().filter_map(|&number| self.replica((topic_id, number))).collect();
         let waiter = Waiter::default();
-        let _entered: Vec<_> = partitions.iter().map(|it| it.waiters().enter(&waiter)).collect();
-        if partitions.iter().all(|it| it.high_watermark() <= self.catalog.position(it.number()).0) {
+        let _entered: Vec<_> = partitions.iter().map(|partition| partition.waiters().enter(&waiter)).collect();
+        if partitions.iter().all(|partition| partition.high_watermark() <= self.catalog.position(partition.number()).0)
+        {
             tasks::timeout(wait, waiter.changed()).await;
         }
         let read = |number: i32| -> Result<(Bytes, Offset), ErrorCode> {

@@ -192,10 +192,11 @@ impl Remote {
         request: &ReadRequest,
         waits: bool,
     ) -> Result<Batched, RemoteError> {
-        let (key, start) = (partition.key(), request.offset);
+        let key = partition.key();
+        let start = request.offset;
         let mut end = partition.readable_end(request.isolation).min(self.remote_end(partition));
         let chain = self.chain(partition)?;
-        let previous = self.fetches.ends.lock().iter().find(|it| it.position == (key, start)).copied();
+        let previous = self.fetches.ends.lock().iter().find(|end| end.position == (key, start)).copied();
         let recent_bytes = |now| previous.map_or(0, |it| it.recent_bytes(now));
         let covered = chain.covered_from(start);
         if request.isolation == Isolation::Committed
@@ -211,7 +212,8 @@ impl Remote {
         cursor.recent_bytes = recent_bytes(tasks::now());
         let batches =
             cursor.read((request.max_bytes as usize).min(if waits { MAX_KEPT_BYTES } else { MAX_READ_BYTES })).await?;
-        let (next_offset, has_transactions) = (cursor.offsets.start, cursor.has_transactions);
+        let next_offset = cursor.offsets.start;
+        let has_transactions = cursor.has_transactions;
         drop(cursor);
         // A transaction without a marker may have ended before the first batch.
         let first =

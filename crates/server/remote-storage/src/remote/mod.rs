@@ -216,10 +216,13 @@ impl Remote {
 
     /// The remote segments that belong to a replica's log.
     pub fn chain(&self, partition: &Partition) -> Result<Arc<Chain>, RemoteError> {
-        let (log, key, mut cached) = (partition.log(), partition.key(), Tiered::of(partition).state().chain.lock());
+        let log = partition.log();
+        let key = partition.key();
+        let mut cached = Tiered::of(partition).state().chain.lock();
         let version = self.catalog.with(key, |it| it.version)?.unwrap_or(0);
         // The epochs are read after the offsets, so they cover them.
-        let (truncations, offsets) = (log.truncation_count(), partition.log_start()..partition.log_end());
+        let truncations = log.truncation_count();
+        let offsets = partition.log_start()..partition.log_end();
         let is_current =
             |chain: &Chain| chain.fits(&offsets) && chain.history().last().map(|it| it.0) == log.latest_epoch();
         if let Some((.., chain)) =
@@ -227,7 +230,7 @@ impl Remote {
         {
             return Ok(chain.clone());
         }
-        let history: Vec<_> = log.epoch_starts()?.iter().map(|it| (it.epoch, it.start_offset)).collect();
+        let history: Vec<_> = log.epoch_starts()?.iter().map(|start| (start.epoch, start.start_offset)).collect();
         if log.truncation_count() != truncations || partition.log_end() < offsets.end {
             return Err(RemoteError::Outdated);
         }

@@ -80,7 +80,8 @@ pub fn wrong_url(claim: &StoreClaim, cause: impl std::fmt::Display) -> Condition
 /// The incarnations that have a directory in the store, in ascending order.
 pub(crate) async fn incarnations(store: &Store) -> Result<Vec<u64>, StoreError> {
     let directories = store.list_directories("vltava").await?;
-    let mut all: Vec<u64> = directories.iter().filter_map(|it| it.strip_prefix("vltava/")?.parse().ok()).collect();
+    let mut all: Vec<u64> =
+        directories.iter().filter_map(|directory| directory.strip_prefix("vltava/")?.parse().ok()).collect();
     all.sort_unstable();
     Ok(all)
 }
@@ -279,7 +280,7 @@ impl Remote {
     /// Is this certainly the claim's bucket on the same server, and have the disks had every record?
     fn may_refill(&self, claim: &StoreClaim) -> bool {
         let Some(config) = &self.config else { return false };
-        let is_server_implicit = config.options.keys().any(|it| it.contains("endpoint") || it.contains("base_url"))
+        let is_server_implicit = config.options.keys().any(|key| key.contains("endpoint") || key.contains("base_url"))
             || match config.provider {
                 // The account selects the server.
                 StoreProvider::Azure => true,

@@ -59,8 +59,10 @@ impl Remote {
         timestamp: Option<TimestampMs>,
         local: Option<Found>,
     ) -> Result<Option<Found>, RemoteError> {
-        let (end, chain) = (self.remote_end(partition), self.chain(partition)?);
-        let (start, covered) = (chain.log().start, chain.covered_from(chain.log().start));
+        let end = self.remote_end(partition);
+        let chain = self.chain(partition)?;
+        let start = chain.log().start;
+        let covered = chain.covered_from(chain.log().start);
         if covered < end {
             return Err(RemoteError::Gap(covered));
         }
@@ -104,9 +106,10 @@ impl Remote {
         let _permit = self.fetches.permit().await;
         let near =
             self.layout(&Tiered::of(partition).id(), piece, true).await?.index.offset_before(query.min_timestamp);
-        let (offsets, access) =
-            (near.max(piece.start)..piece.end, Access { waits: true, reads_ahead: query.wants_newest });
-        let (mut cursor, mut found) = (Cursor::new(self, partition, chain, offsets.clone(), access), None);
+        let offsets = near.max(piece.start)..piece.end;
+        let access = Access { waits: true, reads_ahead: query.wants_newest };
+        let mut cursor = Cursor::new(self, partition, chain, offsets.clone(), access);
+        let mut found = None;
         while !cursor.offsets.is_empty() && (found.is_none() || query.wants_newest) {
             let batches = cursor.read(MAX_KEPT_BYTES).await?;
             let scanned = tasks::block_in_place(|| self.client.work.run_large(|| query.scan(&batches, &offsets)));
@@ -131,11 +134,11 @@ impl Query {
             let upgraded = batch.upgraded(limit)?;
             let batch = upgraded.as_deref().map_or(Ok(batch), BatchView::parse)?;
             walk_records(&batch, limit, |_, record, _| {
-                let (offset, timestamp) =
-                    (batch.base_offset() + i64::from(record.offset_delta), record.timestamp(&batch));
+                let offset = batch.base_offset() + i64::from(record.offset_delta);
+                let timestamp = record.timestamp(&batch);
                 if timestamp >= self.min_timestamp && offsets.contains(&offset) {
-                    (found, self.min_timestamp) =
-                        (Some((offset, timestamp, batch.leader_epoch())), timestamp.saturating_add(1));
+                    found = Some((offset, timestamp, batch.leader_epoch()));
+                    self.min_timestamp = timestamp.saturating_add(1);
                 }
                 if found.is_some() && !self.wants_newest { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             })?;

@@ -87,7 +87,7 @@ impl Remote {
         page.counter(&format!("{PREFIX}fetchbytes_total"), &[], self.throttles.remote_fetch.total());
         page.counter("vltava_remote_evicted_bytes_total", &[], stats.evicted_bytes.load(Ordering::Relaxed));
         let mut topics = BTreeMap::<&str, [u64; 6]>::new();
-        for partition in partitions.iter().filter(|it| it.log().is_tiered() && it.is_leader()) {
+        for partition in partitions.iter().filter(|partition| partition.log().is_tiered() && partition.is_leader()) {
             let sums = topics.entry(partition.topic_name()).or_default();
             sums.iter_mut().zip(self.gauges(partition).unwrap_or_default()).for_each(|(sum, value)| *sum += value);
         }

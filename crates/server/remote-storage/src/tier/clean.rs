@@ -25,12 +25,14 @@ const READ_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The dirty offsets, if a run is due. A run ends with a segment, whose producer snapshot it reuses.
 fn plan(chain: &Chain, options: &LogOptions, stable_end: Offset, now_ms: TimestampMs) -> Option<Range<Offset>> {
-    let (start, limit) = (chain.first_dirty(), chain.covered_from(chain.log().start).min(stable_end));
+    let start = chain.first_dirty();
+    let limit = chain.covered_from(chain.log().start).min(stable_end);
     let age_ms = |piece: &Piece| now_ms.saturating_sub(piece.segment.max_timestamp);
     let is_old = |piece: &Piece| options.min_compaction_lag_ms <= 0 || age_ms(piece) >= options.min_compaction_lag_ms;
     let cleanable = chain.from(start).iter().take_while(|piece| piece.end <= limit && is_old(piece));
     let end = cleanable.filter(|piece| piece.is_whole()).last()?.end;
-    let (clean, all) = (chain.size_below(start), chain.size_below(end));
+    let clean = chain.size_below(start);
+    let all = chain.size_below(end);
     // A segment's first record can be `segment.ms` older than its last.
     let is_overdue =
         age_ms(chain.from(start).first()?).saturating_add(options.segment_ms) > options.max_compaction_lag_ms;
@@ -39,7 +41,8 @@ fn plan(chain: &Chain, options: &LogOptions, stable_end: Offset, now_ms: Timesta
 
 /// The number of pieces that form the next segment.
 fn group_length(pieces: &[Piece], segment_bytes: u32) -> Option<usize> {
-    let (mut size, mut length) = (0, None);
+    let mut size = 0;
+    let mut length = None;
     for (index, piece) in pieces.iter().enumerate() {
         size += u64::from(piece.segment.size);
         if piece.end - 1 - pieces[0].start > i32::MAX.into() || (length.is_some() && size > segment_bytes.into()) {
@@ -71,12 +74,14 @@ struct Run<'r> {
 impl Leader<'_> {
     /// Compacts if that is due. Returns true if it has.
     pub(super) async fn clean(&mut self) -> Result<bool, RemoteError> {
-        let (manager, log) = (self.manager, self.partition.log().clone());
+        let manager = self.manager;
+        let log = self.partition.log().clone();
         if !log.options().compact || self.tiering() != Tiering::Copying || tasks::now() < self.next_compaction {
             return Ok(false);
         }
         // The generation is read first, so that an upload fails if the chain is already outdated.
-        let (generation, chain) = (self.next_generation(Uuid::ZERO)?, self.chain()?);
+        let generation = self.next_generation(Uuid::ZERO)?;
+        let chain = self.chain()?;
         let is_copied = chain.covered_from(chain.log().start) >= log.purged_offset()?;
         let dirty = plan(&chain, &log.options(), log.last_stable_offset(), self.remote.logs.clock.now_ms());
         let last = chain.pieces().iter().rfind(|piece| piece.is_whole());
@@ -133,24 +138,29 @@ impl Leader<'_> {
         mut generation: u64,
         options: CleanerOptions,
     ) -> Result<Offset, RemoteError> {
-        let (remote, partition, all) = (self.remote, self.partition, chain.log().start..dirty.end);
+        let remote = self.remote;
+        let partition = self.partition;
+        let all = chain.log().start..dirty.end;
         remote.owner().await?;
         let keeps_from = remote.catalog.with(self.id.key(), |it| it.keeps_tombstones_from(chain))?.unwrap_or(0);
         // A consumer that has read a value from the disk must find its tombstone, even after the segment has left it.
         let on_disk = partition.local_start().max(partition.log().purged_offset()?);
         let keeps_from = keeps_from.min(on_disk);
-        let (log, offsets, aborted) =
-            (partition.log().clone(), dirty.clone(), remote.aborted(partition, chain, all.clone(), true).await?);
+        let log = partition.log().clone();
+        let offsets = dirty.clone();
+        let aborted = remote.aborted(partition, chain, all.clone(), true).await?;
         let (mut cleaner, mut position) =
             remote.blocking(move || log.stream_cleaner(offsets, aborted, keeps_from, &options)).await?;
-        let (mut cursor, mut has_space) = (Cursor::new(remote, partition, chain, dirty.clone(), SEQUENTIAL), true);
+        let mut cursor = Cursor::new(remote, partition, chain, dirty.clone(), SEQUENTIAL);
+        let mut has_space = true;
         while has_space && !cursor.offsets.is_empty() {
             let batches = read(&mut cursor).await?;
             self.check()?;
             has_space = tasks::block_in_place(|| cleaner.map(&batches))?;
         }
         drop(cursor);
-        let (run, mut pieces) = (Run { chain, mapped: dirty.start..cleaner.finish_map(), cleaner }, chain.within(all));
+        let run = Run { chain, mapped: dirty.start..cleaner.finish_map(), cleaner };
+        let mut pieces = chain.within(all);
         while pieces.first().is_some_and(|piece| piece.start < run.mapped.end) {
             let (group, rest) = pieces
                 .split_at(group_length(pieces, partition.log().options().segment_bytes).ok_or(RemoteError::Outdated)?);
@@ -172,7 +182,8 @@ impl Leader<'_> {
         generation: u64,
         position: &mut CleanerPosition,
     ) -> Result<bool, RemoteError> {
-        let (last, mut repeated) = (&group[group.len() - 1], position.clone());
+        let last = &group[group.len() - 1];
+        let mut repeated = position.clone();
         let offsets = group[0].start..last.end;
         let (size, has_changed) = self.filter(run, offsets.clone(), position, None).await?;
         let aborted = position.take_aborted();
@@ -206,8 +217,9 @@ impl Leader<'_> {
         position: &mut CleanerPosition,
         mut upload: Option<&mut Upload<'_>>,
     ) -> Result<(usize, bool), RemoteError> {
-        let (mut cursor, mut size, mut has_changed) =
-            (Cursor::new(self.remote, self.partition, run.chain, offsets, SEQUENTIAL), 0, false);
+        let mut cursor = Cursor::new(self.remote, self.partition, run.chain, offsets, SEQUENTIAL);
+        let mut size = 0;
+        let mut has_changed = false;
         while !cursor.offsets.is_empty() {
             let batches = read(&mut cursor).await?;
             self.check()?;
@@ -215,7 +227,8 @@ impl Leader<'_> {
                 return Err(RemoteError::Outdated);
             }
             let kept = tasks::block_in_place(|| run.cleaner.filter(&batches, cursor.offsets.end, position))?;
-            (size, has_changed) = (size + kept.len(), has_changed || kept != batches);
+            size += kept.len();
+            has_changed = has_changed || kept != batches;
             if let Some(upload) = &mut upload {
                 upload.write(kept).await?;
             }

@@ -26,11 +26,13 @@ fn max_time_in_wal() -> Duration {
 impl Leader<'_> {
     /// Copies the next segment. Returns false if none is due.
     pub(super) async fn copy(&mut self) -> Result<bool, RemoteError> {
-        let (log, rules) = (self.partition.log().clone(), *Tiered::of(self.partition).state().rules.lock());
+        let log = self.partition.log().clone();
+        let rules = *Tiered::of(self.partition).state().rules.lock();
         if rules.tiering != Tiering::Copying || (log.options().compact && log.is_in_maintenance()) {
             return Ok(false);
         }
-        let (chain, local_start) = (self.chain()?, self.partition.local_start());
+        let chain = self.chain()?;
+        let local_start = self.partition.local_start();
         let tiered_end = chain.covered_from(local_start);
         let unreadable = self.take_unreadable(&chain);
         if unreadable.is_none() && tiered_end >= log.closed_end() {

@@ -19,16 +19,21 @@ const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(8);
 
 pub(super) async fn run(remote: Arc<Remote>, interval: Duration) {
-    let (cluster, started_ms, mut seen) = (&remote.logs.cluster, remote.logs.clock.now_ms(), BTreeSet::new());
+    let cluster = &remote.logs.cluster;
+    let started_ms = remote.logs.clock.now_ms();
+    let mut seen = BTreeSet::new();
     let mut retry = remote.logs.conditions.retry(Backoff::new(MIN_PAUSE, MAX_BACKOFF));
     loop {
         cluster.wait_for(|image| image.topic(CATALOG_TOPIC).is_some() && !remote.is_read_only()).await;
         // The offset first: the image is then at least as new.
-        let (offset, image) = (cluster.published_offset(), Arc::clone(&cluster.image()));
-        let (seen_before, mut deleted) = (std::mem::take(&mut seen), Vec::new());
+        let offset = cluster.published_offset();
+        let image = Arc::clone(&cluster.image());
+        let seen_before = std::mem::take(&mut seen);
+        let mut deleted = Vec::new();
         remote.catalog.each(|number, partition| {
             let topic_id = partition.id.topic_id;
-            let (exists, was_seen) = (image.topic_by_id(topic_id).is_some(), seen_before.contains(&topic_id));
+            let exists = image.topic_by_id(topic_id).is_some();
+            let was_seen = seen_before.contains(&topic_id);
             seen.extend((exists || was_seen).then_some(topic_id));
             let is_old = partition.copied_ms < started_ms - MAX_CLOCK_SKEW_MS;
             let has_existed = was_seen || partition.created_by.map_or(is_old, |created_by| created_by <= offset);

@@ -18,8 +18,9 @@ const GAP_SEARCH_INTERVAL: Duration = Duration::from_secs(60);
 impl Leader<'_> {
     /// Returns true if it has deleted segments.
     pub(super) async fn expire(&self) -> Result<bool, RemoteError> {
-        let (chain, options, local_start) =
-            (self.chain()?, self.partition.log().options(), self.partition.local_start());
+        let chain = self.chain()?;
+        let options = self.partition.log().options();
+        let local_start = self.partition.local_start();
         if options.delete && self.tiering() != Tiering::Off {
             let now_ms = self.remote.logs.clock.now_ms();
             let size = chain.size_below(local_start) + self.partition.log().size_from(local_start);
@@ -44,7 +45,8 @@ impl Leader<'_> {
                 self.move_start(start).await?;
             }
         }
-        let (chain, is_tiered) = (self.chain()?, self.partition.log().is_tiered());
+        let chain = self.chain()?;
+        let is_tiered = self.partition.log().is_tiered();
         let garbage = |catalog: &PartitionCatalog| match is_tiered {
             true => catalog.garbage(&chain),
             false => catalog.all().map(|segment| (segment.clone(), Event::DeleteStarted)).collect(),
@@ -61,7 +63,8 @@ impl Leader<'_> {
     }
 
     async fn move_start(&self, offset: Offset) -> Result<(), RemoteError> {
-        let (log, offset) = (self.partition.log().clone(), offset.min(self.partition.high_watermark()));
+        let log = self.partition.log().clone();
+        let offset = offset.min(self.partition.high_watermark());
         if offset > log.log_start_offset() {
             self.remote.owner().await?;
             self.check()?;
@@ -85,7 +88,8 @@ impl Leader<'_> {
         let resets = self.remote.catalog.reset_count();
         self.remote.owner().await?;
         self.remote.catch_up(self.id.key()).await?;
-        let (mut stored, chain) = (self.remote.list_segments(&self.id).await?, self.chain()?);
+        let mut stored = self.remote.list_segments(&self.id).await?;
+        let chain = self.chain()?;
         stored.retain(|it| !matches!(self.remote.catalog.state(self.id.key(), it), Ok(Some(tiering::State::Deleting))));
         let found = Chain::new(stored.iter().cloned(), chain.history(), chain.log().start..self.partition.log_end());
         // With a catalog that reaches the disk, an isolated older segment is left over from a deposed leader.

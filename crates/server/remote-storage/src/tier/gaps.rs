@@ -56,7 +56,8 @@ impl GapCheck {
                 return Ok(self.upload_start);
             }
 
-            let (log, range) = (log.clone(), start..offsets.end);
+            let log = log.clone();
+            let range = start..offsets.end;
             let (gap, reason) = match remote.blocking(move || next_step(&log, range)).await? {
                 Step::Batches(next_offset) => {
                     self.examined_end = next_offset;
@@ -104,7 +105,8 @@ pub(super) async fn has_gap(
     mut offsets: Range<Offset>,
 ) -> Result<bool, RemoteError> {
     while !offsets.is_empty() {
-        let (log, range) = (partition.log().clone(), offsets.clone());
+        let log = partition.log().clone();
+        let range = offsets.clone();
         match remote.blocking(move || next_step(&log, range)).await? {
             Step::Batches(next_offset) => offsets.start = next_offset,
             Step::Gap(..) | Step::Corrupt(_) => return Ok(true),

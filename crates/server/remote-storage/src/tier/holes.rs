@@ -213,7 +213,8 @@ async fn first_local_batch(
     mut offsets: Range<Offset>,
 ) -> Result<Option<Offset>, RemoteError> {
     while !offsets.is_empty() {
-        let (log, range) = (partition.log().clone(), offsets.clone());
+        let log = partition.log().clone();
+        let range = offsets.clone();
         match remote.blocking(move || log.gap_at(range)).await? {
             Some(gap) if !gap.is_empty() => offsets.start = gap.end,
             _ => return Ok(Some(offsets.start)),

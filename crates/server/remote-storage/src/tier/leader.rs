@@ -56,7 +56,9 @@ pub(super) struct Upload<'u> {
 
 impl<'m> Leader<'m> {
     pub(super) fn new(manager: &'m Manager, partition: &'m Arc<Partition>, epoch: LeaderEpoch) -> Leader<'m> {
-        let (remote, id, now) = (&manager.remote, Tiered::of(partition).id(), tasks::now());
+        let remote = &manager.remote;
+        let id = Tiered::of(partition).id();
+        let now = tasks::now();
         Leader {
             manager,
             remote,

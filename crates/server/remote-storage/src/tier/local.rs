@@ -21,17 +21,21 @@ const MAX_SEGMENTS: usize = 4;
 
 /// Deletes the segments that are due. Returns true if there may be more.
 pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> Result<bool, RemoteError> {
-    let (rules, log, now_ms) =
-        (*Tiered::of(partition).state().rules.lock(), partition.log().clone(), remote.logs.clock.now_ms());
+    let rules = *Tiered::of(partition).state().rules.lock();
+    let log = partition.log().clone();
+    let now_ms = remote.logs.clock.now_ms();
     if rules.tiering == Tiering::Off || log.size() == 0 {
         return Ok(false);
     }
     let wants_all = download::is_due(partition);
-    let (truncations, start, chain) = (log.truncation_count(), partition.local_start(), remote.chain(partition)?);
+    let truncations = log.truncation_count();
+    let start = partition.local_start();
+    let chain = remote.chain(partition)?;
     log.set_tiered_end(if wants_all { 0 } else { chain.covered_from(start) });
     // A download brings these segments back together with the values of the tombstones that they lack.
     let outdated_end = if wants_all { log.purged_offset()? } else { 0 };
-    let (planned, directories) = (chain.clone(), remote.logs.directories.clone());
+    let planned = chain.clone();
+    let directories = remote.logs.directories.clone();
     let plan = move || {
         let end = deletable_end(&log, &rules, &planned, start..outdated_end, now_ms);
         directories.retain(&log, now_ms);
@@ -106,14 +110,15 @@ pub(super) async fn delete(
     partition: &Arc<Partition>,
     Removable { rules, truncations, offsets, reason, .. }: Removable,
 ) -> Result<bool, RemoteError> {
-    let (partition, directories) = (partition.clone(), remote.logs.directories.clone());
+    let partition = partition.clone();
+    let directories = remote.logs.directories.clone();
     let delete = move || {
         let removal = {
             // A compacted topic can become classic once its brokers report an unlimited local retention. So a deletion
             // under the earlier rules must end before the new ones are applied, or not begin.
             let tiered = Tiered::of(&partition);
             let current = partition.log().options().compact.then(|| tiered.state().rules.lock());
-            if current.as_ref().is_some_and(|it| **it != rules) {
+            if current.as_ref().is_some_and(|current| **current != rules) {
                 return Ok(matches!(reason, Reason::Expired));
             }
             partition.log().delete_local_before(offsets.end, truncations)

@@ -91,7 +91,8 @@ impl Manager {
         let logs = &self.remote.logs;
         let mut running: BTreeMap<PartitionKey, (Weak<Partition>, oneshot::Sender<()>)> = BTreeMap::new();
         loop {
-            let (offset, mut before) = (logs.cluster.published_offset(), std::mem::take(&mut running));
+            let offset = logs.cluster.published_offset();
+            let mut before = std::mem::take(&mut running);
             for partition in logs.partitions.all() {
                 let key = partition.key();
                 if Tiered::of(&partition).has_state() || matches!(self.remote.catalog.with(key, |_| ()), Ok(Some(()))) {
@@ -111,7 +112,8 @@ impl Manager {
 
     /// The task ends when the sender is dropped.
     fn spawn(self: &Arc<Self>, partition: Arc<Partition>) -> oneshot::Sender<()> {
-        let (manager, (sender, removed)) = (self.clone(), oneshot::channel());
+        let manager = self.clone();
+        let (sender, removed) = oneshot::channel();
         self.remote.tasks.spawn(async move {
             tokio::select! {
                 biased;
@@ -131,7 +133,8 @@ impl Manager {
         let lost = conditions.raiser();
         let waiter = Waiter::default();
         let marks = || {
-            let (log, stable) = (partition.log(), partition.log().last_stable_offset());
+            let log = partition.log();
+            let stable = partition.log().last_stable_offset();
             let copyable_end = log.segment_range(stable).map_or_else(|| log.closed_end(), |it| it.start);
             (copyable_end, partition.log_start(), partition.leader_epoch(), partition.knows_high_watermark())
         };

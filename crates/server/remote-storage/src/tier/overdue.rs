@@ -20,12 +20,13 @@ pub(super) async fn expire(
     directory: &Arc<LogDirectory>,
     mut replicas: Vec<Arc<Partition>>,
 ) -> Result<(), RemoteError> {
-    replicas.retain(|it| it.is_leader() && it.log().options().delete);
+    replicas.retain(|replica| replica.is_leader() && replica.log().options().delete);
     if replicas.is_empty() {
         return Ok(());
     }
 
-    let (own, directory) = (remote.clone(), directory.clone());
+    let own = remote.clone();
+    let directory = directory.clone();
     let work = move || {
         for partition in replicas {
             if let Err(error) = expire_one(&own, &directory, &partition) {

@@ -29,8 +29,10 @@ impl Leader<'_> {
         if self.is_reconciled() || !self.partition.log().is_tiered() {
             return Ok(false);
         }
-        let (remote, key) = (self.remote, self.id.key());
-        let (resets, chain) = (remote.catalog.reset_count(), self.chain()?);
+        let remote = self.remote;
+        let key = self.id.key();
+        let resets = remote.catalog.reset_count();
+        let chain = self.chain()?;
         let mut missing: Vec<_> = chain.pieces().iter().collect();
         if !missing.is_empty() {
             let paths = remote.list_paths(&self.id).await?;
@@ -83,7 +85,8 @@ impl Leader<'_> {
         let segments = remote.catalog.segments(self.id.key()).ok_or(RemoteError::Loading)?;
         let paths = remote.list_paths(&self.id).await?;
         let mut lost = Vec::new();
-        for segment in segments.into_iter().filter(|it| owner.accepts_loss || it.start >= self.partition.local_start())
+        for segment in
+            segments.into_iter().filter(|segment| owner.accepts_loss || segment.start >= self.partition.local_start())
         {
             // Aiven's plug-in can store a segment outside the partition's directory.
             let is_lost = match &segment.location {

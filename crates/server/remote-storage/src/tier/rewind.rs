@@ -57,7 +57,7 @@ async fn download_next(remote: &Arc<Remote>, partition: &Arc<Partition>, rewind:
         return Ok(false);
     }
     // Only the end of a whole segment has a producer snapshot.
-    let start = match chain.pieces().iter().rfind(|it| it.end <= needed && it.is_whole()) {
+    let start = match chain.pieces().iter().rfind(|piece| piece.end <= needed && piece.is_whole()) {
         Some(before) => {
             let state = remote.start_state(&Tiered::of(partition).id(), &before.segment).await?;
             (state.offset, Some(state.producers))
@@ -81,7 +81,7 @@ async fn first_needed(
         let state = remote.blocking(move || log.start_state(common_end)).await?;
         needed = state.last_stable_offset().filter(|it| *it < state.offset).unwrap_or(common_end);
     }
-    let deleted = chain.pieces().iter().find(|it| it.start < target && it.segment.end > target);
+    let deleted = chain.pieces().iter().find(|piece| piece.start < target && piece.segment.end > target);
     Ok(deleted.map_or(needed, |it| it.start.min(needed)))
 }
 

@@ -137,7 +137,9 @@ async fn fetch(remote: &Remote, partition: &Partition) -> Result<(LeaderEpoch, O
     }
     let last = list(LATEST_TIERED).await?;
     let segments = remote.catalog.segments(partition.key()).unwrap_or_default();
-    let segment = segments.iter().find(|it| (it.end - 1, it.last_epoch()) == (last.offset, Some(last.leader_epoch)));
+    let segment = segments
+        .iter()
+        .find(|segment| (segment.end - 1, segment.last_epoch()) == (last.offset, Some(last.leader_epoch)));
     let state = remote.start_state(&Tiered::of(partition).id(), segment.ok_or(ErrorCode::OffsetNotAvailable)?).await;
     Ok((epoch, earliest.offset, state.map_err(|_| ErrorCode::KafkaStorageError)?))
 }

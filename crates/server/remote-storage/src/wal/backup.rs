@@ -98,7 +98,8 @@ impl Wal {
     }
 
     pub(super) async fn keep_metadata_backed_up(self: Arc<Self>) {
-        let (cluster, interval) = (&self.logs.cluster, self.interval("vltava.backup.metadata.interval.ms"));
+        let cluster = &self.logs.cluster;
+        let interval = self.interval("vltava.backup.metadata.interval.ms");
         loop {
             let offset = cluster.published_offset();
             self.until_written("metadata", || self.back_up_metadata()).await;
@@ -126,7 +127,8 @@ impl Wal {
         let directory = objects::metadata(self.incarnation(OWNER_LEASE).await?);
         self.mark_deleted_topics(&uploaded, &image).await?;
         if self.has_backup() && !canary::planted("uploads-before-metadata") {
-            let (now_ms, snapshot) = (self.logs.clock.now_ms(), image.clone());
+            let now_ms = self.logs.clock.now_ms();
+            let snapshot = image.clone();
             let encode = move || {
                 let checkpoint =
                     MetadataSnapshot { quorum: Vec::new(), records: snapshot.to_records(), last_contained_ms: now_ms };
@@ -153,7 +155,8 @@ impl Wal {
 
     /// Writes the marks periodically, and soon after a log start offset has moved.
     pub(super) async fn keep_marks_backed_up(self: Arc<Self>) {
-        let (uploads, interval) = (self.uploads(), self.interval("vltava.backup.offsets.interval.ms"));
+        let uploads = self.uploads();
+        let interval = self.interval("vltava.backup.offsets.interval.ms");
         loop {
             tasks::timeout(interval, uploads.log_start_moved.notified()).await;
             // A partition becomes tiered before the image that says so is published.
@@ -170,7 +173,9 @@ impl Wal {
         let mut waiting = None;
         let topic = self.logs.partitions.topic(CONSUMER_OFFSETS).filter(|_| self.has_backup());
         for partition in topic.map(|it| it.partitions()).unwrap_or_default() {
-            let (number, epoch, end) = (partition.number(), partition.leader_epoch(), partition.log_end());
+            let number = partition.number();
+            let epoch = partition.leader_epoch();
+            let end = partition.log_end();
             if end == 0 || !partition.is_leader() {
                 continue;
             }
@@ -179,7 +184,8 @@ impl Wal {
             if uploaded.get(&number) == Some(&current) {
                 continue;
             }
-            let (groups, now_ms) = (self.groups.clone(), self.logs.clock.now_ms());
+            let groups = self.groups.clone();
+            let now_ms = self.logs.clock.now_ms();
             let Some(offsets) = self.blocking(move || Ok(groups.offset_records(number))).await? else { continue };
             let mut records = [offsets, shares].concat();
             let held = Box::pin(self.hold_offsets(number, &mut records, tasks::now() + hold)).await?;
@@ -199,7 +205,8 @@ impl Wal {
 
     fn mark_of(&self, partition: &Arc<Partition>) -> Option<Mark> {
         let (leader_epoch, epoch_start) = partition.as_leader(|it| (it.epoch(), it.start()))?;
-        let (log_start, tiered_end) = (partition.log_start(), self.remote.stored_tiered_end(partition)?);
+        let log_start = partition.log_start();
+        let tiered_end = self.remote.stored_tiered_end(partition)?;
         partition.check_leader(leader_epoch).ok()?;
         Diskless::of(partition).update(|state, _| state.note_tiered_end(tiered_end));
         Some(Mark { leader_epoch, epoch_start, log_start, tiered_end })

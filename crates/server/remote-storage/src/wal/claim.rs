@@ -87,7 +87,7 @@ impl Claim {
         // A number that is too low would abandon the cluster's own objects, or those of its ancestors.
         let mut claim = self.clone();
         for number in incarnations(store).await?.into_iter().filter(|it| *it > self.incarnation) {
-            let id = takeover::read_lineage(store, number).await?.and_then(|it| it.cluster_id);
+            let id = takeover::read_lineage(store, number).await?.and_then(|lineage| lineage.cluster_id);
             if id.as_ref() == Some(&self.cluster_id) {
                 claim.incarnation = number;
             }
@@ -99,7 +99,7 @@ impl Claim {
         let owners = Owners::read(store).await?;
         let lineage = takeover::read_lineage(store, self.incarnation).await?;
         let lineage = lineage.filter(|it| !it.names_other_than(&self.cluster_id));
-        let last = owners.as_ref().map(|it| &it.last);
+        let last = owners.as_ref().map(|owner| &owner.last);
         let other = last.filter(|it| !it.cluster_id.is_empty() && it.cluster_id != self.cluster_id);
         if let Some(other) = other.filter(|_| !self.take_over) {
             if lineage.is_none() && other.cluster_id != NO_CLUSTER {

@@ -55,7 +55,10 @@ impl Wal {
             return Ok(true);
         }
         let directory = objects::metadata(incarnation);
-        if objects::newest(&self.store, &directory).await?.is_none_or(|it| it == objects::version(&directory, 0)) {
+        if objects::newest(&self.store, &directory)
+            .await?
+            .is_none_or(|newest| newest == objects::version(&directory, 0))
+        {
             return Ok(false);
         }
         for earlier in 0..incarnation {

@@ -106,7 +106,8 @@ impl Collector {
 
     /// Waits for the disk. A partition that has more records goes to the back of the queue.
     pub(super) fn collect(&self) -> Vec<Part> {
-        let (uploads, clock) = (self.wal.uploads(), &self.wal.logs.clock);
+        let uploads = self.wal.uploads();
+        let clock = &self.wal.logs.clock;
         let began = clock.monotonic();
         let was_urgent = uploads.is_urgent.swap(false, Ordering::SeqCst);
         uploads.waiting_bytes.store(0, Ordering::Relaxed);
@@ -155,7 +156,7 @@ impl Collector {
         let mut planned = HashSet::new();
         for _ in 0..queued {
             let next = queue.lock().pop_front();
-            let Some(partition) = next.and_then(|it| it.upgrade()) else { continue };
+            let Some(partition) = next.and_then(|next| next.upgrade()) else { continue };
             // A topic that became diskless a second time can be queued twice. Both plans would start at one cursor.
             if !planned.insert(Arc::as_ptr(&partition)) {
                 continue;
@@ -173,7 +174,8 @@ impl Collector {
         // After a failed read it gets one batch, so that it takes no space from the others.
         let has_failed = self.wal.watched.read_errors.lock().remove(&partition.key()).is_some();
         let Some((run, first)) = self.first_offset(partition)? else { return Ok(None) };
-        let (end_at, end) = (self.wal.logs.clock.monotonic(), partition.log_end());
+        let end_at = self.wal.logs.clock.monotonic();
+        let end = partition.log_end();
         let template = Section {
             key: partition.key(),
             leader_epoch: *run,
@@ -218,7 +220,7 @@ impl Collector {
 
         // Tiering cannot pass an open transaction, so its segment is uploaded here.
         if first == awaits_tiering
-            && let Some(open) = partition.producers().iter().filter_map(|it| it.transaction_start).min()
+            && let Some(open) = partition.producers().iter().filter_map(|producer| producer.transaction_start).min()
             && let Some(segment) = partition.log().segment_range(open).filter(|it| it.start < first)
         {
             first = segment.start.max(partition.local_start());
@@ -236,7 +238,7 @@ impl Collector {
 
     /// This thread reads every slice that no other has begun, so it never waits for a thread to start.
     fn read_all(&self, slices: &Arc<Vec<Slice>>) {
-        let bytes: usize = slices.iter().map(|it| it.file.length as usize).sum();
+        let bytes: usize = slices.iter().map(|slice| slice.file.length as usize).sum();
         let threads = (bytes / SLICE_BYTES).clamp(1, self.threads);
         let each = slices.len().div_ceil(threads);
         for thread in 1..threads {
@@ -244,10 +246,10 @@ impl Collector {
             let slices = Arc::downgrade(slices);
             drop(self.wal.background.blocking(move || {
                 let Some(slices) = slices.upgrade() else { return };
-                slices.iter().skip(thread * each).take(each).for_each(|it| _ = it.spans());
+                slices.iter().skip(thread * each).take(each).for_each(|slice| _ = slice.spans());
             }));
         }
-        slices.iter().for_each(|it| _ = it.spans());
+        slices.iter().for_each(|slice| _ = slice.spans());
     }
 
     /// What a full object has left behind. A backlog is uploaded at once, and a small rest waits for more records.
@@ -298,7 +300,8 @@ fn add_parts(
 
             if let Some(previous_epoch) = previous_epoch {
                 let section = Section { batch_epoch: span.epoch, previous_epoch, first, ..source.template };
-                let (partition, run) = (partition.clone(), source.run.clone());
+                let partition = partition.clone();
+                let run = source.run.clone();
                 parts.push(Part { partition, run, section, records: Vec::new(), read_at: None });
             }
             if let Some(part) = parts.last_mut() {

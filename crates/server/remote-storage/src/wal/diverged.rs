@@ -71,7 +71,7 @@ impl Diverged {
         let receipts = Receipts::read(store, last).await?;
         let mut restored = BTreeSet::new();
         for &incarnation in incarnations {
-            let cluster_id = takeover::read_lineage(store, incarnation).await?.and_then(|it| it.cluster_id);
+            let cluster_id = takeover::read_lineage(store, incarnation).await?.and_then(|lineage| lineage.cluster_id);
             // The claim of an earlier cluster has lower epochs than the cluster that continues.
             if is_restore(store, incarnation).await? || cluster_id.as_ref().is_some_and(|it| restored.contains(it)) {
                 restored.extend(cluster_id);
@@ -136,7 +136,7 @@ impl Diverged {
         let image = takeover::read_image(store, earlier).await?.unwrap_or_default();
         let later = Vec::from_iter(receipts.all.iter().filter(|it| self.incarnations.contains(&it.0)));
         let is_lacking = |key: Key, end: Offset| {
-            let own_start = self.offsets.get(&(key, WRITTEN)).map(|it| it.start);
+            let own_start = self.offsets.get(&(key, WRITTEN)).map(|offset| offset.start);
             let stored_end = || later.iter().filter_map(|it| it.2.logs.get(&key)).map(|it| it.end).max();
             let is_newer = !self.first_epochs.contains_key(&key) && image.topic_by_id(key.0).is_some();
             own_start.or_else(stored_end).or(is_newer.then_some(0)).is_some_and(|start| end > start)

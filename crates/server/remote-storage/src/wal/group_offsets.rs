@@ -64,7 +64,7 @@ impl Wal {
                 ends.insert(key, self.leaders_end(&image, key).await?);
             }
         }
-        records.retain_mut(|it| cap(it, &image, |key| ends.get(&key).copied().unwrap_or(0), now_ms));
+        records.retain_mut(|record| cap(record, &image, |key| ends.get(&key).copied().unwrap_or(0), now_ms));
         Ok(())
     }
 

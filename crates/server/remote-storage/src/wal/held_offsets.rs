@@ -68,9 +68,9 @@ impl Wal {
         let mut failure = None;
         for id in ids {
             let names = topics_of_group(&image, &id);
-            let topics = names.iter().filter_map(|it| image.topic(it)).filter(|it| is_diskless(&image, (it.id, 0)));
+            let topics = names.iter().filter_map(|name| image.topic(name)).filter(|it| is_diskless(&image, (it.id, 0)));
             let keys: Vec<(Str, i32)> =
-                topics.flat_map(|it| it.partitions.keys().map(|number| (it.name.clone(), *number))).collect();
+                topics.flat_map(|topic| topic.partitions.keys().map(|number| (topic.name.clone(), *number))).collect();
             let waits: Vec<_> = keys.iter().map(|key| self.await_stored(key, deadline)).collect();
             if let Some(index) = tasks::join_all(waits).await.iter().position(|is_stored| !is_stored) {
                 let (topic, partition) = &keys[index];
@@ -87,7 +87,7 @@ impl Wal {
             let known: BTreeSet<Str> = stored.iter().filter_map(group_of).cloned().collect();
             let is_new_share =
                 |it: &GroupRecord| matches!(it, GroupRecord::Share(it) if !known.contains(it.group_id()));
-            records.retain(|it| !is_held(it) || is_new_share(it));
+            records.retain(|record| !is_held(record) || is_new_share(record));
             records.extend(stored.into_iter().filter(is_held));
         }
         Ok(failure)

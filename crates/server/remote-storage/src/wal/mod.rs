@@ -193,8 +193,8 @@ impl Wal {
         if !is_enabled(&image, topic, "diskless.enable") {
             return false;
         }
-        let (live, set) =
-            (LiveConfig::of(&image, self.logs.node), set_for(&image, &ConfigResource::topic(topic.clone())));
+        let live = LiveConfig::of(&image, self.logs.node);
+        let set = set_for(&image, &ConfigResource::topic(topic.clone()));
         let layers = live.layers(&self.logs.settings);
         RemoteOptions::resolve(&set, |name| layers.value(name)).direct == DirectMode::Never
     }
@@ -242,7 +242,8 @@ impl Wal {
 
     /// This cluster's incarnation, if it owned the bucket within `max_age`.
     async fn incarnation(&self, max_age: Duration) -> Result<u64, RemoteError> {
-        let (known, began) = (*self.owner.lock(), tasks::now());
+        let known = *self.owner.lock();
+        let began = tasks::now();
         if let Some((incarnation, _)) = known.filter(|(_, at)| began.saturating_duration_since(*at) < max_age) {
             return Ok(incarnation);
         }
@@ -298,11 +299,12 @@ impl Wal {
         counters.into_iter().for_each(|(name, counter)| page.counter(name, &[], counter.value()));
         let serial = Duration::from_nanos(self.counts.serial_nanos.value());
         page.total("vltava_diskless_upload_serial_seconds_total", &[], serial.as_secs_f64());
-        let lag = partitions.iter().filter_map(|it| Diskless::of(it).upload_lag()).max().unwrap_or_default();
+        let lag =
+            partitions.iter().filter_map(|partition| Diskless::of(partition).upload_lag()).max().unwrap_or_default();
         page.gauge("vltava_diskless_upload_lag_seconds", &[], lag.as_secs_f64());
-        let incomplete = partitions
-            .iter()
-            .filter(|it| Diskless::of(it).is_on() && it.is_leader() && Diskless::of(it).stored_end().is_none());
+        let incomplete = partitions.iter().filter(|partition| {
+            Diskless::of(partition).is_on() && partition.is_leader() && Diskless::of(partition).stored_end().is_none()
+        });
         page.gauge("vltava_diskless_partitions_awaiting_tiering", &[], incomplete.count() as f64);
         page.gauge("vltava_rebuilding_partitions", &[], self.rebuilds.count() as f64);
     }
@@ -310,7 +312,7 @@ impl Wal {
 
 /// The broker that does the work which the cluster needs only once.
 fn first_active_broker(image: &ClusterImage) -> Option<NodeId> {
-    image.brokers().values().find(|it| it.is_active()).map(|it| it.id)
+    image.brokers().values().find(|broker| broker.is_active()).map(|broker| broker.id)
 }
 
 /// Does the partition exist, with one of these keys set to true?

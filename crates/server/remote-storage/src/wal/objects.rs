@@ -110,7 +110,8 @@ pub(super) fn if_readable<T>(result: Result<T, StoreError>) -> Result<Option<T>,
 pub(super) async fn retried<T, F: Future<Output = Result<T, StoreError>>>(
     read: impl Fn() -> F,
 ) -> Result<T, StoreError> {
-    let (mut corrupt, mut unavailable) = (1, 1);
+    let mut corrupt = 1;
+    let mut unavailable = 1;
     loop {
         match read().await {
             Err(error) if error.kind() == ErrorKind::Corrupt && corrupt < READ_ATTEMPTS => corrupt += 1,
@@ -158,7 +159,8 @@ pub(super) fn wal(incarnation: u64) -> String {
 }
 
 async fn read_directory(store: &Store, object: ObjectId, size: u64) -> Result<Directory, StoreError> {
-    let (name, mut length) = (object.to_string(), TAIL_BYTES.min(size));
+    let name = object.to_string();
+    let mut length = TAIL_BYTES.min(size);
     loop {
         match Directory::decode(object, size, &store.get_range(&name, size - length..size).await?) {
             Err(WalError::Incomplete(needed)) if needed <= MAX_DIRECTORY_BYTES => length = needed as u64,
@@ -187,7 +189,8 @@ pub(super) async fn read_marks(store: &Store, name: &str) -> Result<Option<Marks
 
 /// The latest marks of all brokers up to this incarnation, and the names of the corrupt objects.
 pub(super) async fn read_all_marks(store: &Store, latest: u64) -> Result<(Marks, Vec<String>), StoreError> {
-    let (mut all, mut unreadable) = (Marks::new(), Vec::new());
+    let mut all = Marks::new();
+    let mut unreadable = Vec::new();
     for object in retried(|| store.list(MARKS)).await? {
         if incarnation_in(&object.name) > Some(latest) {
             continue;
@@ -238,7 +241,9 @@ pub(super) async fn read_offsets(
     partition: i32,
 ) -> Result<Vec<GroupRecord>, StoreError> {
     match newest(store, &offsets(incarnation, partition)).await? {
-        Some(name) => read(store, &name, MAX_BACKUP_BYTES, |it| decode_offsets(it).map_err(|it| it.to_string())).await,
+        Some(name) => {
+            read(store, &name, MAX_BACKUP_BYTES, |it| decode_offsets(it).map_err(|error| error.to_string())).await
+        }
         None => Ok(Vec::new()),
     }
 }

@@ -118,7 +118,8 @@ impl Wal {
                 Diskless::of(partition).note_stored(epoch, self.remote.stored_tiered_end(partition));
             }
         }
-        let (image, logs) = (self.logs.cluster.announced().1, &self.uploads().stored_logs);
+        let image = self.logs.cluster.announced().1;
+        let logs = &self.uploads().stored_logs;
         logs.lock().retain(|key, _| is_tiered(&image, *key));
         receipt.logs.extend(logs.lock().iter());
         receipt.logs.retain(|key, _| is_tiered(&image, *key));

@@ -19,7 +19,8 @@ pub(super) async fn read_manifest(store: &Store, path: &str) -> Result<Manifest,
 }
 
 pub(super) async fn read_indexes(store: &Store, path: &str) -> Result<(Manifest, Sections), StoreError> {
-    let (manifest, name) = (read_manifest(store, path).await?, format!("{path}{INDEXES_SUFFIX}"));
+    let manifest = read_manifest(store, path).await?;
+    let name = format!("{path}{INDEXES_SUFFIX}");
     let read = || async {
         let indexes = store.get(&name, MAX_INDEXES_BYTES).await?;
         let sections = manifest.sections(&indexes).map_err(|error| corrupt(&name, error))?;
@@ -55,7 +56,8 @@ pub(super) struct LogReader<'r> {
 
 impl<'r> LogReader<'r> {
     pub(super) fn new(store: &'r Store, path: &str, manifest: &'r Manifest) -> LogReader<'r> {
-        let (name, next_offset) = (format!("{path}{LOG_SUFFIX}"), manifest.segment.start);
+        let name = format!("{path}{LOG_SUFFIX}");
+        let next_offset = manifest.segment.start;
         LogReader { store, name, manifest, chunk: 0, incomplete: Vec::new(), next_offset }
     }
 
@@ -77,7 +79,9 @@ impl<'r> LogReader<'r> {
             checked.map(|it| (bytes, it)).ok_or_else(|| corrupt(&self.name, "invalid batch"))
         };
         let (mut bytes, (length, next_offset)) = objects::retried(read).await?;
-        (self.chunk, self.incomplete, self.next_offset) = (self.chunk + 1, bytes.split_off(length), next_offset);
+        self.chunk += 1;
+        self.incomplete = bytes.split_off(length);
+        self.next_offset = next_offset;
         Ok(Some(bytes))
     }
 
@@ -102,7 +106,8 @@ fn check_batches(bytes: &[u8], mut offsets: Range<Offset>, is_verified: bool) ->
         if !(is_verified || is_within && batch.check_crc().is_ok()) {
             return None;
         }
-        (offsets.start, length) = (batch.next_offset(), length + batch.size());
+        offsets.start = batch.next_offset();
+        length += batch.size();
     }
     Some((length, offsets.start))
 }
@@ -134,8 +139,12 @@ pub(super) async fn filler(
     all_unmarked: &mut Vec<(i64, Range<Offset>)>,
 ) -> Result<Option<Filler>, StoreError> {
     let rank = |it: &&Arc<RemoteSegment>| (it.last_epoch(), it.generation);
-    let Some(before) = segments.iter().filter(|it| it.end == gap.start).max_by_key(rank) else { return Ok(None) };
-    let Some(after) = segments.iter().filter(|it| it.start == gap.end).max_by_key(rank) else { return Ok(None) };
+    let Some(before) = segments.iter().filter(|segment| segment.end == gap.start).max_by_key(rank) else {
+        return Ok(None);
+    };
+    let Some(after) = segments.iter().filter(|segment| segment.start == gap.end).max_by_key(rank) else {
+        return Ok(None);
+    };
     let earlier = objects::if_readable(read_indexes(store, &before.path(partition)).await)?;
     let later = objects::if_readable(read_indexes(store, &after.path(partition)).await)?;
     let content = earlier.zip(later).and_then(|((_, earlier), (_, later))| {

@@ -47,7 +47,7 @@ fn unprotected(image: &ClusterImage) -> Vec<Condition> {
 /// setting, a mix of diskless and classic topics is normal. `in_file` is this node's own value of it.
 fn forgotten(image: &ClusterImage, in_file: Option<&str>) -> Vec<Condition> {
     let setting = image.config(&ConfigResource::cluster(), all_topics::KEY).map(|it| it.as_str()).or(in_file);
-    if !setting.is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) {
+    if !setting.is_some_and(|setting| setting.trim().eq_ignore_ascii_case("true")) {
         return Vec::new();
     }
 

@@ -31,7 +31,7 @@ pub(super) struct Inventory {
 
 impl Inventory {
     pub(super) fn plan(&self) -> Plan {
-        let spans: Vec<_> = self.segments.iter().map(|it| span(it)).collect();
+        let spans: Vec<_> = self.segments.iter().map(|segment| span(segment)).collect();
         let mut plan = rebuild::plan(&spans, &self.sections, self.mark);
         self.stored.into_iter().for_each(|stored| plan.compare_with(stored, self.mark));
         plan
@@ -57,7 +57,9 @@ impl Survey {
         let mut all = Vec::new();
         for (index, inventory) in self.partitions.iter().enumerate() {
             let start = inventory.plan().offsets.start;
-            all.extend(inventory.segments.iter().filter(|it| it.end > start).map(|it| (index, it.clone())));
+            all.extend(
+                inventory.segments.iter().filter(|segment| segment.end > start).map(|segment| (index, segment.clone())),
+            );
         }
         all.shared_sort_by_key(|it| std::cmp::Reverse(it.1.max_timestamp));
         let count = all.len();
@@ -78,12 +80,17 @@ impl Survey {
 
     /// Downloads the sections of every partition's log, and drops the corrupt ones.
     pub(super) async fn verify(&mut self, downloads: &Downloads) -> Result<(), StoreError> {
-        let mut planned: Vec<_> =
-            self.partitions.iter().flat_map(|it| it.plan().pieces).map(|it| it.section.reference).collect();
+        let mut planned: Vec<_> = self
+            .partitions
+            .iter()
+            .flat_map(|partition| partition.plan().pieces)
+            .map(|it| it.section.reference)
+            .collect();
         planned.shared_sort_by_key(|it| (it.object, it.position));
         let mut rest = &planned[..];
         while !rest.is_empty() {
-            let (mut count, mut left) = (0, downloads.budget.limit());
+            let mut count = 0;
+            let mut left = downloads.budget.limit();
             while count < rest.len() && left > 0 {
                 (count, left) = (count + 1, left.saturating_sub(rest[count].length as usize));
             }
@@ -93,7 +100,7 @@ impl Survey {
                     Err(error) if error.kind() == ErrorKind::Corrupt => {
                         self.unreadable.push(reference.object.to_string());
                         // The emptied section still records the high watermark.
-                        let all = self.partitions.iter_mut().flat_map(|it| &mut it.sections);
+                        let all = self.partitions.iter_mut().flat_map(|partition| &mut partition.sections);
                         all.filter(|it| it.reference == *reference).for_each(|it| it.next = it.first);
                     }
                     // A cluster that still runs has tiered the records of a missing object.
@@ -114,16 +121,18 @@ pub(super) async fn survey(
     max_bytes: usize,
 ) -> Result<Survey, StoreError> {
     let mut sections: BTreeMap<Key, Vec<Section>> = wanted.iter().map(|it| (it.key(), Vec::new())).collect();
-    let (mut survey, mut count) = (Survey::default(), 0);
+    let mut survey = Survey::default();
+    let mut count = 0;
     let receipts = Receipts::read(store, incarnation).await?;
     let listed = objects::list_wal(store, (0..=incarnation).map(objects::wal).collect()).await?;
-    let (earlier_marks, mut is_tight) = (objects::read_all_marks(store, incarnation).await?.0, false);
+    let earlier_marks = objects::read_all_marks(store, incarnation).await?.0;
+    let mut is_tight = false;
     let is_untiered =
         |it: &Section| !earlier_marks.get(&it.key).is_some_and(|mark| mark.supersedes(it.leader_epoch, it.next));
     for some in listed.chunks(MAX_DIRECTORIES_IN_FLIGHT) {
         let directories = objects::read_directories(store, some).await;
         for ((id, _), directory) in some.iter().zip(directories) {
-            if directory.as_ref().is_err_and(|it| it.kind() == ErrorKind::Corrupt) {
+            if directory.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
                 survey.unreadable.push(id.to_string());
             }
             let Some(directory) = objects::if_readable(directory)? else { continue };
@@ -168,7 +177,8 @@ pub(super) async fn survey(
 
 /// Adds the segments that have all three objects, and applies the truncations. Returns the names of corrupt objects.
 async fn read_segments(store: &Store, inventory: &mut Inventory) -> Result<Vec<String>, StoreError> {
-    let (directory, mut corrupt) = (inventory.id.directory(), Vec::new());
+    let directory = inventory.id.directory();
+    let mut corrupt = Vec::new();
     let listed = objects::retried(|| store.list(&directory)).await?;
     for cut in listed.iter().filter_map(|it| Cut::parse(&it.name)) {
         cut.apply(&mut inventory.sections, &mut inventory.mark, inventory.stored.as_mut());
@@ -198,16 +208,19 @@ async fn read_segments(store: &Store, inventory: &mut Inventory) -> Result<Vec<S
 /// Drops the segments whose indexes are needed and corrupt, and returns those objects' names. The log starts with the
 /// epochs and producers of the last segment, and a gap is filled from those on both sides.
 async fn check_indexes(store: &Store, inventory: &mut Inventory) -> Result<Vec<String>, StoreError> {
-    let (mut corrupt, mut intact) = (Vec::new(), Vec::new());
+    let mut corrupt = Vec::new();
+    let mut intact = Vec::new();
     loop {
-        let (plan, segments) = (inventory.plan(), &inventory.segments);
+        let plan = inventory.plan();
+        let segments = &inventory.segments;
         let borders = |it: &RemoteSegment| {
             plan.gaps.iter().any(|gap| gap.start > plan.offsets.start && (it.end == gap.start || it.start == gap.end))
         };
         let needed: Vec<_> =
             plan.last_segment.into_iter().chain((0..segments.len()).filter(|it| borders(&segments[*it]))).collect();
         let Some(index) = needed.into_iter().find(|it| !intact.contains(&segments[*it].id)) else { return Ok(corrupt) };
-        let (id, path) = (segments[index].id, segments[index].path(&inventory.id));
+        let id = segments[index].id;
+        let path = segments[index].path(&inventory.id);
         if objects::if_readable(read_indexes(store, &path).await)?.is_some() {
             intact.push(id);
         } else {

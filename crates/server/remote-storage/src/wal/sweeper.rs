@@ -97,7 +97,9 @@ impl Wal {
 
     /// Returns the number of objects that it has found.
     async fn sweep(&self, remembered: &mut BTreeMap<ObjectId, Needed>) -> Result<usize, Failure> {
-        let (store, node, incarnation) = (&self.store, self.logs.node, self.incarnation(OWNER_LEASE).await?);
+        let store = &self.store;
+        let node = self.logs.node;
+        let incarnation = self.incarnation(OWNER_LEASE).await?;
         let (offset, image) = self.logs.cluster.announced();
         let mut directories = vec![format!("{}/{node}", objects::wal(incarnation))];
         if first_active_broker(&image) == Some(node) {
@@ -119,7 +121,8 @@ impl Wal {
             return Ok(0);
         }
         // A rebuild writes its `keep` object before its first mark.
-        let (marks, kept) = (objects::read_all_marks(store, incarnation).await?.0, objects::list_kept(store).await?);
+        let marks = objects::read_all_marks(store, incarnation).await?.0;
+        let kept = objects::list_kept(store).await?;
         let is_dropped = |id: &ObjectId, it: &Needed| {
             (id.incarnation < incarnation || it.metadata_offset <= offset) && !is_tiered(&image, it.key)
         };
@@ -134,20 +137,22 @@ impl Wal {
         let capacity = self.downloads.budget.limit() / 2 / REMEMBERED_BYTES;
         let mut failure = None;
         for some in listed.chunks(MAX_REQUESTS_IN_FLIGHT) {
-            let (mut unneeded, directories) = (Vec::new(), objects::read_directories(store, some).await);
+            let mut unneeded = Vec::new();
+            let directories = objects::read_directories(store, some).await;
             for ((id, _), directory) in some.iter().zip(directories) {
                 let Some(directory) = objects::if_readable(directory)? else { continue };
                 // The smallest section is of the slowest partition, whose segment is probably tiered last.
-                let (metadata_offset, mut sections) = (directory.metadata_offset, directory.sections);
-                sections.shared_sort_by_key(|it| it.reference.length);
-                let all = sections.iter().map(|it| Needed {
-                    key: it.key,
-                    leader_epoch: it.leader_epoch,
-                    next: it.next,
+                let metadata_offset = directory.metadata_offset;
+                let mut sections = directory.sections;
+                sections.shared_sort_by_key(|section| section.reference.length);
+                let all = sections.iter().map(|section| Needed {
+                    key: section.key,
+                    leader_epoch: section.leader_epoch,
+                    next: section.next,
                     metadata_offset,
                 });
                 let (needed, others): (Vec<_>, Vec<_>) = all.partition(|it| is_needed(id, it));
-                if others.iter().any(|it| is_dropped(id, it)) {
+                if others.iter().any(|other| is_dropped(id, other)) {
                     for section in &needed {
                         failure = self.hasten(section).await.err().or(failure);
                     }

@@ -74,13 +74,13 @@ impl Owners {
 
 /// Empty if it is unknown.
 pub(super) async fn cluster_id_of(store: &Store, incarnation: u64) -> Result<String, StoreError> {
-    Ok(read_lineage(store, incarnation).await?.and_then(|it| it.cluster_id).unwrap_or_default())
+    Ok(read_lineage(store, incarnation).await?.and_then(|lineage| lineage.cluster_id).unwrap_or_default())
 }
 
 /// Has a broker of this incarnation backed up the metadata? The next incarnation deletes that backup.
 pub(super) async fn has_own_backup(store: &Store, incarnation: u64) -> Result<bool, StoreError> {
     let directory = objects::metadata(incarnation);
-    Ok(objects::newest(store, &directory).await?.is_some_and(|it| it != objects::version(&directory, 0)))
+    Ok(objects::newest(store, &directory).await?.is_some_and(|newest| newest != objects::version(&directory, 0)))
 }
 
 /// The highest of these incarnations that has run, unless an earlier one has continued after a mistaken restore.
@@ -231,11 +231,11 @@ pub struct SilentOwner {
 pub async fn silent_owner(store: &Store) -> Result<Option<SilentOwner>, StoreError> {
     let Some(Owners { last, .. }) = Owners::read(store).await? else { return Ok(None) };
     // Every later release adds the id when it starts.
-    if read_lineage(store, last.incarnation).await?.is_some_and(|it| it.cluster_id.is_some()) {
+    if read_lineage(store, last.incarnation).await?.is_some_and(|lineage| lineage.cluster_id.is_some()) {
         return Ok(None);
     }
     let Some(image) = read_image(store, last.incarnation).await? else { return Ok(None) };
-    let endpoints = image.brokers().values().flat_map(|it| it.endpoints.iter().cloned()).collect();
+    let endpoints = image.brokers().values().flat_map(|broker| broker.endpoints.iter().cloned()).collect();
     Ok(Some(SilentOwner { cluster_id: last.cluster_id, endpoints }))
 }
 
@@ -244,6 +244,6 @@ pub(super) async fn read_image(store: &Store, incarnation: u64) -> Result<Option
     let Some(name) = objects::newest(store, &objects::metadata(incarnation)).await? else { return Ok(None) };
     let snapshot = if_readable(objects::read(store, &name, MAX_BACKUP_BYTES, MetadataSnapshot::decode).await)?;
     let mut image = ClusterImage::new();
-    let is_valid = snapshot.is_some_and(|snapshot| snapshot.records.iter().all(|it| image.apply(it).is_ok()));
+    let is_valid = snapshot.is_some_and(|snapshot| snapshot.records.iter().all(|record| image.apply(record).is_ok()));
     Ok(is_valid.then_some(image))
 }

@@ -66,9 +66,11 @@ impl Unmarked {
             generation: old.generation + 1,
             ..RemoteSegment::clone(old)
         };
-        let (path, mut reader) = (segment.path(&self.partition), LogReader::new(store, &source, &manifest));
+        let path = segment.path(&self.partition);
+        let mut reader = LogReader::new(store, &source, &manifest);
         let mut log = store.upload(&format!("{path}{LOG_SUFFIX}"));
-        let (mut index, mut checksums) = (IndexBuilder::new(*start), ChunkChecksums::default());
+        let mut index = IndexBuilder::new(*start);
+        let mut checksums = ChunkChecksums::default();
         while let Some(batches) = reader.read().await? {
             let mut kept = Vec::new();
             for batch in Batches::stored(&batches).map_while(Result::ok) {

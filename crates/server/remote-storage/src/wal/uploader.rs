@@ -82,11 +82,13 @@ pub(super) fn start(wal: &Arc<Wal>) {
 impl Uploader {
     async fn run(self: Arc<Self>) {
         let collector = Collector::new(self.wal.clone(), self.object_bytes);
-        let (mut last, mut previous) = (None, None::<oneshot::Receiver<()>>);
+        let mut last = None;
+        let mut previous = None::<oneshot::Receiver<()>>;
         for sequence in 0..u64::MAX {
             self.due(last).await;
             self.await_capacity().await;
-            let (incarnation, logs) = (self.owned(Duration::MAX).await, &self.wal.logs);
+            let incarnation = self.owned(Duration::MAX).await;
+            let logs = &self.wal.logs;
             let object =
                 ObjectId { incarnation, broker_epoch: logs.cluster.broker_epoch(), broker: logs.node, sequence };
             last = Some(tasks::now());
@@ -101,7 +103,8 @@ impl Uploader {
             let memory = self.memory.acquire(bytes.max(MIN_CHARGE_BYTES)).await;
             let put = self.window.lock().start(tasks::now());
 
-            let (uploader, (done, next)) = (self.clone(), oneshot::channel());
+            let uploader = self.clone();
+            let (done, next) = oneshot::channel();
             let before = previous.replace(next);
             self.wal.background.spawn(async move {
                 place_sections(object, &mut parts);
@@ -117,7 +120,7 @@ impl Uploader {
                 // An error means that the broker is stopping.
                 let _ = done.send(());
 
-                parts.iter().for_each(|it| Diskless::of(&it.partition).note_stored(*it.run, None));
+                parts.iter().for_each(|part| Diskless::of(&part.partition).note_stored(*part.run, None));
                 uploader.wal.uploads().stored.notify_one();
                 drop((parts, memory));
             });
@@ -165,13 +168,14 @@ impl Uploader {
 
     /// Returns when the object is in a bucket that this cluster still owns.
     async fn upload(&self, object: ObjectId, parts: &[Part]) {
-        let (wal, name) = (&self.wal, object.to_string());
+        let wal = &self.wal;
+        let name = object.to_string();
         wal.counts.started.add(1);
         let began = tasks::now();
-        let sections = parts.iter().map(|it| it.section).collect();
+        let sections = parts.iter().map(|part| part.section).collect();
         let directory = Directory { metadata_offset: wal.logs.cluster.announced().0, sections };
         let content: Vec<Bytes> =
-            parts.iter().flat_map(|it| it.records.iter().cloned()).chain([directory.encode()]).collect();
+            parts.iter().flat_map(|part| part.records.iter().cloned()).chain([directory.encode()]).collect();
         let bytes: usize = content.iter().map(Bytes::len).sum();
         let failures = AtomicUsize::new(0);
         let put = async {
@@ -268,7 +272,7 @@ impl Uploader {
             if uploads.auto_uses_bucket.swap(uses_bucket, Ordering::SeqCst) && !uses_bucket {
                 let all = self.wal.logs.partitions.all();
                 let replicas = all.iter().map(|it| Diskless::of(it));
-                replicas.filter(|it| it.mode() == Some(DirectMode::Auto)).for_each(Diskless::resume_uploads);
+                replicas.filter(|replica| replica.mode() == Some(DirectMode::Auto)).for_each(Diskless::resume_uploads);
             }
         }
     }

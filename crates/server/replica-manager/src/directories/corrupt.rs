@@ -38,7 +38,8 @@ impl Directories {
 
     /// Takes a corrupt log out of use and keeps its files under another name.
     pub fn set_aside(&self, partition: &Partition) {
-        let (name, index) = (partition.log().partition(), partition.directory());
+        let name = partition.log().partition();
+        let index = partition.directory();
         let listed = self.replaced.add(&self.all.all()[index], name, Some(partition.log_end()));
         match listed.and_then(|()| partition.log().rename_as_stray()) {
             Ok(kept) => {

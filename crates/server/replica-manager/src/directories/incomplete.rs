@@ -53,7 +53,8 @@ impl Remains {
 
 impl IncompleteEnd {
     fn of(log: &Log) -> IncompleteEnd {
-        let (offset, high_watermark) = (log.log_end_offset(), log.high_watermark());
+        let offset = log.log_end_offset();
+        let high_watermark = log.high_watermark();
         // The start of an epoch matters only if it has no committed record, and looking it up can read a file.
         let epochs = if high_watermark < offset { log.epoch_starts().ok() } else { None };
         IncompleteEnd {

@@ -58,15 +58,17 @@ impl LogReports {
             let Some(topic) = image.topic_by_id(change.id) else { continue };
             for number in &change.partitions {
                 let key = (change.id, *number);
-                let here =
-                    topic.partitions.get(number).filter(|it| it.replicas.len() > 1 && it.replicas.contains(&node));
-                if here.is_some_and(|it| !it.has_leader()) {
+                let here = topic
+                    .partitions
+                    .get(number)
+                    .filter(|partition| partition.replicas.len() > 1 && partition.replicas.contains(&node));
+                if here.is_some_and(|here| !here.has_leader()) {
                     state.leaderless.insert(key);
                     state.changed_at = offset;
                 } else {
                     state.leaderless.remove(&key);
                 }
-                if here.is_none_or(|it| !is_electable(it, node) || it.has_leader() && it.isr.contains(&node)) {
+                if here.is_none_or(|here| !is_electable(here, node) || here.has_leader() && here.isr.contains(&node)) {
                     state.unconfirmed.remove(&key);
                 } else if is_first {
                     state.unconfirmed.insert(key);
@@ -99,7 +101,7 @@ impl LogReports {
     /// Is a replica electable whose log may be a restored block snapshot? The next process must report that too.
     pub fn has_unverified_replica(&self) -> bool {
         let state = self.0.lock();
-        state.inherited.as_ref().is_some_and(|it| it.has_rebooted)
+        state.inherited.as_ref().is_some_and(|inherited| inherited.has_rebooted)
             && !(state.is_started && state.unconfirmed.is_empty())
     }
 
@@ -119,7 +121,8 @@ impl LogReports {
     /// The next process must not take it for complete.
     pub fn has_doubtful_replica(&self) -> bool {
         let state = self.0.lock();
-        let is_doubtful = state.inherited.as_ref().is_some_and(|it| it.completeness == Completeness::Doubtful);
+        let is_doubtful =
+            state.inherited.as_ref().is_some_and(|inherited| inherited.completeness == Completeness::Doubtful);
         is_doubtful && !(state.is_started && state.unconfirmed.is_empty())
     }
 }

@@ -16,7 +16,7 @@ pub struct ReplacedLogs(Mutex<BTreeMap<TopicPartition, (Arc<LogDirectory>, Offse
 impl ReplacedLogs {
     pub(super) fn read(directories: &[Arc<LogDirectory>]) -> ReplacedLogs {
         let mut all = BTreeMap::new();
-        for directory in directories.iter().filter(|it| it.failure().is_none()) {
+        for directory in directories.iter().filter(|directory| directory.failure().is_none()) {
             let listed = directory.replaced_logs().into_iter().flatten();
             all.extend(listed.map(|(name, end)| (name, (directory.clone(), end))));
         }

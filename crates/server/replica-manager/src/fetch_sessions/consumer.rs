@@ -120,12 +120,17 @@ impl ConsumerPartitions {
         if std::mem::replace(&mut self.mode, mode) != mode {
             self.activate_all();
         }
-        let (mut named, mut repeated, first_rank) = (Vec::new(), 0, self.next_rank);
+        let mut named = Vec::new();
+        let mut repeated = 0;
+        let first_rank = self.next_rank;
         for topic in request.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
-            let (number, before) = (self.number_of(TopicRef::of(version, topic.topic_id, &topic.topic)), self.len());
+            let number = self.number_of(TopicRef::of(version, topic.topic_id, &topic.topic));
+            let before = self.len();
             named.reserve(topic.partitions.len());
             for partition in &topic.partitions {
-                let (key, wanted, rank) = ((number, partition.partition), Wanted::of(partition), self.next_rank);
+                let key = (number, partition.partition);
+                let wanted = Wanted::of(partition);
+                let rank = self.next_rank;
                 match self.slots.entry(key) {
                     Entry::Vacant(entry) => {
                         entry.insert(ConsumerSlot { wanted, sent: None, watch: None, rank, is_active: true });
@@ -154,7 +159,8 @@ impl ConsumerPartitions {
             while self.topics.contains_key(&number) {
                 number = number.wrapping_add(1);
             }
-            let (reference, access) = (reference.clone(), Access::Rejected(ErrorCode::UnknownTopicOrPartition));
+            let reference = reference.clone();
+            let access = Access::Rejected(ErrorCode::UnknownTopicOrPartition);
             self.topics
                 .insert(number, ConsumerTopic { reference, partitions: 0, name: None, local: Weak::new(), access });
             number

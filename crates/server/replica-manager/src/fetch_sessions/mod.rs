@@ -204,7 +204,8 @@ impl FetchSessions {
         self.end(request.session_id);
         let shared = without_session.unwrap_or_default();
         let mut consumer = shared.lock();
-        (consumer.uses_ids, consumer.has_long_name) = (version >= TOPIC_IDS_SINCE, has_long_name(request));
+        consumer.uses_ids = version >= TOPIC_IDS_SINCE;
+        consumer.has_long_name = has_long_name(request);
         let named = consumer.partitions.replace(request, version);
         drop(consumer);
         Ok((shared, Some(named)))
@@ -234,10 +235,11 @@ impl FetchSessions {
         if request.forgotten_topics_data.iter().map(|topic| topic.partitions.len()).sum::<usize>() > MAX_PARTITIONS {
             return Err(ErrorCode::InvalidRequest);
         }
-        (consumer.next_epoch, consumer.has_long_name) =
-            (request.session_epoch.checked_add(1).unwrap_or(1), has_long_name(request));
+        consumer.next_epoch = request.session_epoch.checked_add(1).unwrap_or(1);
+        consumer.has_long_name = has_long_name(request);
         consumer.partitions.update(request, version);
-        let (size, is_kept) = (consumer.partitions.len(), consumer.count_in(&self.in_sessions));
+        let size = consumer.partitions.len();
+        let is_kept = consumer.count_in(&self.in_sessions);
         drop(consumer);
         let ended = match size {
             0 => Ok((SharedConsumer::default(), Some(Vec::new()))),
@@ -295,7 +297,7 @@ impl FetchSessions {
 
 /// Sessions are bounded by their partitions, so none keeps a name that no topic can have.
 pub fn has_long_name(request: &FetchRequest) -> bool {
-    request.topics.iter().any(|it| it.topic.len() > types::MAX_TOPIC_NAME_LENGTH)
+    request.topics.iter().any(|topic| topic.topic.len() > types::MAX_TOPIC_NAME_LENGTH)
 }
 
 #[cfg(test)]

@@ -144,11 +144,13 @@ impl Downloads {
     async fn download(&self, references: &[Reference], max_gets: usize) -> (Vec<Result<Bytes, StoreError>>, Permit) {
         let mut order: Vec<usize> = (0..references.len()).collect();
         order.sort_by_key(|it| (references[*it].object, references[*it].position));
-        let wanted: u64 = references.iter().map(|it| u64::from(it.length)).sum();
+        let wanted: u64 = references.iter().map(|reference| u64::from(reference.length)).sum();
         let mut spare = wanted.min((self.budget.limit() as u64).saturating_sub(wanted)).max(SPARE_BYTES);
-        let (mut gets, mut get_of) = (Vec::<(String, Range<u64>)>::new(), vec![0; references.len()]);
+        let mut gets = Vec::<(String, Range<u64>)>::new();
+        let mut get_of = vec![0; references.len()];
         for index in order {
-            let (name, range) = (references[index].object.to_string(), references[index].range());
+            let name = references[index].object.to_string();
+            let range = references[index].range();
             match gets.last_mut().filter(|last| last.0 == name && range.start <= last.1.end + spare) {
                 Some((_, last)) => {
                     spare -= range.start.saturating_sub(last.end);
@@ -166,7 +168,8 @@ impl Downloads {
             bodies.extend(tasks::join_all(requests).await);
         }
         let check = |reference: &Reference, get: usize| {
-            let ((name, range), body) = (&gets[get], bodies[get].clone()?);
+            let (name, range) = &gets[get];
+            let body = bodies[get].clone()?;
             let bytes =
                 body.slice((reference.range().start - range.start) as usize..).slice(..reference.length as usize);
             if checksum(&bytes) != reference.crc {
@@ -175,7 +178,8 @@ impl Downloads {
             self.bytes.add(bytes.len() as u64);
             Ok(bytes)
         };
-        let (mut sections, mut time_slice) = (Vec::with_capacity(references.len()), TimeSlice::default());
+        let mut sections = Vec::with_capacity(references.len());
+        let mut time_slice = TimeSlice::default();
         for (reference, get) in references.iter().zip(get_of) {
             time_slice.spend(reference.length as usize).await;
             sections.push(check(reference, get));
@@ -191,11 +195,12 @@ impl Downloads {
         state: &mut DownloadState,
         log_end: impl Fn(Key) -> Option<Offset>,
     ) -> Resolved {
-        let (mut all, mut targets) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut targets = Vec::new();
         for topic in &mut response.responses {
             for fetched in &mut topic.partitions {
                 let key = (topic.topic_id, fetched.partition_index);
-                let references = referrals.get(&key).map(|it| &it.references).filter(|it| !it.is_empty());
+                let references = referrals.get(&key).map(|referral| &referral.references).filter(|it| !it.is_empty());
                 if let Some((references, end)) = references.zip(log_end(key)) {
                     targets.push((key, fetched, end, all.len()..all.len() + references.len()));
                     all.extend_from_slice(references);
@@ -240,7 +245,7 @@ fn put_records(
     sections: &[Result<Bytes, StoreError>],
     log_end: Offset,
 ) -> Vec<Bytes> {
-    let intact = sections.iter().map_while(|it| it.as_ref().ok());
+    let intact = sections.iter().map_while(|section| section.as_ref().ok());
     let needed = intact.map(|it| batches_in(it, log_end..Offset::MAX)).filter(|it| !it.is_empty());
     // Collected first, because `map_while` continues after a failed section if it is advanced again.
     let mut needed: Vec<Bytes> = needed.collect();

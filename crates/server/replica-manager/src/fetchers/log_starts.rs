@@ -25,7 +25,8 @@ pub(super) fn store(
         }
         results.extend(moved.into_iter().map(|(key, followed)| (key, followed, stored.clone())));
         // Also after a failure, because this frees a full disk.
-        let (directories, now_ms) = (parts.directories.clone(), parts.clock.now_ms());
+        let directories = parts.directories.clone();
+        let now_ms = parts.clock.now_ms();
         tasks::spawn_blocking(move || logs.iter().for_each(|log| directories.retain(log, now_ms)));
     }
     results

@@ -348,7 +348,8 @@ impl Fetchers {
 
     /// Moves a partition to another fetcher if `diskless.enable` has changed.
     pub fn update_diskless(&self, partition: &Partition) {
-        let (mut table, key) = (self.table.lock(), partition.key());
+        let mut table = self.table.lock();
+        let key = partition.key();
         if table.assigned.get(&key).is_some_and(|it| it.mailbox.is_diskless != Diskless::of(partition).is_on())
             && let Some(mut assigned) = table.assigned.remove(&key)
         {
@@ -378,7 +379,7 @@ impl Fetchers {
 
     /// The number of fetchers that have had a partition.
     pub fn count(&self) -> usize {
-        self.table.lock().fetchers.values().filter(|it| it.is_used.load(Ordering::Relaxed)).count()
+        self.table.lock().fetchers.values().filter(|fetcher| fetcher.is_used.load(Ordering::Relaxed)).count()
     }
 
     /// The number of fetchers that have a partition of this leader now.
@@ -395,12 +396,12 @@ impl Fetchers {
 
     /// The largest lag behind a leader's high watermark, in records.
     pub fn max_lag(&self) -> i64 {
-        self.table.lock().fetchers.values().map(|it| it.max_lag.load(Ordering::Relaxed)).max().unwrap_or(0)
+        self.table.lock().fetchers.values().map(|fetcher| fetcher.max_lag.load(Ordering::Relaxed)).max().unwrap_or(0)
     }
 
     /// The number of partitions that back off after an error.
     pub fn failed_partitions(&self) -> usize {
-        self.table.lock().fetchers.values().map(|it| it.failed.load(Ordering::Relaxed)).sum()
+        self.table.lock().fetchers.values().map(|fetcher| fetcher.failed.load(Ordering::Relaxed)).sum()
     }
 }
 

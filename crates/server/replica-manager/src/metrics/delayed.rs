@@ -35,7 +35,8 @@ impl Delayed {
     /// Prints the number of waiting requests, under Kafka's name for the operation.
     pub fn print(&self, operation: &str, page: &mut Page) {
         let ended = self.ended.value();
-        let (labels, waiting) = ([("delayedOperation", operation)], self.begun.value().saturating_sub(ended) as f64);
+        let labels = [("delayedOperation", operation)];
+        let waiting = self.begun.value().saturating_sub(ended) as f64;
         // Kafka may watch an operation under several keys. Vltava counts it once.
         page.gauge("kafka_server_delayedoperationpurgatory_purgatorysize", &labels, waiting);
         page.gauge("kafka_server_delayedoperationpurgatory_numdelayedoperations", &labels, waiting);

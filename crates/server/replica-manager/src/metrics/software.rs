@@ -38,7 +38,8 @@ impl Software {
         let mut kinds = self.0.lock();
         let mut kind = Kind { listener: listener.clone(), name: short(name), version: short(version) };
         if kinds.len() >= MAX_KINDS && !kinds.contains_key(&kind) {
-            (kind.name, kind.version) = (Str::from_static("other"), Str::EMPTY);
+            kind.name = Str::from_static("other");
+            kind.version = Str::EMPTY;
         }
         *kinds.entry(kind.clone()).or_default() += 1;
         Introduced { all: self.clone(), kind, name: name.into() }

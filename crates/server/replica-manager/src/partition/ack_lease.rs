@@ -80,14 +80,15 @@ impl Partition {
 
     /// The error code for the producer, or `None` while the response must wait.
     pub fn ack_lease_state(&self, records: Unacknowledged, now: Duration) -> Option<ErrorCode> {
-        let (lease, Unacknowledged { term, end, needs_isr, .. }) = (&self.context.lease.acks, records);
+        let lease = &self.context.lease.acks;
+        let Unacknowledged { term, end, needs_isr, .. } = records;
         // Read before the role, because a new lease starts after the metadata that has ended the term.
         let holds = lease.holds(now);
         match &*self.role.lock() {
             Role::Leader(current, leader) if *current == term => {
                 let is_safe = needs_isr && leader.in_sync().len() > 1
                     || holds && has_enough_followers(leader, lease.follower_timeout, now)
-                    || self.successors(leader).all(|it| it.log_end >= end);
+                    || self.successors(leader).all(|successor| successor.log_end >= end);
                 if is_safe {
                     self.note_acknowledged(records);
                 }

@@ -75,7 +75,9 @@ impl Partition {
             return true;
         }
         let mut successors = self.successors(leader);
-        let Some(absent) = successors.find(|it| !self.replica_fetches.is_fetched_by(it.node, now)) else { return true };
+        let Some(absent) = successors.find(|successor| !self.replica_fetches.is_fetched_by(successor.node, now)) else {
+            return true;
+        };
         static LINE: RateLimitedLog = RateLimitedLog::new();
         // All partitions lose the lease together, so one line stands for them.
         LINE.log_up_to(1, now, |left_out| {

@@ -15,7 +15,7 @@ use super::Partition;
 /// What the leader of this epoch has purged above the fetch offset.
 pub(super) fn from_field(field: Option<PurgedOffsetField>, epoch: LeaderEpoch) -> Purged {
     let offset = field.map_or(0, |it| it.offset);
-    let cleaned = field.and_then(|it| it.cleaned_to).unwrap_or(0);
+    let cleaned = field.and_then(|field| field.cleaned_to).unwrap_or(0);
     Purged { offset, copied_in: epoch, cleaned: cleaned.max(offset) }
 }
 
@@ -38,7 +38,8 @@ impl Partition {
         if self.log.purged_offset()? == 0 {
             return Ok(());
         }
-        let (own, end) = (self.log.purged()?, self.log_end());
+        let own = self.log.purged()?;
+        let end = self.log_end();
         if own.offset <= end && (own.cleaned <= end || own.copied_in == source) {
             return Ok(());
         }
@@ -83,7 +84,8 @@ impl Partition {
         let cleaned = if own.cleaned == 0 { own.offset } else { own.cleaned };
         let is_copy = own.copied_in != NO_EPOCH && self.log_end() < cleaned;
         if is_copy && leader.offset <= cleaned {
-            if let Some(open) = self.log.active_producers()?.iter().filter_map(|it| it.transaction_start).min()
+            if let Some(open) =
+                self.log.active_producers()?.iter().filter_map(|producer| producer.transaction_start).min()
                 && open.max(self.log_start()) < self.log_end()
             {
                 // This can open an earlier transaction, which the next response deals with.

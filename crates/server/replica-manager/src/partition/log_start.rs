@@ -109,7 +109,7 @@ impl Partition {
             return Ok(());
         }
         let end = leader.offset.min(self.log_end());
-        let is_deleted = leader.deletion.is_some_and(|it| it.offset >= end);
+        let is_deleted = leader.deletion.is_some_and(|deletion| deletion.offset >= end);
         if end <= self.local_start() || is_deleted {
             return Ok(());
         }

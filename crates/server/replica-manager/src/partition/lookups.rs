@@ -118,7 +118,11 @@ impl Partition {
     /// none is open.
     pub fn has_transaction_before(&self, timestamp: TimestampMs) -> bool {
         let is_open = self.log.last_stable_offset() < self.log.high_watermark();
-        is_open && self.producers().iter().any(|it| it.transaction_start.is_some() && it.last_timestamp < timestamp)
+        is_open
+            && self
+                .producers()
+                .iter()
+                .any(|producer| producer.transaction_start.is_some() && producer.last_timestamp < timestamp)
     }
 
     /// Bytes of its segments.

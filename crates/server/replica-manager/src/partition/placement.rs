@@ -42,14 +42,19 @@ impl Partition {
     /// Applies the partition's registration on this broker; `None` if the replica is being removed.
     pub fn set_placement(&self, node: NodeId, registration: Option<&PartitionRegistration>) {
         let Placement { is_in_isr, has_adding_replicas, has_eligible_replicas, .. } = &self.placement;
-        has_eligible_replicas
-            .store(registration.is_some_and(|it| !it.eligible_leader_replicas.is_empty()), Ordering::Relaxed);
+        has_eligible_replicas.store(
+            registration.is_some_and(|registration| !registration.eligible_leader_replicas.is_empty()),
+            Ordering::Relaxed,
+        );
         self.placement.clean_since.store(registration.map_or(LeaderEpoch::MAX, |it| it.clean_since), Ordering::Relaxed);
         self.placement
             .has_doubtful_election
-            .store(registration.is_some_and(|it| it.has_doubtful_election), Ordering::Relaxed);
-        is_in_isr.store(registration.is_some_and(|it| it.isr.contains(&node)), Ordering::Relaxed);
-        has_adding_replicas.store(registration.is_some_and(|it| !it.adding_replicas.is_empty()), Ordering::Relaxed);
+            .store(registration.is_some_and(|registration| registration.has_doubtful_election), Ordering::Relaxed);
+        is_in_isr.store(registration.is_some_and(|registration| registration.isr.contains(&node)), Ordering::Relaxed);
+        has_adding_replicas.store(
+            registration.is_some_and(|registration| !registration.adding_replicas.is_empty()),
+            Ordering::Relaxed,
+        );
         self.set_balancer_move(node, registration.filter(|it| it.balancer_reason.is_some()));
     }
 
@@ -61,7 +66,8 @@ impl Partition {
             .filter(|(before, it)| before.leader_epoch == it.leader_epoch && before.adding == it.adding_replicas);
         *moving = before.map(|(before, _)| before).or_else(|| {
             let it = registration?;
-            let (adding, is_added_here) = (it.adding_replicas.clone(), it.adding_replicas.contains(&node));
+            let adding = it.adding_replicas.clone();
+            let is_added_here = it.adding_replicas.contains(&node);
             Some(Box::new(BalancerMove {
                 adding,
                 is_added_here,

@@ -158,7 +158,9 @@ impl Partition {
                     if records.is_empty() || !slice.read().is_ok_and(|bytes| bytes.starts_with(&records)) {
                         break format!("the search for offset {offset} ends at a corrupt batch");
                     }
-                    (slice.length, slice.bytes, read.next_offset) = (records.len() as u32, None, next_offset);
+                    slice.length = records.len() as u32;
+                    slice.bytes = None;
+                    read.next_offset = next_offset;
                     return Ok(read);
                 }
                 Verified::Corrupt { reason, .. } => break reason,

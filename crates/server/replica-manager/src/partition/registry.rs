@@ -143,7 +143,8 @@ impl Partitions {
     pub fn counts_of_all(&self) -> TopicCounts {
         let all = TopicCounts::default();
         // A removal takes the same lock, so each topic is counted exactly once: in the index or in `elsewhere`.
-        let (_changing, index) = (self.changing.lock(), self.index.load());
+        let _changing = self.changing.lock();
+        let index = self.index.load();
         all.add(&self.elsewhere);
         index.by_id.values().for_each(|topic| all.add(&topic.counts));
         all
@@ -151,11 +152,13 @@ impl Partitions {
 
     /// Adds partitions to a topic, and creates the topic's entry if it is new.
     pub fn enter(&self, name: &Str, id: Uuid, partitions: Vec<Arc<Partition>>) {
-        let (_changing, mut index) = (self.changing.lock(), Index::clone(&self.index.load()));
+        let _changing = self.changing.lock();
+        let mut index = Index::clone(&self.index.load());
         let topic = match index.by_id.get(&id) {
             Some(topic) => topic.clone(),
             None => {
-                let (partitions, counts) = (ArcSwap::default(), TopicCounts::default());
+                let partitions = ArcSwap::default();
+                let counts = TopicCounts::default();
                 let topic = Arc::new(Topic { name: name.as_str().into(), id, partitions, counts });
                 index.by_name.insert(topic.name.clone(), topic.clone());
                 index.by_id.insert(id, topic.clone());
@@ -176,7 +179,8 @@ impl Partitions {
 
     /// Removes a deleted topic, and returns it so that the caller can remove its files.
     pub fn remove(&self, id: Uuid) -> Option<Arc<Topic>> {
-        let (_changing, mut index) = (self.changing.lock(), Index::clone(&self.index.load()));
+        let _changing = self.changing.lock();
+        let mut index = Index::clone(&self.index.load());
         let topic = index.by_id.remove(&id)?;
         // A new topic may already have the same name.
         if index.by_name.get(topic.name()).is_some_and(|named| named.id == id) {

@@ -201,7 +201,8 @@ impl Partition {
         leader_epoch: LeaderEpoch,
         last_fetched_epoch: LeaderEpoch,
     ) -> Result<(), ReadError> {
-        let is_replica = self.role.lock().leader_in(leader_epoch)?.followers().iter().any(|it| it.node == fetch.node);
+        let is_replica =
+            self.role.lock().leader_in(leader_epoch)?.followers().iter().any(|follower| follower.node == fetch.node);
         if leader_epoch == NO_EPOCH {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }

@@ -73,7 +73,8 @@ impl Partition {
         self.log.set_follows_leader(false);
         self.forget_epochs_above(view.epoch);
         let mut role = self.role.lock();
-        let (end, committed) = (self.log.log_end_offset(), self.log.high_watermark());
+        let end = self.log.log_end_offset();
+        let committed = self.log.high_watermark();
         let new_term = matches!(*role, Role::Follower { .. }).then_some(Term(view.epoch));
         let term = if let Role::Leader(term, _) = *role { term } else { Term(view.epoch) };
         let released = self.before_leading(view.epoch, view.is_recovering).unwrap_or(end);

@@ -79,7 +79,8 @@ impl Partition {
         if !is_unknown || canary::planted("truncation-trusts-high-watermark") {
             return None;
         }
-        let is_clean = self.log.epoch_of(offset).is_ok_and(|epoch| epoch.is_some_and(|it| it >= self.clean_since()));
+        let is_clean =
+            self.log.epoch_of(offset).is_ok_and(|epoch| epoch.is_some_and(|epoch| epoch >= self.clean_since()));
         // Mirrored batches have the source's epochs, and the leader copies them again.
         if is_clean || self.has_foreign_source() {
             return None;
@@ -94,7 +95,8 @@ impl Partition {
         offset: Offset,
         reason: Truncation,
     ) -> Result<(), StorageError> {
-        let (log_end, high_watermark) = (self.log_end(), self.high_watermark());
+        let log_end = self.log_end();
+        let high_watermark = self.high_watermark();
         if self.log_start() == log_end || canary::planted("truncation-keeps-no-copy") {
             return Ok(());
         }

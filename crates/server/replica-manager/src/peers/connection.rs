@@ -41,7 +41,7 @@ impl Connection {
         Connection {
             link,
             client_id,
-            versions: api_versions.api_keys.iter().map(|it| (it.api_key, it.min_version, it.max_version)).collect(),
+            versions: api_versions.api_keys.iter().map(|key| (key.api_key, key.min_version, key.max_version)).collect(),
             is_vltava: api_versions.is_vltava(),
             replace_at: lifetime.map(|lifetime| tasks::now() + lifetime.mul_f64(0.75)),
             next_sent: FIRST_CORRELATION,

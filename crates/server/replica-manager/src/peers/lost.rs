@@ -61,7 +61,8 @@ impl LostBrokers {
 
     /// The brokers that refused a connection within the given time, each with its broker epoch.
     pub fn refused_within(&self, time: Duration) -> Vec<(NodeId, i64)> {
-        let (losses, now) = (self.losses.lock(), tasks::now());
+        let losses = self.losses.lock();
+        let now = tasks::now();
         let refused = losses.iter().filter(|(_, loss)| loss.refused.is_some_and(|at| now - at <= time));
         refused.map(|(&id, loss)| (id, loss.broker_epoch)).collect()
     }

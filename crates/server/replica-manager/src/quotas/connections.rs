@@ -130,7 +130,9 @@ impl Connections {
         address: IpAddr,
         now: Duration,
     ) -> AcceptDecision<ConnectionSlot> {
-        let (shared, rules, address) = (&self.0, self.0.rules.load(), address.to_canonical());
+        let shared = &self.0;
+        let rules = self.0.rules.load();
+        let address = address.to_canonical();
         let bounds = rules.listeners.get(&**listener).copied().unwrap_or(rules.node);
         let per_address = rules.of_address.get(&address).copied().unwrap_or(rules.per_address);
         let counts_for_node = !for_controllers && !self.is_protected(listener);
@@ -182,11 +184,13 @@ impl Connections {
     /// Prints the connection counts and rates, under Kafka's names.
     pub fn print(&self, now: Duration, page: &mut Page) {
         const GROUP: &str = "kafka_server_socket_server_metrics";
-        let (mut open, windows) = (self.0.open.lock(), self.0.windows);
+        let mut open = self.0.open.lock();
+        let windows = self.0.windows;
         let rate = open.node.rate.per_second(now, windows);
         page.gauge(&format!("{GROUP}_broker_connection_accept_rate"), &[], rate);
         for (listener, count) in &mut open.listeners {
-            let (labels, ended) = ([("listener", &**listener)], count.created - count.open as u64);
+            let labels = [("listener", &**listener)];
+            let ended = count.created - count.open as u64;
             page.counter(&format!("{GROUP}_connection_creation_total"), &labels, count.created);
             page.counter(&format!("{GROUP}_connection_close_total"), &labels, ended);
             let rate = count.rate.per_second(now, windows);
@@ -235,7 +239,8 @@ impl Rules {
         };
         let of_listener = |name: &str| bounds(&|key| settings.listener_value(name, None, key).int() as i32);
         let listeners = settings.listeners().all.iter();
-        let of_brokers = listeners.clone().filter(|it| !settings.listeners().is_controller(&it.name)).count();
+        let of_brokers =
+            listeners.clone().filter(|listener| !settings.listeners().is_controller(&listener.name)).count();
         Rules {
             protected: (of_brokers > 1).then(|| settings.listeners().inter_broker_name.clone()),
             node: bounds(&|key| settings.get_int(key)),

@@ -98,7 +98,8 @@ impl Limits {
 
     /// Returns a client's limit, and the identity under which it is shared.
     pub(crate) fn of_client(&self, key: QuotaKey, client: &Client) -> Option<(f64, Client)> {
-        let (user, id) = (Part::One(client.user.clone()), Part::One(client.client_id.clone()));
+        let user = Part::One(client.user.clone());
+        let id = Part::One(client.client_id.clone());
         let of_user = || Client { client_id: Str::EMPTY, ..client.clone() };
         let of_id = || Client { user: Str::EMPTY, ..client.clone() };
         let order: [(&Part, &Part, &dyn Fn() -> Client); 8] = [

@@ -82,7 +82,8 @@ struct Bucket {
 
 impl Throttle {
     fn new(window_seconds: f64, windows: f64) -> Throttle {
-        let (rate, total) = (AtomicU64::new(UNLIMITED), AtomicU64::new(0));
+        let rate = AtomicU64::new(UNLIMITED);
+        let total = AtomicU64::new(0);
         Throttle { rate, total, window_seconds, windows, bucket: Mutex::default() }
     }
 

@@ -45,7 +45,7 @@ pub(crate) fn note_controller(node: &Node, answer: &Answer) {
     };
 
     // All limits of the controller have one error code, and each message names its key.
-    for refusal in refusals.into_iter().filter(|it| it.code == ErrorCode::PolicyViolation) {
+    for refusal in refusals.into_iter().filter(|refusal| refusal.code == ErrorCode::PolicyViolation) {
         let candidates = [&limits::PARTITIONS, &limits::METADATA_MEMORY];
         if let Some(limit) = candidates.into_iter().find(|limit| names_key(&refusal.message, limit)) {
             node.surveyed.rejections.note(limit);

@@ -104,7 +104,8 @@ impl RejectedBatches {
         // These codes say that the batch may be in the log, which is not true of its followers.
         let is_appended = matches!(code, ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend);
         let code = if is_appended { ErrorCode::NotEnoughReplicas } else { code };
-        let (until, mut state) = (now + timeout.min(MAX_TIMEOUT) + TRANSIT, self.state.lock());
+        let until = now + timeout.min(MAX_TIMEOUT) + TRANSIT;
+        let mut state = self.state.lock();
         if state.entries.len() == MAX_ENTRIES && !state.entries.contains_key(&batch.key) {
             state.entries.pop_first();
         }
@@ -121,12 +122,16 @@ impl RejectedBatches {
             state.entries.clear();
             self.has_any.store(false, Ordering::Relaxed);
         }
-        state.entries.get(&batch.key).filter(|it| it.precedes(batch.sequence, now)).map(|it| it.sequence.base)
+        state
+            .entries
+            .get(&batch.key)
+            .filter(|entry| entry.precedes(batch.sequence, now))
+            .map(|entry| entry.sequence.base)
     }
 
     /// The last error of this batch's producer and partition.
     pub fn earlier_error(&self, batch: SentBatch, now: Duration) -> Option<ErrorCode> {
-        self.state.lock().entries.get(&batch.key).filter(|it| now < it.until).map(|it| it.code)
+        self.state.lock().entries.get(&batch.key).filter(|entry| now < entry.until).map(|entry| entry.code)
     }
 
     /// The log has taken a batch, so its producer is in order again.
@@ -139,7 +144,7 @@ impl RejectedBatches {
     /// The retriable error for a batch that is out of order, if a rejection explains that. `log_has_rejected` says that
     /// the log knows of one: the result of a failed write reaches the connection only after the next batch is queued.
     pub fn explain(&self, batch: SentBatch, log_has_rejected: bool, now: Duration) -> Option<ErrorCode> {
-        if let Some(rejected) = self.state.lock().entries.get_mut(&batch.key).filter(|it| now < it.until) {
+        if let Some(rejected) = self.state.lock().entries.get_mut(&batch.key).filter(|entry| now < entry.until) {
             if !rejected.precedes(batch.sequence, now) {
                 return None;
             }

@@ -44,7 +44,7 @@ impl LogDirectory {
         let changed = if self.disk.is_memory() { 0 } else { logs.iter().filter(|log| log.needs_checkpoint()).count() };
         let threads = (changed / LOGS_PER_THREAD).min(MAX_CHECKPOINT_THREADS);
         let results = on_threads(threads, logs, |log| log.raise_recovery_point(true));
-        results.into_iter().filter(|it| !matches!(it, Err(StorageError::Deleted { .. }))).collect()
+        results.into_iter().filter(|result| !matches!(result, Err(StorageError::Deleted { .. }))).collect()
     }
 
     /// The second step of [`LogDirectory::checkpoint`]. It needs all logs of the directory.

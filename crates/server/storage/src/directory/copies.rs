@@ -105,8 +105,8 @@ impl LogDirectory {
     /// Lists the stray directories.
     pub fn strays(&self) -> Result<Vec<Stray>, StorageError> {
         let entries = self.disk.list(&self.path).map_err(|error| StorageError::io("list", &self.path, error))?;
-        let candidates = entries.iter().filter(|it| it.is_dir && it.name.ends_with(names::STRAY_SUFFIX));
-        let strays = candidates.filter(|it| names::parse_directory(&it.name) == DirectoryName::Stray);
+        let candidates = entries.iter().filter(|entry| entry.is_dir && entry.name.ends_with(names::STRAY_SUFFIX));
+        let strays = candidates.filter(|candidate| names::parse_directory(&candidate.name) == DirectoryName::Stray);
         let strays = strays.filter_map(|entry| {
             let path = self.path.join(&entry.name);
             let partition = names::parse_renamed_partition(&entry.name)?;
@@ -115,8 +115,9 @@ impl LogDirectory {
             let truncation =
                 Truncation::ALL.into_iter().find(|it| files.iter().any(|file| file.name == it.marker_name()));
             let bytes = files.iter().filter(|file| file.name.ends_with(".log")).map(|file| file.length).sum();
-            let is_from_failback = files.iter().any(|it| it.name == SavedCopy::FAILBACK || it.name == SavedCopy::SPLIT);
-            let is_replaced = files.iter().any(|it| it.name == REPLACED_MARKER);
+            let is_from_failback =
+                files.iter().any(|file| file.name == SavedCopy::FAILBACK || file.name == SavedCopy::SPLIT);
+            let is_replaced = files.iter().any(|file| file.name == REPLACED_MARKER);
             Some(Stray { path, partition, truncation, bytes, is_from_failback, is_replaced })
         });
         Ok(strays.collect())
@@ -316,7 +317,7 @@ impl LogDirectory {
         let now = self.clock.monotonic();
         if now >= budget.measure_at {
             let copies = self.strays()?.into_iter().filter(|stray| stray.truncation.is_some());
-            budget.used = copies.map(|it| it.bytes + OVERHEAD).sum();
+            budget.used = copies.map(|copy| copy.bytes + OVERHEAD).sum();
             budget.measure_at = now + MEASURE_INTERVAL;
         }
         let limit = if reason == Truncation::Committed { budget.limit } else { budget.limit / 2 };
@@ -387,7 +388,7 @@ fn has_batch(log: &Log, batch: &BatchView<'_>) -> Result<bool, StorageError> {
     let found = bytes.as_ref().and_then(|bytes| BatchView::parse_stored(bytes).ok());
 
     // A missing batch counts as different: the gap may come from compaction, but also from recovery.
-    Ok(found.is_some_and(|it| {
-        it.base_offset() == batch.base_offset() && it.crc() == batch.crc() && it.body() == batch.body()
+    Ok(found.is_some_and(|found| {
+        found.base_offset() == batch.base_offset() && found.crc() == batch.crc() && found.body() == batch.body()
     }))
 }

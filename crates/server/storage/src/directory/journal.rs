@@ -75,7 +75,8 @@ impl LogDirectory {
             let mut replays = Replays::new();
             for target in targets {
                 let Some(path) = &target.path else { continue };
-                let file = self.disk.open(path, Open::ReadWrite).map_err(|it| DirectoryError::io("open", path, it))?;
+                let file =
+                    self.disk.open(path, Open::ReadWrite).map_err(|error| DirectoryError::io("open", path, error))?;
                 replays.insert(target.token, (path, Replay::new(file, target.next_offset)));
             }
 
@@ -159,8 +160,9 @@ impl LogDirectory {
         let mut is_applied = true;
         file.each_entry(&self.disk, |token, entry| {
             if let Some((path, replay)) = replays.get_mut(&token) {
-                is_applied &=
-                    self.replay_entry(&entry, replay, segments).map_err(|it| self.replay_failed("write", path, it))?;
+                is_applied &= self
+                    .replay_entry(&entry, replay, segments)
+                    .map_err(|error| self.replay_failed("write", path, error))?;
             }
             Ok(())
         })?;
@@ -204,7 +206,7 @@ impl LogDirectory {
     ) -> Result<(), DirectoryError> {
         let cleaned_to = self.cleaned_to().map_err(|error| self.write_failed(names::CLEANED_TO, &error))?;
         let log_starts =
-            self.read_offsets(names::LOG_STARTS).map_err(|it| self.write_failed(names::LOG_STARTS, &it))?;
+            self.read_offsets(names::LOG_STARTS).map_err(|error| self.write_failed(names::LOG_STARTS, &error))?;
         let mut unapplied: BTreeMap<u64, (&Target, BTreeMap<Offset, Vec<u8>>)> =
             targets.iter().map(|target| (target.token, (target, BTreeMap::new()))).collect();
         for file in files.iter() {
@@ -225,7 +227,7 @@ impl LogDirectory {
         for (target, batches) in unapplied.into_values().filter(|(_, batches)| !batches.is_empty()) {
             let bytes = batches.into_values().collect::<Vec<_>>().concat();
             let omitted_bytes =
-                self.keep_batches(target, &bytes).map_err(|it| self.write_failed(names::JOURNALS[0], &it))?;
+                self.keep_batches(target, &bytes).map_err(|error| self.write_failed(names::JOURNALS[0], &error))?;
             for file in files.iter_mut().filter(|file| omitted_bytes > 0 && file.has_token(target.token)) {
                 file.has_unapplied_batches = true;
             }

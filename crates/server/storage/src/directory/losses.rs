@@ -97,7 +97,7 @@ impl LogDirectory {
     /// Returns true if this log lacks its first segments and it is still unknown whether the partition has lost them.
     pub fn has_missing_start(&self, log: &Log) -> bool {
         let is_own = |it: &Loss| it.partition == *log.partition() && it.topic_id == log.topic_id();
-        self.losses.lock().iter().any(|it| it.state == LossState::Start && is_own(it))
+        self.losses.lock().iter().any(|loss| loss.state == LossState::Start && is_own(loss))
     }
 
     fn record_loss(&self, log: &Log, offsets: Range<Offset>, state: LossState) -> Result<(), StorageError> {
@@ -228,7 +228,7 @@ impl LogDirectory {
             Some(Loss { partition, topic_id, first: offsets.start, end: offsets.end, state: LossState::Hole })
         });
         let losses: Vec<Loss> = losses.collect();
-        self.add_missing_segments(losses.iter().map(|it| (it.partition.clone(), it.first)).collect())?;
+        self.add_missing_segments(losses.iter().map(|loss| (loss.partition.clone(), loss.first)).collect())?;
         Ok(losses)
     }
 }

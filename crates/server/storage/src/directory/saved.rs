@@ -57,7 +57,7 @@ impl SavedCopy {
     /// Opens a copy. Returns `None` for any other kind of directory, and for a copy of a log that was fetched again.
     pub fn open(disk: &Disk, path: &Path) -> io::Result<Option<SavedCopy>> {
         let files = disk.list(path)?;
-        let has = |name: &str| files.iter().any(|it| it.name == name);
+        let has = |name: &str| files.iter().any(|file| file.name == name);
         let truncation = Truncation::ALL.into_iter().find(|it| *it != Truncation::Refetched && has(it.marker_name()));
         let Some(truncation) = truncation else { return Ok(None) };
 
@@ -68,7 +68,7 @@ impl SavedCopy {
         // The names are sorted and have the same length, so they are in offset order.
         let is_segment = |name: &str| names::parse_file_name(name).is_some_and(|it| it.1 == names::LOG);
         let segments: Vec<PathBuf> =
-            files.iter().filter(|it| is_segment(&it.name)).map(|it| path.join(&it.name)).collect();
+            files.iter().filter(|file| is_segment(&file.name)).map(|file| path.join(&file.name)).collect();
 
         let text = |name: &str| disk.read(&path.join(name)).map(|it| String::from_utf8_lossy(&it).into_owned());
         let mut note = text(truncation.marker_name())?;

@@ -87,7 +87,8 @@ fn verify(disk: &Disk, directory: &Path, path: PathBuf) -> JournalReport {
 
 fn read(disk: &Disk, directory: &Path, path: &Path) -> io::Result<Findings> {
     let targets = Contents::read(disk, directory).map_err(io::Error::other)?.targets;
-    let by_token: BTreeMap<u64, PathBuf> = targets.into_iter().filter_map(|it| Some((it.token, it.path?))).collect();
+    let by_token: BTreeMap<u64, PathBuf> =
+        targets.into_iter().filter_map(|target| Some((target.token, target.path?))).collect();
 
     let mut findings = Findings::default();
     let mut frames = Frames::new(disk.open(path, Open::Read)?)?;

@@ -139,7 +139,7 @@ pub fn sync_through_journal(logs: &[Arc<Log>]) -> JournalRound {
     let mut round = JournalRound { is_durable: vec![false; logs.len()], flush: None };
     let Some(health) = logs.first().map(|log| log.health()) else { return round };
     let mut files = health.journal.files.lock();
-    let Some(files) = files.as_mut().filter(|it| !it.is_draining && !it.is_stopped) else { return round };
+    let Some(files) = files.as_mut().filter(|file| !file.is_draining && !file.is_stopped) else { return round };
     // When disk space is low, keep the remaining space for the logs.
     if health.space_level() < SpaceLevel::Scarce {
         // `Log::sync` reports a failure, and needs no disk space.
@@ -344,7 +344,9 @@ impl Files {
         if paths.iter().any(|path| self.disk.exists(path)) {
             health.check()?;
             let removed = remove_durably(&self.disk, &self.directory, &paths);
-            removed.map_err(|it| StorageError::io("remove", &paths[2], it)).inspect_err(|it| health.fail(it))?;
+            removed
+                .map_err(|error| StorageError::io("remove", &paths[2], error))
+                .inspect_err(|error| health.fail(error))?;
         }
 
         [self.current, self.spare] = names::JOURNALS.map(|name| Pass::new(self.directory.join(name)));

@@ -189,7 +189,7 @@ impl Log {
             if files.is_none() {
                 let entries = self.dir.list()?;
                 self.gaps.set(GapLimits::in_files(&entries).unwrap_or(GapLimits { known: 0, ..limits }));
-                *files = Some(entries.into_iter().map(|it| it.name).filter(|it| is_gap_marker(it)).collect());
+                *files = Some(entries.into_iter().map(|entry| entry.name).filter(|it| is_gap_marker(it)).collect());
             }
             Ok(self.gaps.get())
         })

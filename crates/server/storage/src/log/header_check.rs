@@ -100,7 +100,7 @@ impl Log {
                 Ordering::Equal => true,
                 // A read can start inside a batch.
                 Ordering::Less => is_first && state.is_in_order_up_to(span, expected)?,
-                Ordering::Greater if header.is_some_and(|it| it.is_legacy()) => false,
+                Ordering::Greater if header.is_some_and(|header| header.is_legacy()) => false,
                 Ordering::Greater => {
                     self.passes_gap(expected..base)? && (!is_first || state.is_in_order_up_to(span, expected)?)
                 }

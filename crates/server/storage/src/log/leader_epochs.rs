@@ -58,7 +58,8 @@ pub(super) fn with_earlier_epochs(
         return Ok(epochs);
     };
 
-    let mut all = epochs_of_batches(&segments[..segments.partition_point(|it| it.base_offset < first.start_offset)])?;
+    let mut all =
+        epochs_of_batches(&segments[..segments.partition_point(|segment| segment.base_offset < first.start_offset)])?;
     all.truncate_end(first.start_offset);
     for entry in epochs.entries() {
         all.assign(entry.epoch, entry.start_offset);

@@ -126,7 +126,7 @@ impl Log {
         self.with_writer(|open| {
             let is_unchanged = self.is_tiered()
                 && self.truncation_count() == prefix.truncations
-                && self.state.load().segments.first().is_some_and(|it| it.base_offset == prefix.end);
+                && self.state.load().segments.first().is_some_and(|segment| segment.base_offset == prefix.end);
             // A move to another log directory leaves the files behind.
             let name = names::file_name(first, names::LOG) + names::TEMPORARY;
             if !is_unchanged || self.dir.open_if_exists(&name, Open::Read)?.is_none() {

@@ -141,8 +141,8 @@ impl ProducerMemory {
     /// Returns true if the topics with normal pressure together use over three quarters of the memory that the other
     /// topics leave.
     pub(super) fn is_low_overall(&self) -> bool {
-        let accounts = self.accounts().into_iter().filter(|it| self.pressure(it) == ProducerPressure::Normal);
-        let bytes: usize = accounts.map(|it| it.bytes.load(Relaxed)).sum();
+        let accounts = self.accounts().into_iter().filter(|account| self.pressure(account) == ProducerPressure::Normal);
+        let bytes: usize = accounts.map(|account| account.bytes.load(Relaxed)).sum();
         bytes / 3 > self.limit.saturating_sub(self.charged.load(Relaxed))
     }
 

@@ -423,8 +423,8 @@ impl Recovery<'_> {
                 self.clean_up_snapshots()?;
                 // The next recovery would trust the indexes up to a snapshot at the recovery point, and they are not
                 // fsynced.
-                let is_covered =
-                    self.end <= self.hints.recovery_point && self.segments.last().is_some_and(|it| it.size() > 0);
+                let is_covered = self.end <= self.hints.recovery_point
+                    && self.segments.last().is_some_and(|segment| segment.size() > 0);
                 if !self.segments.is_empty() && !is_covered && !producers.snapshots.contains(&self.end) {
                     self.write_snapshots(vec![(self.end, producers.to_snapshot())], &mut producers)?;
                 }

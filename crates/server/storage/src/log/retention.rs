@@ -261,7 +261,8 @@ fn deletable(
 /// If a segment's files were removed, its age is unknown, so it expires with the next segment that has records.
 fn has_expired(state: &LogState, index: usize, options: &LogOptions, now: TimestampMs) -> Result<bool, StorageError> {
     let candidates = (index..state.segments.len()).filter(|it| *it == index || state.size_of(*it) > 0);
-    let mut results = candidates.map(|it| is_too_old(&state.segments[it], state.size_of(it), options, now));
+    let mut results =
+        candidates.map(|candidate| is_too_old(&state.segments[candidate], state.size_of(candidate), options, now));
     results.find(|result| !matches!(result, Err(StorageError::Corrupt { .. }))).unwrap_or(Ok(false))
 }
 

@@ -40,7 +40,7 @@ impl Log {
     pub fn record_deletion(&self, deletion: Deletion) -> bool {
         let log_start = self.log_start_offset();
         let mut known = self.start.deletion.lock();
-        let is_known = known.is_some_and(|it| (deletion.offset..=log_start).contains(&it.offset));
+        let is_known = known.is_some_and(|known| (deletion.offset..=log_start).contains(&known.offset));
         let is_new = deletion.offset <= log_start && !is_known;
         if is_new {
             *known = Some(deletion);

@@ -118,7 +118,7 @@ impl Tail {
 
     /// The position of an offset at which a tracked write ended.
     pub(super) fn position_of(&self, offset: Offset) -> Option<u64> {
-        self.writes.iter().rfind(|it| it.end_offset == offset).map(|it| it.end_position)
+        self.writes.iter().rfind(|write| write.end_offset == offset).map(|it| it.end_position)
     }
 
     /// The range of the ring buffer with the bytes between two file positions, if they are whole writes and all cached.

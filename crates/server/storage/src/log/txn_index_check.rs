@@ -109,8 +109,9 @@ fn replay_at(dir: &PartitionDirectory, segment: &Segment) -> Result<Option<Abort
     }
 
     let content = dir.read_if_exists(&segment.name(names::SNAPSHOT))?;
-    let producers = content.and_then(|it| Producers::from_snapshot(&it, segment.base_offset, usize::MAX).ok());
-    Ok(producers.map(|it| AbortReplay::new(it.open_transactions())))
+    let producers =
+        content.and_then(|content| Producers::from_snapshot(&content, segment.base_offset, usize::MAX).ok());
+    Ok(producers.map(|producer| AbortReplay::new(producer.open_transactions())))
 }
 
 /// The transactions that are open where the last of these segments starts, from the newest snapshot before it.

@@ -361,7 +361,8 @@ impl Walk<'_> {
         }
 
         let batch = BatchView::parse_stored(self.window.at(position, header.size() + HEADER_LENGTH)?);
-        let checked = batch.and_then(|it| if canary::planted("scan-skips-crc") { Ok(()) } else { it.check_crc() });
+        let checked =
+            batch.and_then(|batch| if canary::planted("scan-skips-crc") { Ok(()) } else { batch.check_crc() });
         Ok(checked.map(|()| header).map_err(|error| error.to_string()))
     }
 
@@ -387,7 +388,9 @@ impl Walk<'_> {
         let is_corrupt = has_unexpected_epoch(&self.epochs, header)
             && !self.follows_unexpected_epoch
             && !next.is_some_and(|next| has_unexpected_epoch(&self.epochs, &next))
-            && !self.neighbours_in_other_segments(batch_end).any(|it| has_unexpected_epoch(&self.epochs, &it));
+            && !self
+                .neighbours_in_other_segments(batch_end)
+                .any(|segment| has_unexpected_epoch(&self.epochs, &segment));
         Ok(is_corrupt.then(|| format!("leader epoch {} differs from leader-epoch-checkpoint", header.leader_epoch())))
     }
 

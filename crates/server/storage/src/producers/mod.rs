@@ -319,7 +319,7 @@ impl Producers {
         };
         self.move_transaction_start(
             producer_id,
-            before.as_ref().and_then(|it| it.transaction_start),
+            before.as_ref().and_then(|before| before.transaction_start),
             transaction_start,
         );
         if batch.is_transactional() {
@@ -340,12 +340,16 @@ impl Producers {
 
     /// Reverts [`Producers::apply`]. Several calls must be reverted in reverse order.
     pub(crate) fn undo(&mut self, undo: Undo) {
-        let transaction_start = undo.before.as_ref().and_then(|it| it.transaction_start);
+        let transaction_start = undo.before.as_ref().and_then(|before| before.transaction_start);
         let undone = match undo.before {
             Some(entry) => self.entries.insert(undo.producer_id, entry),
             None => self.entries.remove(&undo.producer_id),
         };
-        self.move_transaction_start(undo.producer_id, undone.and_then(|it| it.transaction_start), transaction_start);
+        self.move_transaction_start(
+            undo.producer_id,
+            undone.and_then(|undone| undone.transaction_start),
+            transaction_start,
+        );
     }
 
     /// Removes the producers that have been idle since `expired_before` and have no open transaction. Idle time is

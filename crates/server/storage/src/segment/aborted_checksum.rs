@@ -53,7 +53,7 @@ impl Segment {
             let parts = self.parts.read();
             !parts.deleted
                 && !parts.aborted_unwritten
-                && parts.aborted.as_ref().is_none_or(|it| it.starts_with(flushed))
+                && parts.aborted.as_ref().is_none_or(|aborted| aborted.starts_with(flushed))
         };
         if flushed.is_empty() || !is_current() {
             return Ok(());

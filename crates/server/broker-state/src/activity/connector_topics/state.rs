@@ -168,8 +168,10 @@ impl Named {
     }
 
     fn selects(&self, topic: &str) -> bool {
-        let matches = |pattern: &Option<Regex>| pattern.as_ref().is_none_or(|it| it.is_match(topic.as_bytes()));
-        self.prefix.as_ref().is_some_and(|it| topic.starts_with(it)) || self.pattern.as_ref().is_some_and(matches)
+        let matches =
+            |pattern: &Option<Regex>| pattern.as_ref().is_none_or(|pattern| pattern.is_match(topic.as_bytes()));
+        self.prefix.as_ref().is_some_and(|prefix| topic.starts_with(prefix))
+            || self.pattern.as_ref().is_some_and(matches)
     }
 
     fn bytes(&self) -> usize {

@@ -74,7 +74,11 @@ impl Administrative for IncrementalAlterConfigsRequest {
 
                 if resource.kind == ConfigResourceType::BROKER_LOGGER {
                     let levels = levels.get_or_insert_with(|| context.node.loggers.levels());
-                    change.set(&config.name, levels.get(config.name.as_str()).map(|it| it.name().to_owned()), after);
+                    change.set(
+                        &config.name,
+                        levels.get(config.name.as_str()).map(|level| level.name().to_owned()),
+                        after,
+                    );
                 } else {
                     // Without a value of its own, a list starts from one that it inherits.
                     if before.is_some() || matches!(operation, ConfigOperation::Set | ConfigOperation::Delete) {

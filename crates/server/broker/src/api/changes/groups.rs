@@ -61,7 +61,7 @@ impl Administrative for OffsetDeleteRequest {
             return pending.settle_all(response.error_code);
         }
         for topic in &response.topics {
-            let mut codes = topic.partitions.iter().map(|it| (it.partition_index, it.error_code));
+            let mut codes = topic.partitions.iter().map(|partition| (partition.partition_index, partition.error_code));
             pending.settle_partitions(&topic.name, &mut codes);
         }
     }
@@ -87,7 +87,7 @@ impl Administrative for AlterShareGroupOffsetsRequest {
             return pending.settle_all(response.error_code);
         }
         for topic in &response.responses {
-            let mut codes = topic.partitions.iter().map(|it| (it.partition_index, it.error_code));
+            let mut codes = topic.partitions.iter().map(|partition| (partition.partition_index, partition.error_code));
             pending.settle_partitions(&topic.topic_name, &mut codes);
         }
     }

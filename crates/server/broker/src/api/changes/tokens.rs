@@ -18,7 +18,8 @@ impl Administrative for CreateDelegationTokenRequest {
         };
         let Some(change) = pending.change("", action::CREATE, kind::TOKEN, &owner) else { return };
 
-        let renewers = self.renewers.iter().map(|it| format!("{}:{}", it.principal_type, it.principal_name));
+        let renewers =
+            self.renewers.iter().map(|renewer| format!("{}:{}", renewer.principal_type, renewer.principal_name));
         change.set("renewers", None, Some(Vec::from_iter(renewers).join(", ")).filter(|it| !it.is_empty()));
     }
 

@@ -133,7 +133,8 @@ impl Administrative for DeleteRecordsRequest {
     fn describe(&self, context: &Context, pending: &mut PendingChanges) {
         for topic in &self.topics {
             // Kafka Streams deletes what it has read from these topics every 30 seconds, and never all records.
-            let is_purge = topic.name.ends_with("-repartition") && topic.partitions.iter().all(|it| it.offset >= 0);
+            let is_purge =
+                topic.name.ends_with("-repartition") && topic.partitions.iter().all(|partition| partition.offset >= 0);
             let is_routine = is_purge && context.is_routine(kind::TOPIC, &topic.name);
             if is_routine && context.would_allow(Operation::Delete, Resource::topic(&topic.name)) {
                 context.count_routine(action::DELETE_RECORDS, kind::TOPIC, &topic.name);
@@ -164,13 +165,13 @@ impl Administrative for DeleteRecordsRequest {
         for topic in &response.topics {
             let Some(change) = pending.get(&topic.name) else { continue };
             // Only the leader succeeds, and it knows both values.
-            for partition in topic.partitions.iter().filter(|it| it.error_code == 0) {
+            for partition in topic.partitions.iter().filter(|partition| partition.error_code == 0) {
                 let key = partition_key(partition.partition_index);
                 let before = change.before.remove(&key);
                 change.after.remove(&key);
                 change.set(&key, before, Some(partition.low_watermark.to_string()));
             }
-            let mut codes = topic.partitions.iter().map(|it| (it.partition_index, it.error_code));
+            let mut codes = topic.partitions.iter().map(|partition| (partition.partition_index, partition.error_code));
             pending.settle_partitions(&topic.name, &mut codes);
         }
     }
@@ -194,7 +195,7 @@ impl Administrative for AlterPartitionReassignmentsRequest {
             return pending.settle_all(response.error_code);
         }
         for topic in &response.responses {
-            let mut codes = topic.partitions.iter().map(|it| (it.partition_index, it.error_code));
+            let mut codes = topic.partitions.iter().map(|partition| (partition.partition_index, partition.error_code));
             pending.settle_partitions(&topic.name, &mut codes);
         }
     }
@@ -212,7 +213,7 @@ impl Administrative for AlterReplicaLogDirsRequest {
 
                 for &number in &topic.partitions {
                     let partition = local.as_ref().and_then(|local| local.partition(number));
-                    let present = partition.and_then(|it| node.directories.at(it.directory()));
+                    let present = partition.and_then(|partition| node.directories.at(partition.directory()));
                     let before = present.map(|it| it.path().display().to_string());
                     let after = broker_state::activity::shortened(&directory.path).to_owned();
                     change.set_requested(&partition_key(number), before, Some(after));
@@ -223,7 +224,7 @@ impl Administrative for AlterReplicaLogDirsRequest {
 
     fn settle(response: &Self::Response, pending: &mut PendingChanges) {
         for topic in &response.results {
-            let mut codes = topic.partitions.iter().map(|it| (it.partition_index, it.error_code));
+            let mut codes = topic.partitions.iter().map(|partition| (partition.partition_index, partition.error_code));
             pending.settle_partitions(&topic.topic_name, &mut codes);
         }
     }
@@ -250,7 +251,7 @@ impl Administrative for ElectLeadersRequest {
         if code == 0 && change.after.is_empty() {
             let not_needed = types::ErrorCode::ElectionNotNeeded.code();
             let results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
-            code = results.map(|it| it.error_code).find(|code| *code != not_needed).unwrap_or(not_needed);
+            code = results.map(|result| result.error_code).find(|code| *code != not_needed).unwrap_or(not_needed);
         }
         pending.settle_all(code);
     }

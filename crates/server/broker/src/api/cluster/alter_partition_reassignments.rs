@@ -62,7 +62,8 @@ pub(crate) async fn handle(
 
 /// Repeats the error for each partition, because some clients check only the partitions.
 fn rejected(topics: &[Topic], code: ErrorCode) -> AlterPartitionReassignmentsResponse {
-    let (error_code, error_message) = (code.code(), Some(Str::from_static(code.name())));
+    let error_code = code.code();
+    let error_message = Some(Str::from_static(code.name()));
     let responses = topics.iter().map(|topic| Response {
         name: topic.name.clone(),
         partitions: topic

@@ -76,7 +76,8 @@ fn controllers(context: &Context) -> DescribeClusterResponse {
     let listener = context.session.listener();
     let controllers = image.controllers().values().filter_map(|controller| {
         let endpoint = controller.endpoints.iter().find(|endpoint| endpoint.listener == *listener)?;
-        let (host, port) = (endpoint.host.clone(), endpoint.port.into());
+        let host = endpoint.host.clone();
+        let port = endpoint.port.into();
         Some(Broker { broker_id: controller.id, host, port, ..Broker::default() })
     });
     DescribeClusterResponse {

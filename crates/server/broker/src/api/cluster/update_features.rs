@@ -81,7 +81,8 @@ async fn upgrade_quorum(context: &Context, update: &FeatureUpdate, validate_only
 
 /// Why the published metadata rules out this level of `kraft.version`, if it does.
 fn obstacle(context: &Context, update: &FeatureUpdate) -> Option<String> {
-    let (cluster, level) = (&context.node.cluster, update.level);
+    let cluster = &context.node.cluster;
+    let level = update.level;
     if level == cluster.kraft_version() {
         return None;
     }
@@ -93,8 +94,8 @@ fn obstacle(context: &Context, update: &FeatureUpdate) -> Option<String> {
         return Some("this controller does not support that level".to_owned());
     }
     let image = cluster.image();
-    let brokers = image.brokers().values().map(|it| (it.id, &it.features));
-    let mut nodes = brokers.chain(image.controllers().values().map(|it| (it.id, &it.features)));
+    let brokers = image.brokers().values().map(|broker| (broker.id, &broker.features));
+    let mut nodes = brokers.chain(image.controllers().values().map(|controller| (controller.id, &controller.features)));
     let (id, _) = nodes.find(|(_, features)| !features.iter().any(supports))?;
     Some(format!("node {id} does not support that level"))
 }

@@ -17,13 +17,16 @@ use super::schema_validation::check_schema_validation;
 use super::trial;
 
 pub(crate) async fn handle(mut context: Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
-    let (mut asked, mut to_forward, forwards) = (Vec::new(), Vec::new(), context.forwards());
+    let mut asked = Vec::new();
+    let mut to_forward = Vec::new();
+    let forwards = context.forwards();
     let mut responses: Vec<(Response, bool)> = Vec::with_capacity(request.resources.len());
     // Validate the node's settings only once, even if the request names it repeatedly.
     let mut tried = None;
     for resource in request.resources {
         let copy = forwards.then(|| resource.clone());
-        let (kind, name) = (ConfigResourceType(resource.resource_type), resource.resource_name);
+        let kind = ConfigResourceType(resource.resource_type);
+        let name = resource.resource_name;
         let configs = resource.configs.into_iter().map(|config| (config.name, config.value)).collect();
         let whole = ResourceConfigs { resource: ConfigResource { kind, name: name.clone() }, configs };
         let mut allowed = authorize(&context, Operation::AlterConfigs, kind, &name)

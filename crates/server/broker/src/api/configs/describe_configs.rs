@@ -29,7 +29,8 @@ use crate::api::once::once;
 const MAX_UNCONFIGURED_GROUPS: usize = 10_000;
 
 pub(crate) async fn handle(context: Context, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let (mut unset_groups, mut room) = (0, context.node.memory.work.large_limit().bytes());
+    let mut unset_groups = 0;
+    let mut room = context.node.memory.work.large_limit().bytes();
     let lineage = Lineage::default();
     let resources = once(&request.resources, |it| (it.resource_type, it.resource_name.as_str()));
     let results = resources.into_iter().map(|asked| {

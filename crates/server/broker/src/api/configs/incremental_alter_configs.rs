@@ -31,10 +31,13 @@ pub(crate) async fn handle(
     for resource in &request.resources {
         *count.entry((resource.resource_type, resource.resource_name.clone())).or_default() += 1;
     }
-    let (mut asked, mut to_forward, forwards) = (Vec::new(), Vec::new(), context.forwards());
+    let mut asked = Vec::new();
+    let mut to_forward = Vec::new();
+    let forwards = context.forwards();
     let mut responses: Vec<(Response, bool)> = Vec::with_capacity(request.resources.len());
     for resource in request.resources {
-        let (kind, name) = (resource.resource_type, resource.resource_name.clone());
+        let kind = resource.resource_type;
+        let name = resource.resource_name.clone();
         let copy = forwards.then(|| resource.clone());
         let twice = count[&(kind, name.clone())] > 1;
         let result = if twice {
@@ -103,7 +106,7 @@ async fn changes(context: &Context, asked: Asked) -> Result<ResourceChanges, Ref
     });
     let changes: Result<Vec<_>, Refused> = changes.collect();
     let changes = ResourceChanges { resource: ConfigResource { kind, name: asked.resource_name }, changes: changes? };
-    for change in changes.changes.iter().filter(|it| it.operation == ConfigOperation::Set) {
+    for change in changes.changes.iter().filter(|change| change.operation == ConfigOperation::Set) {
         check_group_value(context, &changes.resource, &change.name, change.value.as_ref())?;
         check_schema_validation(&context.node, &changes.resource, &change.name, change.value.as_ref())?;
     }

@@ -86,7 +86,7 @@ pub(super) async fn check_tiering(
         return Ok(());
     }
     let at_stake = ends_tiering(&node.cluster.announced().1, (node.id, &node.settings), &resource.name, change);
-    let checked = match (at_stake, node.broker.as_ref().and_then(|it| it.remote.as_ref())) {
+    let checked = match (at_stake, node.broker.as_ref().and_then(|broker| broker.remote.as_ref())) {
         (Some(AtStake::Keys), Some(remote)) => Box::pin(remote.check_all_keys_local(&resource.name)).await,
         (Some(AtStake::Records), Some(remote)) => Box::pin(remote.check_all_records_local(&resource.name)).await,
         // Apache Kafka accepts this change, and its brokers must keep working with a controller of Vltava.

@@ -25,7 +25,8 @@ pub(super) fn is_due(context: &Context, resource: &ConfigResource) -> bool {
 /// Validates these settings as a replacement for all dynamic settings of the node.
 pub(super) async fn of_whole(context: &Context, asked: &ResourceConfigs) -> Result<(), Refused> {
     let given = asked.configs.iter().filter_map(|(name, value)| Some((name.to_string(), value.as_ref()?.to_string())));
-    let (own, before) = (BTreeMap::from_iter(given), set_for(&context.node.cluster.image(), &asked.resource));
+    let own = BTreeMap::from_iter(given);
+    let before = set_for(&context.node.cluster.image(), &asked.resource);
     let listener_security = concerned(context, own.keys().chain(before.keys()).map(String::as_str));
     of(context, listener_security, own).await
 }
@@ -57,7 +58,8 @@ fn concerned<'k>(context: &Context, keys: impl Iterator<Item = &'k str> + Clone)
 /// Only the node knows its `log.dirs`. A value that is stored already must not keep other keys from changing.
 fn check_cordoned(context: &Context, own: &BTreeMap<String, String>) -> Result<(), Refused> {
     const KEY: &str = "cordoned.log.dirs";
-    let (node, image) = (&context.node, context.node.cluster.image());
+    let node = &context.node;
+    let image = context.node.cluster.image();
     let stored = image.config(&ConfigResource::broker(node.id), KEY).map(|it| it.as_str());
     let changed = own.get(KEY).filter(|value| stored != Some(value.as_str()));
 
@@ -78,7 +80,8 @@ async fn of(
     if listener_security.is_empty() {
         return Ok(());
     }
-    let (node, aside) = (context.node.clone(), context.node.memory.work.reserve_blocking_thread().await);
+    let node = context.node.clone();
+    let aside = context.node.memory.work.reserve_blocking_thread().await;
     let tried = tasks::blocking(move || {
         let _aside = aside;
         // No TLS key can be set cluster-wide. The controller rejects invalid values.

@@ -12,8 +12,8 @@ use wire::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, MirrorReport
 pub(crate) async fn handle(context: Context, request: AllocateProducerIdsRequest) -> AllocateProducerIdsResponse {
     if request.has_mirror_update() {
         let result = update_mirror(&context, &request).await;
-        let (error_code, error_message) =
-            (super::code_of(&result), result.err().map(|it| it.message).unwrap_or_default());
+        let error_code = super::code_of(&result);
+        let error_message = result.err().map(|it| it.message).unwrap_or_default();
         let mut response = AllocateProducerIdsResponse { error_code, ..Default::default() };
         response.set_mirror_report(&MirrorReport { error_code, error_message, ..Default::default() });
         return response;

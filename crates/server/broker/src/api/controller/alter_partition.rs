@@ -31,7 +31,7 @@ fn new_state(partition: alter_partition_request::Partition) -> NewPartitionState
     let with_epochs = partition
         .new_isr_with_epochs
         .iter()
-        .map(|it| IsrMember { broker_id: it.broker_id, broker_epoch: it.broker_epoch });
+        .map(|epoch| IsrMember { broker_id: epoch.broker_id, broker_epoch: epoch.broker_epoch });
     NewPartitionState {
         partition: partition.partition_index,
         leader_epoch: partition.leader_epoch,

@@ -14,7 +14,8 @@ pub(crate) async fn handle(context: Context, request: AssignReplicasToDirsReques
         });
         DirectoryAssignment { directory: directory.id, topics: topics.collect() }
     });
-    let (broker_id, broker_epoch) = (request.broker_id, request.broker_epoch);
+    let broker_id = request.broker_id;
+    let broker_epoch = request.broker_epoch;
     let command = AssignReplicasToDirs { broker_id, broker_epoch, directories: directories.collect() };
     let pick = |answer| if let Answer::AssignReplicasToDirs(result) = answer { Some(result) } else { None };
     let result = super::submit(&context, Command::AssignReplicasToDirs(command), pick).await;

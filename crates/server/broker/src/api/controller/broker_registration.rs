@@ -30,10 +30,10 @@ pub(crate) async fn handle(context: Context, request: BrokerRegistrationRequest)
         port: it.port,
         security_protocol: it.security_protocol,
     });
-    let features = request.features.iter().map(|it| FeatureRange {
-        name: it.name.detached(),
-        minimum: it.min_supported_version,
-        maximum: it.max_supported_version,
+    let features = request.features.iter().map(|feature| FeatureRange {
+        name: feature.name.detached(),
+        minimum: feature.min_supported_version,
+        maximum: feature.max_supported_version,
     });
     let replacement = request.replacement();
     let command = RegisterBroker {

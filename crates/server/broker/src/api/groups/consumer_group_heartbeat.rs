@@ -31,7 +31,8 @@ pub(crate) async fn handle(
         return rejected(ErrorCode::TopicAuthorizationFailed);
     }
     // Copy the ids, so that a delayed response does not keep the request's buffer allocated.
-    let (group_id, member_id) = (request.group_id.detached(), request.member_id.detached());
+    let group_id = request.group_id.detached();
+    let member_id = request.member_id.detached();
     let command = Command::ConsumerHeartbeat(command(&context, request));
     match heartbeat::answered(&context, group_id, member_id, command).await {
         Ok((Answer::ConsumerHeartbeat(answer), held)) => Outcome::RespondDelayed(to_response(answer), held),
@@ -67,7 +68,8 @@ fn command(context: &Context, request: ConsumerGroupHeartbeatRequest) -> Consume
 /// Decides which topics the principal may describe. It outlives the request, because patterns are matched again when
 /// topics are created.
 fn viewer(context: &Context) -> Viewer {
-    let (authorization, host) = (context.node.authorization.clone(), context.session.host());
+    let authorization = context.node.authorization.clone();
+    let host = context.session.host();
     let Some(principal) = context.principal().cloned() else { return Viewer::new(|_| false) };
     Viewer::new(move |topic| {
         authorization.now().decide(&principal, host, Operation::Describe, Resource::topic(topic)).allowed

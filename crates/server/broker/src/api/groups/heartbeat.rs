@@ -20,7 +20,8 @@ pub(crate) async fn handle(context: Context, request: HeartbeatRequest) -> Outco
     }
 
     // Copy the ids, so that a delayed response does not keep the request's buffer allocated.
-    let (group_id, member_id) = (request.group_id.detached(), request.member_id.detached());
+    let group_id = request.group_id.detached();
+    let member_id = request.member_id.detached();
     match answered(&context, group_id, member_id, command(&context, request)).await {
         Ok((Answer::Heartbeat(code) | Answer::Done(code), held)) => Outcome::RespondDelayed(response(code), held),
         Ok(_) => response(ask::UNEXPECTED).into(),

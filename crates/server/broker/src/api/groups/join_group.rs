@@ -17,7 +17,8 @@ pub(crate) async fn handle(context: Context, request: JoinGroupRequest) -> JoinG
         return rejected(&context, ErrorCode::GroupAuthorizationFailed, request.member_id);
     }
     // The response may take minutes. Copy the ids, so that the request's buffer is freed meanwhile.
-    let (group_id, member_id) = (request.group_id.detached(), request.member_id.detached());
+    let group_id = request.group_id.detached();
+    let member_id = request.member_id.detached();
     let command = command(&context, request);
     match ask::ask(&context, &group_id, command).await {
         Ok(Answer::Join(answer)) => to_response(&context, answer),

@@ -138,7 +138,8 @@ async fn fetch(context: &Context, mut group: FetchGroup, require_stable: bool) -
 fn visible(context: &Context, topics: Vec<FetchTopic>) -> (Vec<FetchTopic>, Vec<FetchedTopic>) {
     let image = context.node.cluster.image();
     let by_id = context.version() >= 10;
-    let (mut asked, mut hidden) = (Vec::new(), Vec::new());
+    let mut asked = Vec::new();
+    let mut hidden = Vec::new();
     for mut topic in topics {
         let mut refusal = None;
         if by_id {

@@ -61,16 +61,18 @@ pub(crate) async fn handle(context: Context, request: StreamsGroupHeartbeatReque
 
 /// The status for a member that lacks some of `streams.rack.aware.assignment.tags`.
 fn missing_tags(context: &Context, group_id: &Str, member_id: &str) -> Option<response::Status> {
-    let (node, image) = (&context.node, context.node.cluster.image());
+    let node = &context.node;
+    let image = context.node.cluster.image();
     let own = image.configs_of(&ConfigResource::group(group_id.clone()));
-    let mut tags: BTreeSet<&str> = match own.and_then(|it| it.get("streams.rack.aware.assignment.tags")) {
+    let mut tags: BTreeSet<&str> = match own.and_then(|own| own.get("streams.rack.aware.assignment.tags")) {
         Some(list) => list.split(',').map(str::trim).filter(|tag| !tag.is_empty()).collect(),
         None => node.settings.get_list("group.streams.rack.aware.assignment.tags").iter().map(String::as_str).collect(),
     };
     if tags.is_empty() {
         return None;
     }
-    let (groups, partitions) = (&node.broker().groups, image.topic(CONSUMER_OFFSETS)?.partitions.len());
+    let groups = &node.broker().groups;
+    let partitions = image.topic(CONSUMER_OFFSETS)?.partitions.len();
     for key in groups.look_at(group_id, partitions, |it, _| it.streams_group(group_id)?.client_tag_keys(member_id))? {
         tags.remove(key.as_str());
     }
@@ -95,10 +97,15 @@ fn check(context: &Context, request: &StreamsGroupHeartbeatRequest) -> Result<()
         return Err((ErrorCode::GroupAuthorizationFailed, None));
     }
     let subtopologies = || request.topology.iter().flat_map(|topology| &topology.subtopologies);
-    let mut topics = subtopologies().flat_map(|it| {
-        let repartitioned = it.repartition_source_topics.iter().map(|topic| &topic.name);
-        let changelogs = it.state_changelog_topics.iter().map(|topic| &topic.name);
-        it.source_topics.iter().chain(&it.repartition_sink_topics).chain(repartitioned).chain(changelogs)
+    let mut topics = subtopologies().flat_map(|subtopology| {
+        let repartitioned = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
+        let changelogs = subtopology.state_changelog_topics.iter().map(|topic| &topic.name);
+        subtopology
+            .source_topics
+            .iter()
+            .chain(&subtopology.repartition_sink_topics)
+            .chain(repartitioned)
+            .chain(changelogs)
     });
     if topics.any(|name| !context.allows(Operation::Describe, Resource::topic(name))) {
         return Err((ErrorCode::TopicAuthorizationFailed, None));
@@ -108,7 +115,10 @@ fn check(context: &Context, request: &StreamsGroupHeartbeatRequest) -> Result<()
     let standby: usize = request.standby_tasks.iter().flatten().map(|it| it.partitions.len()).sum();
     let violations = [
         (request.warmup_tasks.iter().flatten().next().is_some(), "Warm-up tasks are not supported."),
-        (subtopologies().any(|it| !it.source_topic_regex.is_empty()), "Source topic patterns are not supported."),
+        (
+            subtopologies().any(|subtopology| !subtopology.source_topic_regex.is_empty()),
+            "Source topic patterns are not supported.",
+        ),
         (lists.contains(&true) && lists.contains(&false), "If one task list is non-null, all must be non-null."),
         (active.max(standby) > MAX_REPORTED_TASKS, "The member reports more tasks than a group can have."),
     ];
@@ -168,23 +178,23 @@ macro_rules! stored_topics {
 }
 
 fn to_stored(topology: Topology) -> StreamsGroupTopologyValue {
-    let subtopologies = topology.subtopologies.into_iter().map(|it| {
-        let groups = it.copartition_groups.into_iter().map(|group| stored::CopartitionGroup {
+    let subtopologies = topology.subtopologies.into_iter().map(|subtopology| {
+        let groups = subtopology.copartition_groups.into_iter().map(|group| stored::CopartitionGroup {
             source_topics: group.source_topics,
             repartition_source_topics: group.repartition_source_topics,
             ..Default::default()
         });
         stored::Subtopology {
-            subtopology_id: it.subtopology_id,
-            source_topics: it.source_topics,
-            repartition_sink_topics: it.repartition_sink_topics,
+            subtopology_id: subtopology.subtopology_id,
+            source_topics: subtopology.source_topics,
+            repartition_sink_topics: subtopology.repartition_sink_topics,
             state_changelog_topics: stored_topics!(
-                it.state_changelog_topics,
+                subtopology.state_changelog_topics,
                 StateChangelogTopic,
                 StateChangelogTopicTopicConfig
             ),
             repartition_source_topics: stored_topics!(
-                it.repartition_source_topics,
+                subtopology.repartition_source_topics,
                 RepartitionSourceTopic,
                 RepartitionSourceTopicTopicConfig
             ),

@@ -23,7 +23,8 @@ async fn serve<M: Tagged>(
         Ok(request) => request,
         Err(code) => return Outcome::Respond(rejected(code)),
     };
-    let (kraft, is_tagged) = (&context.node.kraft, sender.is_some());
+    let kraft = &context.node.kraft;
+    let is_tagged = sender.is_some();
     let mut response = match kraft.ask_quorum_from(context.session.listener(), request, sender).await {
         Ok(response) => convert(response).unwrap_or_else(|| rejected(ErrorCode::UnknownServerError)),
         // Apache Kafka's nodes expect this error code only from their own network layer.

@@ -19,7 +19,8 @@ use wire::delete_records_response::{Partition as PartitionResponse, Topic};
 use wire::{DeleteRecordsRequest, DeleteRecordsResponse};
 
 pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
-    let (mut changed, deadline) = (Vec::new(), context.node.deadline_in(request.timeout_ms));
+    let mut changed = Vec::new();
+    let deadline = context.node.deadline_in(request.timeout_ms);
     let topics = request.topics.into_iter().map(|topic| {
         let allowed = context.allows(Operation::Delete, Resource::topic(&topic.name));
         let found = context.node.broker().partitions.topic(&topic.name);
@@ -75,7 +76,8 @@ async fn await_followers(node: &Node, response: &mut DeleteRecordsResponse, dead
             let Some(partition) = found.partition(answer.partition_index) else { continue };
             let code = partition.deleted_on_followers(answer.low_watermark, deadline).await;
             if !code.is_none() {
-                (answer.error_code, answer.low_watermark) = (code.code(), NO_OFFSET);
+                answer.error_code = code.code();
+                answer.low_watermark = NO_OFFSET;
             }
         }
     }

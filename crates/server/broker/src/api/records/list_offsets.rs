@@ -45,7 +45,8 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
         return response;
     }
     let mut seen = Seen::default();
-    let (mut topics, mut searches) = (Vec::with_capacity(request.topics.len()), Vec::new());
+    let mut topics = Vec::with_capacity(request.topics.len());
+    let mut searches = Vec::new();
     for topic in request.topics {
         let allowed = is_follower || context.allows(Operation::Describe, Resource::topic(&topic.name));
         let found = context.node.broker().partitions.topic(&topic.name);
@@ -69,7 +70,7 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
                 // A table service of any version and with any client id polls its topics so, also idle ones.
                 context.node.activity.polled_by_tables.lock().insert(partition.topic_id());
             }
-            let is_tiered = partition.as_ref().is_ok_and(|it| it.log().is_tiered());
+            let is_tiered = partition.as_ref().is_ok_and(|partition| partition.log().is_tiered());
             let response = respond(&context, partition, asked, request.replica_id, is_follower, isolation);
             if is_tiered {
                 searches.push(((topics.len(), partitions.len()), response));

@@ -70,7 +70,8 @@ fn progress(partition: &Partition, durability: Durability) -> Result<ReplicaRepo
 }
 
 fn read(partition: &Partition, request: &ReplicaQuery) -> Result<ReplicaReport, StorageError> {
-    let (log, gaps) = (partition.log(), if request.rejects_gaps { Gaps::Rejected } else { Gaps::Allowed });
+    let log = partition.log();
+    let gaps = if request.rejects_gaps { Gaps::Rejected } else { Gaps::Allowed };
     match log.read_verified(request.start_offset..request.end_offset, READ_BYTES, gaps)? {
         Verified::Intact { records, next_offset } => {
             let records = if request.include_records { records.into() } else { Default::default() };

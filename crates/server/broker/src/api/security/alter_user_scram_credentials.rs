@@ -31,8 +31,8 @@ pub(crate) async fn handle(
     context: Context,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
-    let mut users: Vec<Str> = request.deletions.iter().map(|it| it.name.clone()).collect();
-    users.extend(request.upsertions.iter().map(|it| it.name.clone()));
+    let mut users: Vec<Str> = request.deletions.iter().map(|deletion| deletion.name.clone()).collect();
+    users.extend(request.upsertions.iter().map(|upsertion| upsertion.name.clone()));
     let reject_all = |code: ErrorCode, message: Str| {
         users.sort();
         users.dedup();
@@ -49,7 +49,8 @@ pub(crate) async fn handle(
         return reject_all(ErrorCode::InvalidRequest, message.into());
     }
 
-    let deletions = request.deletions.into_iter().map(|it| ScramKey { user: it.name, mechanism: it.mechanism });
+    let deletions =
+        request.deletions.into_iter().map(|deletion| ScramKey { user: deletion.name, mechanism: deletion.mechanism });
     let command = AlterScramCredentials {
         deletions: deletions.collect(),
         upsertions: request.upsertions.into_iter().map(derived).collect(),

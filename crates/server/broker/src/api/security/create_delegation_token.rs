@@ -63,7 +63,7 @@ pub(crate) async fn handle(context: Context, request: CreateDelegationTokenReque
         token_id: token_id.clone(),
         owner: text.as_str().into(),
         requester: requester.to_string().into(),
-        renewers: request.renewers.iter().map(|it| format!("{USER}:{}", it.principal_name).into()).collect(),
+        renewers: request.renewers.iter().map(|renewer| format!("{USER}:{}", renewer.principal_name).into()).collect(),
         max_lifetime_ms: request.max_lifetime_ms,
     };
     match context.ask_controller(Command::CreateDelegationToken(command)).await {

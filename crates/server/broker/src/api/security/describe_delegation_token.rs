@@ -33,12 +33,12 @@ pub(crate) async fn handle(
     }
     let owners = request.owners.map(|owners| {
         let owners = owners.into_iter();
-        owners.map(|it| format!("{}:{}", it.principal_type, it.principal_name)).collect::<HashSet<String>>()
+        owners.map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name)).collect::<HashSet<String>>()
     });
     let image = context.node.cluster.image();
     let records = image.delegation_tokens().values().map(|token| &token.0);
-    let asked =
-        records.filter(|record| owners.as_ref().is_none_or(|owners| holders(record).any(|it| owners.contains(it))));
+    let asked = records
+        .filter(|record| owners.as_ref().is_none_or(|owners| holders(record).any(|holder| owners.contains(holder))));
     let seen = asked.filter(|record| may_see(&context, record));
     respond(ErrorCode::None, seen.map(|record| token(&context, record)).collect())
 }
@@ -51,7 +51,7 @@ fn may_see(context: &Context, record: &DelegationTokenRecord) -> bool {
     let own = context.principal().map(ToString::to_string).unwrap_or_default();
     let token = Resource { kind: ResourceType::DelegationToken, name: &record.token_id };
     let owner = Resource { kind: ResourceType::User, name: &record.owner };
-    holders(record).any(|it| it == own)
+    holders(record).any(|holder| holder == own)
         || context.would_allow(Operation::Describe, token)
         || context.would_allow(Operation::DescribeTokens, owner)
 }

@@ -181,7 +181,8 @@ pub(crate) fn note_failure(node: &Node, session: &Session, reason: &str) {
     node.metrics.logins.failed(session.authentication().principal().is_some());
     static LINE: RateLimitedLog = RateLimitedLog::new();
     LINE.log(node.clock.monotonic(), |left_out| {
-        let (connection, listener) = (session.id(), session.listener());
+        let connection = session.id();
+        let listener = session.listener();
         tracing::info!(connection, peer = %session.host(), listener, reason, left_out, "failed authentication");
     });
 }

@@ -51,22 +51,22 @@ async fn alter(context: &Context, request: &AlterShareGroupOffsetsRequest) -> Re
 
 /// Adds the valid partitions to `offsets`.
 fn check_topic(context: &Context, topic: &Topic, offsets: &mut BTreeMap<(Uuid, i32), Offset>) -> Response {
-    let (image, is_allowed) =
-        (context.node.cluster.image(), context.allows(Operation::Read, Resource::topic(&topic.topic_name)));
+    let image = context.node.cluster.image();
+    let is_allowed = context.allows(Operation::Read, Resource::topic(&topic.topic_name));
     let found = image.topic(&topic.topic_name).filter(|_| is_allowed);
     let topic_id = found.map_or(Uuid::ZERO, |it| it.id);
-    let partitions = topic.partitions.iter().map(|it| {
+    let partitions = topic.partitions.iter().map(|partition| {
         let code = if !is_allowed {
             ErrorCode::TopicAuthorizationFailed
-        } else if !found.is_some_and(|topic| topic.partitions.contains_key(&it.partition_index)) {
+        } else if !found.is_some_and(|topic| topic.partitions.contains_key(&partition.partition_index)) {
             ErrorCode::UnknownTopicOrPartition
-        } else if it.start_offset < NO_OFFSET {
+        } else if partition.start_offset < NO_OFFSET {
             ErrorCode::InvalidRequest
         } else {
-            offsets.insert((topic_id, it.partition_index), it.start_offset);
+            offsets.insert((topic_id, partition.partition_index), partition.start_offset);
             ErrorCode::None
         };
-        Partition { partition_index: it.partition_index, error_code: code.code(), ..Partition::default() }
+        Partition { partition_index: partition.partition_index, error_code: code.code(), ..Partition::default() }
     });
     Response { topic_name: topic.topic_name.clone(), topic_id, partitions: partitions.collect(), ..Response::default() }
 }

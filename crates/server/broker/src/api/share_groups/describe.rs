@@ -38,8 +38,8 @@ async fn describe(context: &Context, group_id: &Str) -> Result<Group, Error> {
     let group = ask::group(context, group_id).await?;
     let image = context.node.cluster.image();
     let members: Vec<_> = group.members.iter().map(|(id, it)| member(&image, &group, id, it)).collect();
-    let assigned = members.iter().flat_map(|it| &it.assignment.topic_partitions).map(|topic| &topic.topic_name);
-    let mut read = members.iter().flat_map(|it| &it.subscribed_topic_names).chain(assigned);
+    let assigned = members.iter().flat_map(|member| &member.assignment.topic_partitions).map(|topic| &topic.topic_name);
+    let mut read = members.iter().flat_map(|member| &member.subscribed_topic_names).chain(assigned);
     if read.any(|topic| !context.would_allow(Operation::Describe, Resource::topic(topic))) {
         let message = "The group reads topics that the client is not authorized to describe.";
         return Err((ErrorCode::TopicAuthorizationFailed, Some(Str::from_static(message))));

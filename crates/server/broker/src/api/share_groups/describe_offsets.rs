@@ -40,7 +40,7 @@ async fn requested(context: &Context, asked: &request::Group) -> Result<Vec<Topi
     ask::check(context, Operation::Describe, &asked.group_id)?;
     if let Some(topics) = &asked.topics {
         let mut named = BTreeMap::<&Str, BTreeSet<i32>>::new();
-        topics.iter().for_each(|it| named.entry(&it.topic_name).or_default().extend(&it.partitions));
+        topics.iter().for_each(|topic| named.entry(&topic.topic_name).or_default().extend(&topic.partitions));
         return Ok(named.iter().map(|(name, numbers)| topic(context, name, numbers)).collect());
     }
     let group = match ask::group(context, &asked.group_id).await {
@@ -65,11 +65,17 @@ fn topic(context: &Context, name: &Str, numbers: &BTreeSet<i32>) -> Topic {
 
 /// The partitions that exist and may be described, with their keys.
 fn existing<'a>(context: &Context, groups: &'a mut [Group]) -> (Vec<ShareKey>, Vec<(Uuid, &'a mut Partition)>) {
-    let (image, mut keys, mut partitions) = (context.node.cluster.image(), Vec::new(), Vec::new());
+    let image = context.node.cluster.image();
+    let mut keys = Vec::new();
+    let mut partitions = Vec::new();
     for group in groups {
         for topic in &mut group.topics {
             let Some(found) = image.topic_by_id(topic.topic_id) else { continue };
-            for it in topic.partitions.iter_mut().filter(|it| found.partitions.contains_key(&it.partition_index)) {
+            for it in topic
+                .partitions
+                .iter_mut()
+                .filter(|partition| found.partitions.contains_key(&partition.partition_index))
+            {
                 keys.push(ShareKey {
                     group: group.group_id.clone(),
                     topic_id: found.id,
@@ -89,7 +95,8 @@ async fn fill_in(context: &Context, groups: &mut [Group]) {
     for ((topic_id, partition), summary) in partitions.into_iter().zip(summaries) {
         match summary {
             Ok(state) => {
-                (partition.start_offset, partition.leader_epoch) = (state.start_offset, state.leader_epoch.max(0));
+                partition.start_offset = state.start_offset;
+                partition.leader_epoch = state.leader_epoch.max(0);
                 if context.version() >= 1 && state.start_offset >= 0 && state.complete_count >= 0 {
                     let finished = state.start_offset.saturating_add(state.complete_count.into());
                     lagging.push(((topic_id, partition.partition_index), finished, partition));

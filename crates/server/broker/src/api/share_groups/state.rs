@@ -33,12 +33,13 @@ macro_rules! handler {
             }
             let mut states = run_all(&context, &request.group_id, operations).await.into_iter();
             let results = request.topics.iter().map(|topic| {
-                let partitions = topic.partitions.iter().map(|it| it.partition).zip(&mut states).map(|it| match it {
-                    (partition, Ok($state)) => $module::Partition { partition, ..$result },
-                    (partition, Err(code)) => {
-                        $module::Partition { partition, error_code: code.code(), ..Default::default() }
-                    }
-                });
+                let partitions =
+                    topic.partitions.iter().map(|partition| partition.partition).zip(&mut states).map(|it| match it {
+                        (partition, Ok($state)) => $module::Partition { partition, ..$result },
+                        (partition, Err(code)) => {
+                            $module::Partition { partition, error_code: code.code(), ..Default::default() }
+                        }
+                    });
                 $module::Result { topic_id: topic.topic_id, partitions: partitions.collect(), ..Default::default() }
             });
             $module::$response { results: results.collect(), ..Default::default() }
@@ -132,7 +133,9 @@ async fn run_all(
     if let Err(code) = context.require_cluster_action() {
         return vec![Err(code); operations.len()];
     }
-    let (mut results, mut started, mut were_read) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut results = Vec::new();
+    let mut started = Vec::new();
+    let mut were_read = BTreeSet::new();
     for (topic_id, partition, operation, order) in operations {
         // Repeated reads would multiply the size of the response. The caller retries them.
         let is_repeated = matches!(operation, Some(Operation::Read(_))) && !were_read.insert((topic_id, partition));

@@ -72,7 +72,7 @@ pub(crate) async fn create(context: &Context, topic: Topic) -> Result<(ErrorCode
 pub(crate) async fn create_internal(node: &Node, topic: Topic) -> Result<(ErrorCode, Option<Str>), ErrorCode> {
     let request = request_for(topic);
     let is_not_controller =
-        |it: &CreateTopicsResponse| it.topics.iter().any(|it| it.error_code == ErrorCode::NotController.code());
+        |it: &CreateTopicsResponse| it.topics.iter().any(|topic| topic.error_code == ErrorCode::NotController.code());
     let remote = match node.controller.send(&request, is_not_controller).await? {
         Routed::Response(response) => Some(response),
         Routed::Here => None,
@@ -94,8 +94,8 @@ async fn finish(
         let topic = response.topics.into_iter().next().ok_or(ErrorCode::UnknownServerError)?;
         return Ok((ErrorCode::from_code(topic.error_code), topic.error_message));
     }
-    let (topics, seed) =
-        (request.topics.into_iter().map(new_topic).collect(), u128::from_le_bytes(node.random.next_16()));
+    let topics = request.topics.into_iter().map(new_topic).collect();
+    let seed = u128::from_le_bytes(node.random.next_16());
     let command = Command::CreateTopics(CreateTopics { topics, validate_only: false, seed });
     let (Answer::CreateTopics(mut results), _) = node.controller.ask_here(command, None).await? else {
         return Err(ErrorCode::UnknownServerError);

@@ -20,8 +20,10 @@ pub(super) fn listed_brokers(context: &Context, request: &MetadataRequest) -> Ve
     let cluster = &context.node.cluster;
     let has_grace = request.topics.as_ref().is_some_and(|topics| !topics.is_empty()) && context.session.is_librdkafka();
     let image = cluster.image();
-    let listed =
-        image.brokers().values().filter(|it| it.is_active() || has_grace && cluster.left_within(it.id, GRACE_PERIOD));
+    let listed = image
+        .brokers()
+        .values()
+        .filter(|broker| broker.is_active() || has_grace && cluster.left_within(broker.id, GRACE_PERIOD));
     let brokers = listed.filter_map(|broker| {
         let endpoint = broker.endpoint(context.session.listener())?;
         Some(Broker {

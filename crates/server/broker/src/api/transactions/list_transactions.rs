@@ -57,7 +57,8 @@ pub(crate) async fn handle(context: Context, request: ListTransactionsRequest) -
     if let Some((text, turn)) = pattern {
         let clock = context.node.clock.clone();
         let matched = tasks::blocking(move || {
-            let (_turn, until) = (turn, clock.monotonic() + MATCH_TIMEOUT);
+            let _turn = turn;
+            let until = clock.monotonic() + MATCH_TIMEOUT;
             matching(&text, listed, || clock.monotonic() > until)
         });
         match matched.await {

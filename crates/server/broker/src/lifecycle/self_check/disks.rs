@@ -142,7 +142,8 @@ impl DiskCheck {
         if fsyncs {
             self.since_fsync = Duration::ZERO;
         }
-        let (disk, path) = (self.directory.disk().clone(), self.directory.path().join(PROBE_FILE));
+        let disk = self.directory.disk().clone();
+        let path = self.directory.path().join(PROBE_FILE);
         // Only the duration counts. Errors are left to the logs, which take the directory offline.
         self.probe = Some((tasks::blocking(move || drop(probe(&disk, &path, fsyncs))), fsyncs));
     }
@@ -167,7 +168,8 @@ impl DiskCheck {
 
     /// Replicas fill their disks together, so one that is nearly full does not take over from a full one.
     pub(super) fn low_space(&self) -> Option<Problem> {
-        let (cause, stage) = (Cause::FullDisk, Stage::Suspected);
+        let cause = Cause::FullDisk;
+        let stage = Stage::Suspected;
         let is_low = self.has_replicas && !self.has_space();
         is_low.then(|| Problem { cause, stage, directory: self.id, path: Str::default() })
     }
@@ -185,7 +187,8 @@ fn probe(disk: &Disk, path: &Path, fsyncs: bool) -> io::Result<()> {
 
 /// A device that hangs is busy too, but completes nothing.
 fn is_saturated(before: DeviceWork, now: DeviceWork, elapsed: Duration) -> bool {
-    let (bytes, busy) = (now.bytes.saturating_sub(before.bytes), now.busy.saturating_sub(before.busy));
+    let bytes = now.bytes.saturating_sub(before.bytes);
+    let busy = now.busy.saturating_sub(before.busy);
     bytes > 0 && (busy >= elapsed / 2 || bytes as f64 >= WORKING_BYTES_PER_SECOND * elapsed.as_secs_f64())
 }
 

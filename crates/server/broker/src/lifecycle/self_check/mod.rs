@@ -51,7 +51,8 @@ pub(super) async fn run(node: Arc<Node>, stop: CancellationToken) {
         return;
     }
     let symptom = Arc::new(Notify::new());
-    let (check, stopped) = (SelfCheck::new(node.clone(), symptom.clone()), stop.clone());
+    let check = SelfCheck::new(node.clone(), symptom.clone());
+    let stopped = stop.clone();
     let work = async move {
         let fitness = check.node.fitness.clone();
         tokio::select! {
@@ -138,7 +139,8 @@ impl SelfCheck {
 
     /// Returns the time until the next check.
     fn check(&mut self, elapsed: Duration) -> Duration {
-        let (node, image) = (self.node.clone(), self.node.cluster.image());
+        let node = self.node.clone();
+        let image = self.node.cluster.image();
         let is_alone = image.brokers().keys().chain(image.controllers().keys()).all(|&id| id == node.id);
         self.has_served |=
             image.broker(node.id).is_some_and(|it| it.incarnation_id == node.incarnation_id && !it.fenced);
@@ -153,7 +155,7 @@ impl SelfCheck {
         let mut symptoms = Vec::new();
         let tests_disks = self.in_question.contains_key(&Cause::HungDisk);
         self.disks.iter_mut().for_each(|disk| symptoms.extend(disk.check(elapsed, is_alone, tests_disks)));
-        let stale_for = self.check_metadata(elapsed, symptoms.iter().any(|it| it.cause == Cause::HungDisk));
+        let stale_for = self.check_metadata(elapsed, symptoms.iter().any(|symptom| symptom.cause == Cause::HungDisk));
         let failing_for = self.store.check(&node, elapsed, self.in_question.contains_key(&Cause::DeniedStore));
         for (cause, age) in [(Cause::StaleMetadata, stale_for), (Cause::DeniedStore, failing_for)] {
             symptoms.extend(age.map(|age| Symptom { cause, directory: Uuid::ZERO, path: Str::default(), age }));
@@ -192,7 +194,8 @@ impl SelfCheck {
 
     /// How long the broker has made no progress with metadata that is committed.
     fn check_metadata(&mut self, elapsed: Duration, disk_hangs: bool) -> Option<Duration> {
-        let (node, published) = (&self.node, self.node.cluster.published_offset());
+        let node = &self.node;
+        let published = self.node.cluster.published_offset();
         // One large change can take seconds, on all brokers at once.
         let is_working = node.broker.as_ref()?.partitions.activity().roles.take();
         let has_advanced = std::mem::replace(&mut self.published, published) != published;
@@ -208,16 +211,17 @@ impl SelfCheck {
 
     /// Has this node shown that it does not share a fault of another?
     fn has_passed(&self, cause: Cause, symptoms: &[Symptom], problems: &[Problem]) -> bool {
-        let is_free = !symptoms.iter().any(|it| it.cause == cause) && !problems.iter().any(|it| it.cause == cause);
+        let is_free = !symptoms.iter().any(|symptom| symptom.cause == cause)
+            && !problems.iter().any(|problem| problem.cause == cause);
         let has_waited = self.in_question.get(&cause).is_some_and(|&age| age >= SHARED_WITHIN);
         match cause {
             Cause::HungDisk => is_free && self.disks.iter().all(DiskCheck::has_passed),
             Cause::FullDisk => {
-                let has_recovered = |disk: &DiskCheck| !problems.iter().any(|it| it.path == disk.path);
+                let has_recovered = |disk: &DiskCheck| !problems.iter().any(|problem| problem.path == disk.path);
                 has_waited && self.disks.iter().any(|disk| disk.has_space() && has_recovered(disk))
             }
-            Cause::StaleMetadata => is_free && has_waited && !problems.iter().any(|it| it.cause.stops_node()),
-            Cause::DeniedStore => !problems.iter().any(|it| it.cause == cause) && self.store.has_passed(),
+            Cause::StaleMetadata => is_free && has_waited && !problems.iter().any(|problem| problem.cause.stops_node()),
+            Cause::DeniedStore => !problems.iter().any(|problem| problem.cause == cause) && self.store.has_passed(),
         }
     }
 
@@ -249,7 +253,7 @@ impl SelfCheck {
             Stage::Confirmed => self.node.fitness.has_fit_peer(),
             Stage::Recovering => false,
         };
-        let is_suspended = problems.iter().any(|it| it.cause.stops_node() && may_be_replaced(it));
+        let is_suspended = problems.iter().any(|problem| problem.cause.stops_node() && may_be_replaced(problem));
         self.node.detector.lease.acks.set_suspended(is_suspended);
     }
 
@@ -257,7 +261,8 @@ impl SelfCheck {
     /// metadata. The first one comes a check later than the change, when the other brokers have applied it.
     /// `image` dates from before this check's report, so the first one of a hang still has all leaders.
     fn disconnect_clients(&mut self, image: &ClusterImage) {
-        let (now, misleads) = (self.node.clock.monotonic(), self.node.fitness.misleads_clients());
+        let now = self.node.clock.monotonic();
+        let misleads = self.node.fitness.misleads_clients();
         if let Some(broker) = &self.node.broker {
             let was_replaced = broker.partitions.activity().is_replaced.swap(misleads, Ordering::Relaxed);
             if misleads && !was_replaced {

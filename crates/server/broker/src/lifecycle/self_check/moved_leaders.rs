@@ -41,7 +41,7 @@ impl MovedLeaders {
 
 /// The number of partitions that a broker leads.
 pub(super) fn count_led(image: &ClusterImage, broker: NodeId) -> usize {
-    image.topics().map(|topic| topic.partitions.values().filter(|it| it.leader == broker).count()).sum()
+    image.topics().map(|topic| topic.partitions.values().filter(|partition| partition.leader == broker).count()).sum()
 }
 
 #[cfg(test)]

@@ -38,7 +38,8 @@ impl StoreCheck {
     /// Returns how long the store has been failing. `is_in_question` means that it fails on another broker.
     pub(super) fn check(&mut self, node: &Node, elapsed: Duration, is_in_question: bool) -> Option<Duration> {
         let broker = node.broker.as_ref()?;
-        let (wal, errors) = (broker.wal.as_ref()?, node.store.as_ref()?.stats().errors);
+        let wal = broker.wal.as_ref()?;
+        let errors = node.store.as_ref()?.stats().errors;
         let (started, finished) = wal.upload_counts();
         let has_uploaded = std::mem::replace(&mut self.uploads, finished) != finished;
         let is_waiting = started > finished && !has_uploaded;
@@ -88,7 +89,8 @@ impl StoreCheck {
             self.has_failed = false;
             return;
         }
-        let ((sender, result), wal) = (oneshot::channel(), wal.clone());
+        let (sender, result) = oneshot::channel();
+        let wal = wal.clone();
         tasks::spawn(async move {
             // The node may be stopping.
             let _ = sender.send(tasks::timeout(TEST_TIMEOUT, wal.can_write(is_diskless)).await == Some(true));
@@ -117,6 +119,7 @@ impl StoreCheck {
 fn has_replica_with(node: &Node, key: &str) -> bool {
     let image = node.cluster.image();
     image.topics().any(|topic| {
-        is_enabled(&image, &topic.name, key) && topic.partitions.values().any(|it| it.replicas.contains(&node.id))
+        is_enabled(&image, &topic.name, key)
+            && topic.partitions.values().any(|partition| partition.replicas.contains(&node.id))
     })
 }

@@ -129,7 +129,8 @@ impl Persister {
         order: Option<OrderId>,
         is_wanted: &(dyn Fn() -> bool + Sync),
     ) -> Vec<StateResult> {
-        let (mut results, deadline) = (Vec::with_capacity(operations.len()), tasks::now() + TIMEOUT);
+        let mut results = Vec::with_capacity(operations.len());
+        let deadline = tasks::now() + TIMEOUT;
         for some in operations.chunks(MAX_CONCURRENT) {
             let calls: Vec<_> =
                 some.iter().map(|it| self.call_until(&it.0, &it.1, order, deadline, is_wanted)).collect();

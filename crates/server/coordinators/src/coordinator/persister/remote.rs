@@ -43,8 +43,9 @@ pub(super) async fn ask(
         Operation::Read(leader_epoch) => {
             let partition = read::Partition { leader_epoch: *leader_epoch, ..Default::default() };
             let it = send!(read::ReadShareGroupStateRequest, partition);
-            (state.state_epoch, state.leader_epoch, state.start_offset) =
-                (it.state_epoch, *leader_epoch, it.start_offset);
+            state.state_epoch = it.state_epoch;
+            state.leader_epoch = *leader_epoch;
+            state.start_offset = it.start_offset;
             state.log_epoch = it.share_log_epoch().and_then(LogEpoch::from_field);
             state.deleted = it.share_deleted_records().map(DeletedRecords::from_field);
             state.batches = decode_batches!(it.state_batches).ok_or(ErrorCode::UnknownServerError)?;
@@ -69,8 +70,10 @@ pub(super) async fn ask(
         }
         Operation::Summary => {
             let it = send!(summary::ReadShareGroupStateSummaryRequest, Default::default());
-            (state.state_epoch, state.leader_epoch) = (it.state_epoch, it.leader_epoch);
-            (state.start_offset, state.complete_count) = (it.start_offset, it.delivery_complete_count);
+            state.state_epoch = it.state_epoch;
+            state.leader_epoch = it.leader_epoch;
+            state.start_offset = it.start_offset;
+            state.complete_count = it.delivery_complete_count;
         }
     }
     Ok(state)

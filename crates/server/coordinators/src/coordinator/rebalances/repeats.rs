@@ -96,7 +96,7 @@ fn cause_of(entries: &[&Entry], index: usize) -> Option<Cause> {
         RebalanceReason::TimedOut(Timeout::Session) => Cause::SessionTimeout,
         RebalanceReason::TimedOut(_) => Cause::RebalanceTimeout,
         RebalanceReason::SubscriptionChanged => {
-            let is_follow_up = entries.get(index + 1).is_some_and(|it| it.reason == RebalanceReason::Joined);
+            let is_follow_up = entries.get(index + 1).is_some_and(|entry| entry.reason == RebalanceReason::Joined);
             return (!is_follow_up).then_some(Cause::Subscription);
         }
         RebalanceReason::TopicsChanged | RebalanceReason::LeaderRejoined => Cause::Topics,

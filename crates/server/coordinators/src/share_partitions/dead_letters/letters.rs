@@ -72,7 +72,7 @@ impl Form {
 }
 
 fn header<'r>(record: &'r Record, name: &str) -> Option<&'r str> {
-    let found = record.headers.iter().rfind(|it| it.key[..] == *name.as_bytes())?;
+    let found = record.headers.iter().rfind(|header| header.key[..] == *name.as_bytes())?;
     str::from_utf8(found.value.as_deref()?).ok()
 }
 
@@ -133,7 +133,8 @@ impl LedPartition {
                 ("vltava.dlq.leader.epoch", epoch.as_str()),
             ];
             headers.extend(path.as_deref().map(|path| (PATH_HEADER, path)));
-            let (mut key, mut value) = (None, None);
+            let mut key = None;
+            let mut value = None;
             let mut schema_headers = Vec::new();
             match original.as_ref().filter(|_| form.copies) {
                 None => {}

@@ -29,8 +29,8 @@ impl Cached {
         if matches!(state, Eviction::NoStore | Eviction::Disabled) {
             return Cached::default();
         }
-        let replicas = partitions.iter().filter(|it| it.directory() == index && is_evictable(it));
-        let sum = replicas.map(|it| Cached::of_replica(remote, it)).fold(Cached::default(), Cached::plus);
+        let replicas = partitions.iter().filter(|partition| partition.directory() == index && is_evictable(partition));
+        let sum = replicas.map(|replica| Cached::of_replica(remote, replica)).fold(Cached::default(), Cached::plus);
         Cached { can_be_evicted: state == Eviction::Working, ..sum }
     }
 

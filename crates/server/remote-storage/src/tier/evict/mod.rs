@@ -89,16 +89,16 @@ async fn pass(remote: &Arc<Remote>, index: usize, progress: &mut Progress) -> Re
     progress.visited_at_bytes = space.available;
 
     let mut replicas = remote.logs.partitions.all();
-    replicas.retain(|it| it.directory() == index && it.log().is_tiered());
+    replicas.retain(|replica| replica.directory() == index && replica.log().is_tiered());
     if (is_short || !remote.is_usable()) && remote.logs.may_repair() {
         // A follower with a full disk leaves the ISR, and frees space only when its leader moves the log start.
         let lacks_follower =
             |it: &Partition| remote.logs.registration(it).is_some_and(|it| it.isr.len() < it.replicas.len());
-        let pressed = replicas.iter().filter(|it| is_short || lacks_follower(it));
+        let pressed = replicas.iter().filter(|replica| is_short || lacks_follower(replica));
         // This comes first, because the store may not respond.
         overdue::expire(remote, directory, pressed.cloned().collect()).await?;
     }
-    replicas.retain(|it| is_evictable(it));
+    replicas.retain(|replica| is_evictable(replica));
     if replicas.is_empty() || !is_enabled(remote) {
         return Ok(INTERVAL);
     }
@@ -112,7 +112,7 @@ async fn pass(remote: &Arc<Remote>, index: usize, progress: &mut Progress) -> Re
 
     let shortage = thresholds.goal.saturating_sub(space.available);
     let order = if space.available < thresholds.urgent { Order::LargestFirst } else { Order::OldestFirst };
-    replicas.retain(|it| !eviction.failed.contains(&it.key()));
+    replicas.retain(|replica| !eviction.failed.contains(&replica.key()));
     let round = round::run(remote, replicas, shortage, order).await?;
     remote.stats.evicted_bytes.fetch_add(round.removed_bytes, Ordering::Relaxed);
     eviction.removed_bytes += round.removed_bytes;

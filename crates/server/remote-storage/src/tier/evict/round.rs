@@ -55,7 +55,7 @@ pub(super) async fn run(
 ) -> Result<Round, RemoteError> {
     let own = remote.clone();
     let candidates = remote.blocking(move || Ok(choose(&own, replicas, shortage, order))).await?;
-    let results = tasks::join_all(candidates.iter().map(|it| it.evict(remote)).collect()).await;
+    let results = tasks::join_all(candidates.iter().map(|candidate| candidate.evict(remote)).collect()).await;
 
     let mut round = Round::default();
     for (candidate, (removed_bytes, result)) in candidates.iter().zip(results) {
@@ -72,7 +72,8 @@ pub(super) async fn run(
 
 fn choose(remote: &Remote, replicas: Vec<Arc<Partition>>, shortage: u64, order: Order) -> Vec<Candidate> {
     let now_ms = remote.logs.clock.now_ms();
-    let mut candidates: Vec<Candidate> = replicas.into_iter().filter_map(|it| Candidate::of(remote, it)).collect();
+    let mut candidates: Vec<Candidate> =
+        replicas.into_iter().filter_map(|replica| Candidate::of(remote, replica)).collect();
     // The rank, the index of the candidate, and the end and the size of its next segment.
     let entry = |index: usize, candidate: &Candidate| {
         let segment = candidate.next_segment().ok()??;
@@ -93,7 +94,7 @@ fn choose(remote: &Remote, replicas: Vec<Arc<Partition>>, shortage: u64, order: 
         chosen_bytes += size;
         queue.extend(entry(index, candidate));
     }
-    candidates.retain(|it| !it.chosen.is_empty());
+    candidates.retain(|candidate| !candidate.chosen.is_empty());
     candidates
 }
 

@@ -57,7 +57,8 @@ fn roll_largest(
     space: Space,
     thresholds: Thresholds,
 ) -> Vec<Arc<Partition>> {
-    let mut replicas: Vec<_> = replicas.into_iter().map(|it| (Cached::of_replica(remote, &it), it)).collect();
+    let mut replicas: Vec<_> =
+        replicas.into_iter().map(|replica| (Cached::of_replica(remote, &replica), replica)).collect();
     let spare = space.available + replicas.iter().map(|(cached, _)| cached.bytes).sum::<u64>();
     if spare >= thresholds.goal {
         // A topic with a copy lag keeps it until the space is needed.
@@ -104,7 +105,9 @@ pub(super) async fn roll_for_retention(
 ) -> Result<(), RemoteError> {
     let min_bytes = (space.total / 100).clamp(1, 4 * MIN_ROLLED_BYTES);
     let work = move || {
-        for partition in replicas.iter().filter(|it| it.log().size_from(it.log().closed_end()) >= min_bytes) {
+        for partition in
+            replicas.iter().filter(|replica| replica.log().size_from(replica.log().closed_end()) >= min_bytes)
+        {
             roll(partition);
         }
         Ok(())

@@ -97,7 +97,8 @@ impl Rebuilds {
 
     /// Lets the replica lead, unless the metadata has changed its role since.
     fn finish(&self, elected: &Elected) {
-        let (mut pending, key) = (self.pending.lock(), elected.partition.key());
+        let mut pending = self.pending.lock();
+        let key = elected.partition.key();
         if pending
             .get(&key)
             .is_some_and(|(it, _)| it.epoch == elected.epoch && Arc::ptr_eq(&it.partition, &elected.partition))
@@ -152,7 +153,8 @@ impl Wal {
         lead: Lead,
     ) {
         self.cancel_rebuild(partition);
-        let (epoch, first_own_producer_id) = (registration.leader_epoch, first_own_producer_id(image));
+        let epoch = registration.leader_epoch;
+        let first_own_producer_id = first_own_producer_id(image);
         if self.remote.is_read_only() {
             self.logs.partitions.store().is_read_only.store(true, Ordering::Relaxed);
         }

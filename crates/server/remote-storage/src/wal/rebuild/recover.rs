@@ -45,7 +45,7 @@ impl Wal {
         let (early, late) = offsets.split_at(if self.remote.is_read_only() { 0 } else { offsets.len() });
         let mut results = self.recover_coordinators(incarnation, early).await;
         while !logs.is_empty() {
-            let wanted: Vec<_> = logs.iter().map(|it| Tiered::of(&it.partition).id()).collect();
+            let wanted: Vec<_> = logs.iter().map(|log| Tiered::of(&log.partition).id()).collect();
             let found = survey(&self.store, incarnation, &wanted, self.downloads.budget.limit()).await?;
             for object in found.unreadable {
                 tracing::error!(object, "an object is corrupt, so a rebuild cannot use its records");
@@ -101,10 +101,13 @@ impl Wal {
 
     /// Moves a log that ends before the WAL sections to their start, and chooses the pieces that it lacks.
     async fn start_log(&self, recovery: &mut Recovery) -> Result<(), Failure> {
-        let (Elected { partition, epoch, .. }, inventory) = (recovery.elected.clone(), &recovery.inventory);
-        let (directory, log_start) = (self.directory_of(&partition)?, recovery.plan.offsets.start);
+        let Elected { partition, epoch, .. } = recovery.elected.clone();
+        let inventory = &recovery.inventory;
+        let directory = self.directory_of(&partition)?;
+        let log_start = recovery.plan.offsets.start;
         if let Some(offset) = recovery.replaced_from() {
-            let (partition, directory) = (partition.clone(), directory.clone());
+            let partition = partition.clone();
+            let directory = directory.clone();
             self.blocking(move || Ok(append_recovered(&partition, epoch, &directory, offset, &Bytes::new())?)).await?;
         }
         if let Some(last) = recovery.plan.last_segment.map(|it| &inventory.segments[it]) {
@@ -112,7 +115,8 @@ impl Wal {
             let last_epoch = span(last).last_epoch;
             let is_outdated = partition.log().latest_epoch().is_none_or(|own| own <= last_epoch);
             if partition.log_end() < last.end && is_outdated {
-                let (state, partition) = (self.remote.start_state(&inventory.id, last).await?, partition.clone());
+                let state = self.remote.start_state(&inventory.id, last).await?;
+                let partition = partition.clone();
                 self.blocking(move || Ok(Tiered::of(&partition).start_from(epoch, &directory, log_start, &state)?))
                     .await?;
             }
@@ -132,7 +136,8 @@ impl Wal {
     async fn append_some(&self, all: &mut [Recovery]) -> Result<bool, Failure> {
         let head = |index: usize, it: &Recovery| Some(Reverse((it.pieces.front()?.section.reference.object, index)));
         let mut heads: BinaryHeap<_> = all.iter().enumerate().filter_map(|(index, it)| head(index, it)).collect();
-        let (mut chosen, mut left) = (Vec::new(), self.downloads.max_bytes());
+        let mut chosen = Vec::new();
+        let mut left = self.downloads.max_bytes();
         while let Some(Reverse((_, index))) =
             heads.pop().filter(|_| left > 0 && chosen.len() < MAX_SECTIONS_PER_DOWNLOAD)
         {
@@ -143,9 +148,11 @@ impl Wal {
         }
         let references: Vec<Reference> = chosen.iter().map(|it| it.1.section.reference).collect();
         // The permit is released, because a retry needs another one. Only one rebuild runs at a time.
-        let (bodies, mut stopped) = (self.downloads.sections(&references).await.0, BTreeSet::new());
+        let bodies = self.downloads.sections(&references).await.0;
+        let mut stopped = BTreeSet::new();
         for ((index, piece), mut body) in chosen.into_iter().zip(bodies) {
-            let (recovery, reference) = (&mut all[index], piece.section.reference);
+            let recovery = &mut all[index];
+            let reference = piece.section.reference;
             if stopped.contains(&index) {
                 continue;
             }
@@ -155,8 +162,8 @@ impl Wal {
             let Elected { partition, epoch, .. } = recovery.elected.clone();
             let result = match body {
                 Ok(body) => {
-                    let (directory, records) =
-                        (self.directory_of(&partition)?, batches_in(&body, piece.offsets.clone()));
+                    let directory = self.directory_of(&partition)?;
+                    let records = batches_in(&body, piece.offsets.clone());
                     self.blocking(move || {
                         Ok(append_recovered(&partition, epoch, &directory, piece.offsets.start, &records)?)
                     })
@@ -167,14 +174,15 @@ impl Wal {
                     tracing::error!(%partition, %error, "skipping a corrupt section of a WAL object");
                     stopped.insert(index);
                     recovery.unreadable_end = recovery.plan.offsets.end;
-                    recovery.inventory.sections.retain(|it| *it != piece.section);
+                    recovery.inventory.sections.retain(|section| *section != piece.section);
                     recovery.choose_pieces().map_err(|error| Failure::Log(error.into()))
                 }
                 Err(error) => return Err(error.into()),
             };
             if let Err(error) = result {
                 stopped.insert(index);
-                (recovery.failure, recovery.pieces) = (Some(error), VecDeque::new());
+                recovery.failure = Some(error);
+                recovery.pieces = VecDeque::new();
             }
         }
         Ok(!references.is_empty())
@@ -182,10 +190,13 @@ impl Wal {
 
     async fn complete(self: &Arc<Self>, recovery: &mut Recovery) -> Result<(), Failure> {
         recovery.failure.take().map_or(Ok(()), Err)?;
-        let (elected, plan, wal) = (recovery.elected.clone(), &recovery.plan, self.clone());
-        let (partition, mut gaps) = (&recovery.elected.partition, plan.gaps.clone());
-        let (local, expected) =
-            (partition.local_start()..partition.log_end(), plan.committed.max(recovery.unreadable_end));
+        let elected = recovery.elected.clone();
+        let plan = &recovery.plan;
+        let wal = self.clone();
+        let partition = &recovery.elected.partition;
+        let mut gaps = plan.gaps.clone();
+        let local = partition.local_start()..partition.log_end();
+        let expected = plan.committed.max(recovery.unreadable_end);
         gaps.retain(|gap| gap.start < local.start || gap.end > local.end);
         gaps.extend((local.end < expected).then_some(local.end..expected));
         if !gaps.is_empty() {
@@ -198,14 +209,16 @@ impl Wal {
             tracing::error!(%partition, ?gaps, keep, "the bucket lacks these offsets, so their records are lost; the partition's WAL objects stay until the keep object is deleted");
         }
         // Only decided transactions are tiered, so the marker of one that is still open there was lost.
-        let (offsets, decided_end) = (recovery.known_offsets().map_err(AppendError::from)?, recovery.tiered_end);
+        let offsets = recovery.known_offsets().map_err(AppendError::from)?;
+        let decided_end = recovery.tiered_end;
         self.blocking(move || {
             let Elected { partition, epoch, first_own_producer_id, .. } = &elected;
             if partition.log_end() > 0 {
                 let aborted_transactions = finish_rebuild(partition, *epoch, offsets, &wal.logs.clock, |it| {
                     it.producer_id < *first_own_producer_id || it.transaction_start < Some(decided_end)
                 })?;
-                let (log_start, log_end) = (partition.log_start(), partition.log_end());
+                let log_start = partition.log_start();
+                let log_end = partition.log_end();
                 tracing::info!(%partition, log_start, log_end, aborted_transactions, "rebuilt a log from the bucket");
             }
             wal.rebuilds.finish(&elected);
@@ -217,17 +230,18 @@ impl Wal {
 
 impl Recovery {
     fn new(elected: Elected, mut inventory: Inventory) -> Recovery {
-        inventory.sections.retain(|it| it.leader_epoch <= elected.epoch);
+        inventory.sections.retain(|section| section.leader_epoch <= elected.epoch);
         let plan = inventory.plan();
         Recovery { elected, inventory, plan, tiered_end: 0, pieces: VecDeque::new(), unreadable_end: 0, failure: None }
     }
 
     /// Where a later leader has committed other records than the log has. The truncation keeps a copy of these.
     fn replaced_from(&self) -> Option<Offset> {
-        let (Elected { partition, is_only_replica, .. }, plan) = (&self.elected, &self.plan);
+        let Elected { partition, is_only_replica, .. } = &self.elected;
+        let plan = &self.plan;
         let own = partition.log().latest_epoch()?;
-        let tiered = self.inventory.segments.iter().flat_map(|it| it.epochs.iter().copied());
-        let committed = plan.pieces.iter().filter(|it| *is_only_replica || it.offsets.start < plan.committed);
+        let tiered = self.inventory.segments.iter().flat_map(|segment| segment.epochs.iter().copied());
+        let committed = plan.pieces.iter().filter(|piece| *is_only_replica || piece.offsets.start < plan.committed);
         let later =
             tiered.chain(committed.map(|it| (it.section.batch_epoch, it.offsets.start))).filter(|it| it.0 > own);
         later.map(|it| it.1).min().filter(|it| (partition.local_start()..partition.log_end()).contains(it))
@@ -236,7 +250,8 @@ impl Recovery {
     /// The log keeps the records that the bucket has too. Where they differ, the later leader's win.
     fn choose_pieces(&mut self) -> Result<(), StorageError> {
         let partition = &self.elected.partition;
-        let (from, end) = (partition.high_watermark().max(self.tiered_end), partition.log_end());
+        let from = partition.high_watermark().max(self.tiered_end);
+        let end = partition.log_end();
         self.pieces = continuation(&self.inventory.sections, (from, partition.epoch_before(from)?)).into();
         while let Some(Piece { section, offsets }) = self.pieces.front_mut().filter(|it| it.offsets.start < end) {
             let own = partition.log().epoch_end_offset(section.batch_epoch)?;
@@ -256,14 +271,19 @@ impl Recovery {
 
     /// The log start offset and the high watermark, as far as the bucket's apply to this log.
     fn known_offsets(&self) -> Result<(Offset, Offset), StorageError> {
-        let (partition, plan) = (&self.elected.partition, &self.plan);
+        let partition = &self.elected.partition;
+        let plan = &self.plan;
         // The last records before a restore may have been acknowledged, and every replica would rebuild them too.
         let is_restored = plan.highest_epoch / RESTORED_EPOCH_STEP < self.elected.epoch / RESTORED_EPOCH_STEP;
         let committed = if is_restored { plan.offsets.end } else { plan.committed };
-        let last = plan.pieces.iter().rfind(|it| it.offsets.start < committed);
+        let last = plan.pieces.iter().rfind(|piece| piece.offsets.start < committed);
         let is_same_log = last.map(|it| it.section.batch_epoch) == Some(partition.epoch_before(committed)?);
-        let log_start =
-            self.inventory.sections.iter().map(|it| it.log_start).fold(self.inventory.mark.log_start, Ord::max);
+        let log_start = self
+            .inventory
+            .sections
+            .iter()
+            .map(|section| section.log_start)
+            .fold(self.inventory.mark.log_start, Ord::max);
         let log_start = log_start.min(plan.offsets.start);
         Ok((log_start, if is_same_log { committed } else { self.tiered_end.max(log_start) }))
     }

@@ -91,8 +91,8 @@ impl Backup {
         checkpoint
             .records
             .iter()
-            .try_for_each(|it| image.apply(it))
-            .map_err(|it| RestoreError::Invalid(it.to_string()))?;
+            .try_for_each(|record| image.apply(record))
+            .map_err(|error| RestoreError::Invalid(error.to_string()))?;
         let report = Restored { metadata_ms: checkpoint.last_contained_ms, unreadable, ..Restored::default() };
         Ok(Backup {
             incarnation,
@@ -113,10 +113,13 @@ impl Backup {
 
     /// Reports the backups that a receipt lists and the bucket lacks.
     async fn check_receipts(&mut self, store: &Store) -> Result<(), StoreError> {
-        let (Receipts { all, corrupt }, missing) = (&self.receipts, &mut self.report.unreadable);
+        let Receipts { all, corrupt } = &self.receipts;
+        let missing = &mut self.report.unreadable;
         missing.extend(corrupt.iter().filter(|it| it.0 >= self.incarnation).map(|it| it.1.clone()));
         let times = all.iter().filter(|it| it.0 == self.incarnation && it.1 != NO_NODE).map(|it| (it.1, it.2.time_ms));
-        self.report.verified_until_ms.extend(self.image.brokers().values().map(|it| (it.id, None)).chain(times));
+        self.report
+            .verified_until_ms
+            .extend(self.image.brokers().values().map(|broker| (broker.id, None)).chain(times));
         let newest = all.iter().filter_map(|it| Some((it.0, it.2.metadata_offset?))).max();
         if let Some((incarnation, offset)) = newest.filter(|it| *it > (self.incarnation, self.metadata_offset)) {
             missing.push(objects::version(&objects::metadata(incarnation), offset));
@@ -133,9 +136,10 @@ impl Backup {
             }
             for (number, epoch) in &receipt.offsets {
                 let directory = objects::offsets(*incarnation, *number);
-                let (name, prefix) = (objects::version(&directory, (*epoch).into()), directory + "/");
+                let name = objects::version(&directory, (*epoch).into());
+                let prefix = directory + "/";
                 let newest = listed.iter().rfind(|it| it.name.starts_with(&prefix));
-                missing.extend(newest.is_none_or(|it| (&it.name, it.size) <= (&name, 0)).then_some(name));
+                missing.extend(newest.is_none_or(|newest| (&newest.name, newest.size) <= (&name, 0)).then_some(name));
             }
         }
         Ok(())
@@ -174,7 +178,7 @@ impl Backup {
         for number in 0..coordinators {
             let mut records = self.read_offsets(store, number).await?;
             let end_of = |key: Key| self.ends.get(&key).map_or(0, |it| it.0);
-            records.retain_mut(|it| group_offsets::cap(it, &self.image, end_of, now_ms));
+            records.retain_mut(|record| group_offsets::cap(record, &self.image, end_of, now_ms));
             for record in &records {
                 match record {
                     GroupRecord::Share(share) => self.report.share_offsets += share.offset_count(),
@@ -199,7 +203,8 @@ impl Backup {
     }
 
     async fn read_partitions(&mut self, store: &Store, mut verify_bytes: u64) -> Result<(), StoreError> {
-        let (mut tiered, report) = (Vec::new(), &mut self.report);
+        let mut tiered = Vec::new();
+        let report = &mut self.report;
         for topic in self.image.topics().filter(|it| !types::is_internal(&it.name) && it.name != CATALOG_TOPIC) {
             for &partition in topic.partitions.keys() {
                 if is_tiered(&self.image, (topic.id, partition)) {
@@ -216,8 +221,8 @@ impl Backup {
         }
         let config_topics = StateTopic::all(&self.image).filter(|(_, kind, _)| *kind == StateTopic::ConnectConfigs);
         let config_topics = BTreeSet::from_iter(config_topics.map(|(name, ..)| name.to_string()));
-        let (downloads, latest) =
-            (Downloads::new(store.clone(), runtime::Account::new(DOWNLOAD_BYTES)), self.latest_incarnation);
+        let downloads = Downloads::new(store.clone(), runtime::Account::new(DOWNLOAD_BYTES));
+        let latest = self.latest_incarnation;
         loop {
             let mut found = survey(store, latest, &tiered[self.ends.len()..], SURVEY_BYTES).await?;
             report.unverified_segments += found.verify_segments(store, &mut verify_bytes).await?;
@@ -231,7 +236,8 @@ impl Backup {
                 if config_topics.contains(&*inventory.id.topic) {
                     report.source_connectors.extend(Box::pin(connectors::read(store, &downloads, &inventory)).await?);
                 }
-                let (plan, id) = (inventory.plan(), inventory.id);
+                let plan = inventory.plan();
+                let id = inventory.id;
                 self.ends.insert(id.key(), (plan.offsets.end, plan.highest_epoch));
                 let mut unmarked = Vec::new();
                 for gap in &plan.gaps {

@@ -47,8 +47,9 @@ impl Restore {
     }
 
     pub(super) fn format_with(&self, backup: &Backup, mut records: Vec<MetadataRecord>) -> Format {
-        records.retain(|it| !matches!(it, MetadataRecord::FeatureLevel(_)));
-        let names = FEATURES.iter().map(|it| it.name).filter(|name| *name != KRAFT_VERSION).chain([METADATA_VERSION]);
+        records.retain(|record| !matches!(record, MetadataRecord::FeatureLevel(_)));
+        let names =
+            FEATURES.iter().map(|feature| feature.name).filter(|name| *name != KRAFT_VERSION).chain([METADATA_VERSION]);
         let features = names.map(|name| format!("{name}={}", backup.image.feature_level(name))).collect();
         Format { features, scram: records, ..self.format.clone() }
     }
@@ -63,12 +64,13 @@ impl Restore {
     pub(super) fn initial_records(&self, backup: &Backup) -> Vec<MetadataRecord> {
         use MetadataRecord::{Partition, ProducerIds};
         let mut records = backup.image.to_records();
-        records.retain(|it| !is_about_old_nodes(it));
+        records.retain(|record| !is_about_old_nodes(record));
         let brokers: BTreeSet<NodeId> = self.brokers.iter().copied().collect();
-        let partitions = records.iter_mut().filter_map(|it| if let Partition(it) = it { Some(it) } else { None });
+        let partitions =
+            records.iter_mut().filter_map(|record| if let Partition(record) = record { Some(record) } else { None });
         for (index, old) in partitions.enumerate() {
             let mut replicas: Vec<NodeId> =
-                old.replicas.iter().copied().filter(|it| !old.removing_replicas.contains(it)).collect();
+                old.replicas.iter().copied().filter(|replica| !old.removing_replicas.contains(replica)).collect();
             if !brokers.is_empty() {
                 replicas = brokers
                     .iter()
@@ -126,7 +128,10 @@ pub(super) fn report_with(backup: Backup, records: &[MetadataRecord]) -> Restore
     for topic in backup.image.topics() {
         let Some(&after) = factors.get(&topic.id) else { continue };
         report.replication_factors.insert(topic.name.to_string(), after);
-        let counts = topic.partitions.values().map(|it| it.replicas.len().saturating_sub(it.removing_replicas.len()));
+        let counts = topic
+            .partitions
+            .values()
+            .map(|partition| partition.replicas.len().saturating_sub(partition.removing_replicas.len()));
         let before = counts.min().unwrap_or(after);
         if after < before {
             report.fewer_replicas.insert(topic.name.to_string(), (before, after));

@@ -62,7 +62,9 @@ impl Restore {
     ) -> Result<Restored, RestoreError> {
         if !self.dry_run {
             self.format.run(&Disk::memory(), settings, clock)?;
-            if let Some(path) = directories(settings).into_iter().find(|it| disk.exists(&it.join("meta.properties"))) {
+            if let Some(path) =
+                directories(settings).into_iter().find(|directory| disk.exists(&directory.join("meta.properties")))
+            {
                 return Err(FormatError::from(DirectoryError::AlreadyFormatted(path)).into());
             }
         }

@@ -24,7 +24,7 @@ impl Restore {
         // If an earlier cluster is the owner again, the initial metadata is outdated.
         let is_outdated =
             owners.stored.is_some() && objects::newest(store, &objects::metadata(owners.highest)).await?.is_some();
-        Ok(lineage.is_some_and(|it| it.cluster_id.as_ref() == cluster_id) && !is_outdated)
+        Ok(lineage.is_some_and(|lineage| lineage.cluster_id.as_ref() == cluster_id) && !is_outdated)
     }
 
     fn spares_owner(&self, owner: &Owner) -> bool {

@@ -61,7 +61,7 @@ pub struct RestoredPartition {
 impl Restored {
     /// Does the bucket lack records that it should have?
     pub fn has_loss(&self) -> bool {
-        !self.unreadable.is_empty() || self.partitions.iter().any(|it| !it.gaps.is_empty())
+        !self.unreadable.is_empty() || self.partitions.iter().any(|partition| !partition.gaps.is_empty())
     }
 }
 

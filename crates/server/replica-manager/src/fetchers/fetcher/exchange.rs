@@ -74,7 +74,8 @@ impl Fetcher {
     async fn request(&mut self, planned: &PlannedFetch) -> Result<Option<FetchResponse>, PeerError> {
         // An incremental fetch needs the connection that has its session.
         let is_incremental = planned.content.session_epoch != 0;
-        let is_connected = self.connection.as_ref().is_some_and(|it| is_incremental || !it.is_expiring());
+        let is_connected =
+            self.connection.as_ref().is_some_and(|connection| is_incremental || !connection.is_expiring());
         // Boxed, because connecting is rare and its future is large.
         if !is_connected && !Box::pin(self.connect()).await? {
             return Ok(None);

@@ -127,7 +127,8 @@ impl Fetcher {
 
         self.is_after_handover = false;
         let round = began.and_then(|began| self.finished_round(began));
-        self.is_probe = round.is_some_and(|it| self.pool.note_round(self.leader, &it, self.parts.clock.monotonic()));
+        self.is_probe =
+            round.is_some_and(|round| self.pool.note_round(self.leader, &round, self.parts.clock.monotonic()));
         Ok(())
     }
 

@@ -36,7 +36,9 @@ impl Fetcher {
             return false;
         }
 
-        let (throttles, now, is_in_isr) = (&self.parts.throttles, self.parts.clock.monotonic(), partition.is_in_isr());
+        let throttles = &self.parts.throttles;
+        let now = self.parts.clock.monotonic();
+        let is_in_isr = partition.is_in_isr();
         if !is_balanced {
             throttles.follower.record(appended.bytes, is_in_isr, now);
         } else if !is_in_isr {

@@ -88,7 +88,7 @@ impl<'p> Mirrored<'p> {
     fn has_local_transaction(self, topic: &MirroredTopic) -> bool {
         let common_end = || self.own_offset(topic, key::COMMON_ENDS);
         topic.text(key::REMOVES) == "nothing"
-            && self.0.producers().iter().any(|it| it.transaction_start >= Some(common_end()))
+            && self.0.producers().iter().any(|producer| producer.transaction_start >= Some(common_end()))
     }
 
     fn own_offset(self, topic: &MirroredTopic, key: &str) -> Offset {
@@ -151,13 +151,20 @@ impl<'p> Mirrored<'p> {
     /// The offset of the first batch that this cluster has written, if there is one.
     fn start_of_local_batches(self, topic: &MirroredTopic) -> Result<Option<Offset>, AppendError> {
         let first_local = topic.first_local_epoch();
-        Ok(self.0.log.epoch_starts()?.into_iter().find(|it| it.epoch >= first_local).map(|it| it.start_offset))
+        Ok(self
+            .0
+            .log
+            .epoch_starts()?
+            .into_iter()
+            .find(|start| start.epoch >= first_local)
+            .map(|start| start.start_offset))
     }
 
     fn append_final_markers(self, leader_epoch: LeaderEpoch) -> Result<(), AppendError> {
         let partition = self.0;
         partition.checkpoint_truncation()?;
-        let open = partition.log.active_producers()?.into_iter().filter(|it| it.transaction_start.is_some());
+        let open =
+            partition.log.active_producers()?.into_iter().filter(|producer| producer.transaction_start.is_some());
         let producers = open.map(|it| (it.producer_id, it.epoch, it.coordinator_epoch.max(0)));
         for (id, epoch, coordinator_epoch) in producers.chain([(RESET_PRODUCER_ID, 0, 0)]) {
             let marker = EndTransactionMarker { committed: false, coordinator_epoch };

@@ -31,7 +31,8 @@ struct Committed {
 #[cold]
 pub(super) fn begin(context: &Context, request: &OffsetCommitRequest) -> Option<Box<PendingChanges>> {
     let mut topics = request.topics.iter().map(|topic| {
-        let offsets = topic.partitions.iter().map(|it| (it.partition_index, it.committed_offset)).collect();
+        let offsets =
+            topic.partitions.iter().map(|partition| (partition.partition_index, partition.committed_offset)).collect();
         Committed { id: topic.topic_id, name: topic.name.clone(), offsets }
     });
     begin_commit(context, &request.group_id, &mut topics)
@@ -41,7 +42,8 @@ pub(super) fn begin(context: &Context, request: &OffsetCommitRequest) -> Option<
 #[cold]
 pub(crate) fn begin_transactional(context: &Context, request: &TxnOffsetCommitRequest) -> Option<Box<PendingChanges>> {
     let mut topics = request.topics.iter().map(|topic| {
-        let offsets = topic.partitions.iter().map(|it| (it.partition_index, it.committed_offset)).collect();
+        let offsets =
+            topic.partitions.iter().map(|partition| (partition.partition_index, partition.committed_offset)).collect();
         Committed { id: topic.topic_id, name: topic.name.clone(), offsets }
     });
     begin_commit(context, &request.group_id, &mut topics)
@@ -90,7 +92,7 @@ fn begin_commit(
 #[cold]
 pub(super) fn settle(pending: &mut PendingChanges, response: &OffsetCommitResponse) {
     for (index, topic) in response.topics.iter().enumerate() {
-        let mut codes = topic.partitions.iter().map(|it| (it.partition_index, it.error_code));
+        let mut codes = topic.partitions.iter().map(|partition| (partition.partition_index, partition.error_code));
         pending.settle_partitions(&index.to_string(), &mut codes);
     }
 }
@@ -100,7 +102,8 @@ pub(super) fn settle(pending: &mut PendingChanges, response: &OffsetCommitRespon
 pub(crate) fn settle_transactional(pending: &mut PendingChanges, response: &TxnOffsetCommitResponse) {
     let unconfirmed = |code: i16| if code == 0 { ErrorCode::RequestTimedOut.code() } else { code };
     for (index, topic) in response.topics.iter().enumerate() {
-        let mut codes = topic.partitions.iter().map(|it| (it.partition_index, unconfirmed(it.error_code)));
+        let mut codes =
+            topic.partitions.iter().map(|partition| (partition.partition_index, unconfirmed(partition.error_code)));
         pending.settle_partitions(&index.to_string(), &mut codes);
     }
 }

@@ -21,7 +21,7 @@ const FETCH_ENDPOINTS_SINCE: i16 = 16;
 pub(super) fn add_to_produce(context: &Context, response: &mut ProduceResponse) {
     let mut leaders = BTreeSet::new();
     for topic in &mut response.responses {
-        for partition in topic.partition_responses.iter_mut().filter(|it| has_moved(it.error_code)) {
+        for partition in topic.partition_responses.iter_mut().filter(|response| has_moved(response.error_code)) {
             let image = context.node.cluster.newest_image();
             let found = image.topic_by_id(topic.topic_id).or_else(|| image.topic(&topic.name));
             let hint = &mut partition.current_leader;
@@ -58,7 +58,7 @@ pub(super) fn add_to_fetch(context: &Context, response: &mut FetchResponse) {
 fn add_to_moved_partitions(context: &Context, response: &mut FetchResponse) {
     let mut leaders = BTreeSet::new();
     for topic in &mut response.responses {
-        for partition in topic.partitions.iter_mut().filter(|it| has_moved(it.error_code)) {
+        for partition in topic.partitions.iter_mut().filter(|partition| has_moved(partition.error_code)) {
             let image = context.node.cluster.newest_image();
             let found = image.topic_by_id(topic.topic_id).or_else(|| image.topic(&topic.topic));
             let local = std::mem::take(&mut partition.current_leader);

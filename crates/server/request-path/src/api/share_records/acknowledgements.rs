@@ -51,7 +51,8 @@ impl Applied {
     pub(super) async fn failures(self, context: &Context) -> BTreeMap<PartitionId, Failure> {
         let shares = &context.node.broker().share_partitions;
         self.0.iter().for_each(|(id, _)| shares.count(id.0, |it| &it.acknowledgements));
-        let (deadline, mut failures) = (tasks::now() + STORE_TIMEOUT, BTreeMap::new());
+        let deadline = tasks::now() + STORE_TIMEOUT;
+        let mut failures = BTreeMap::new();
         for (id, applied) in self.0 {
             let result = match applied {
                 Ok((led, write)) => {

@@ -20,7 +20,8 @@ pub(crate) async fn handle(context: Context, request: ShareAcknowledgeRequest) -
             return ShareAcknowledgeResponse { error_code: code.code(), error_message, ..Default::default() };
         }
     };
-    let (mut failures, mut hints) = (applied.failures(&context).await, LeaderHints::default());
+    let mut failures = applied.failures(&context).await;
+    let mut hints = LeaderHints::default();
     let mut partition = |id: &PartitionId| {
         let Failure(code, error_message) = failures.remove(id).unwrap_or(Failure::NONE);
         let (leader_id, leader_epoch) = hints.of(&context, *id, &[code]);
@@ -46,7 +47,8 @@ pub(crate) async fn handle(context: Context, request: ShareAcknowledgeRequest) -
 
 /// Returns the request's partitions, their acknowledgements and the lock duration.
 fn begin(context: &Context, request: ShareAcknowledgeRequest) -> Result<(Vec<PartitionId>, Applied, i32), Failure> {
-    let (key, epoch) = (access::member(context, request.group_id, request.member_id)?, request.share_session_epoch);
+    let key = access::member(context, request.group_id, request.member_id)?;
+    let epoch = request.share_session_epoch;
     if epoch == 0 {
         return Err(Failure::new(ErrorCode::InvalidShareSessionEpoch, "only ShareFetch opens a share session"));
     }

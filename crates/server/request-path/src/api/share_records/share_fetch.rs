@@ -44,7 +44,8 @@ struct Fetch {
 }
 
 pub(crate) async fn handle(context: Context, request: ShareFetchRequest) -> Outcome<ShareFetchResponse> {
-    let (node, arrivals) = (&*context.node, context.session.arrivals());
+    let node = &*context.node;
+    let arrivals = context.session.arrivals();
     let deadline = tasks::now() + tasks::millis(request.max_wait_ms).min(LONGEST_WAIT);
     let (mut fetch, applied, mut results) = match begin(&context, request) {
         Ok(begun) => begun,
@@ -63,7 +64,7 @@ pub(crate) async fn handle(context: Context, request: ShareFetchRequest) -> Outc
 
     let failures = applied.failures(&context).await;
     // A client must learn of a moved partition at once. For a lasting error it would only repeat the request.
-    let has_moved = results.values().any(|it| matches!(it, Err(ErrorCode::NotLeaderOrFollower)));
+    let has_moved = results.values().any(|result| matches!(result, Err(ErrorCode::NotLeaderOrFollower)));
     let deadline = if has_moved || !failures.is_empty() { tasks::now() } else { deadline };
     if !fetch.sources.is_empty() {
         tokio::select! {
@@ -79,7 +80,7 @@ pub(crate) async fn handle(context: Context, request: ShareFetchRequest) -> Outc
 
 fn validate(request: &ShareFetchRequest, batches: &Batches<'_>) -> Result<(), Failure> {
     let limits = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];
-    let message = if request.share_session_epoch == 0 && batches.values().any(|it| !it.is_empty()) {
+    let message = if request.share_session_epoch == 0 && batches.values().any(|batch| !batch.is_empty()) {
         "the request that opens a share session must not have acknowledgements"
     } else if request.is_renew_ack && limits != [0; 4] {
         "with IsRenewAck, MaxWaitMs, MinBytes, MaxBytes and MaxRecords must be 0"
@@ -103,7 +104,8 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
         }
     }
     validate(&request, &batches)?;
-    let (broker, epoch) = (context.node.broker(), request.share_session_epoch);
+    let broker = context.node.broker();
+    let epoch = request.share_session_epoch;
     let full = || {
         let message = "the broker has reached group.share.max.share.sessions or vltava.share.memory.bytes";
         Failure::new(ErrorCode::ShareSessionLimitReached, message)
@@ -128,7 +130,8 @@ fn begin(context: &Context, mut request: ShareFetchRequest) -> Result<(Fetch, Ap
         ids.clear();
     }
     ids.iter().for_each(|id| broker.share_partitions.count(id.0, |it| &it.fetches));
-    let (rotation, mut sources) = (epoch as usize % ids.len().max(1), Vec::new());
+    let rotation = epoch as usize % ids.len().max(1);
+    let mut sources = Vec::new();
     ids.rotate_left(rotation);
     for id in ids {
         match access::leader(context, id).and_then(|partition| session.attachment(&partition)) {
@@ -163,12 +166,16 @@ enum Pass {
 
 impl Fetch {
     async fn acquire_or_wait(&self, context: &Context, deadline: Instant, results: &mut Results) {
-        let (waiter, delayed) = (Waiter::default(), &context.node.broker().share_partitions.metrics.parked);
+        let waiter = Waiter::default();
+        let delayed = &context.node.broker().share_partitions.metrics.parked;
         let lists = self.sources.iter().flat_map(|(_, it)| [&it.led.waiters, it.led.partition.waiters()]);
         let _entered: Vec<_> = lists.chain([&self.session.waiters]).map(|list| list.enter(&waiter)).collect();
-        let (mut limits, mut now, _parked) = (self.limits, tasks::now(), delayed.hold());
+        let mut limits = self.limits;
+        let mut now = tasks::now();
+        let _parked = delayed.hold();
         let longer_deadline = deadline.max(now) + COORDINATOR_WAIT;
-        let (began, mut is_counted) = (now, false);
+        let began = now;
+        let mut is_counted = false;
         while self.session.is_at(self.epoch) {
             is_counted = is_counted || self.count(context, now - began, now >= deadline);
             let is_due = self.takes_records && (now >= deadline || self.has_min_bytes());
@@ -243,8 +250,10 @@ fn respond(
     results: Results,
     mut failures: BTreeMap<PartitionId, Failure>,
 ) -> Outcome<ShareFetchResponse> {
-    let (mut slices, mut hints) = (Slices::of(&context.node), LeaderHints::default());
-    let (broker, mut responses) = (context.node.broker(), Vec::<Response>::new());
+    let mut slices = Slices::of(&context.node);
+    let mut hints = LeaderHints::default();
+    let broker = context.node.broker();
+    let mut responses = Vec::<Response>::new();
     for (id, result) in results {
         let records = result.and_then(|delivery| {
             let (data, acquired) = delivery.map(|it| (it.data, it.acquired)).unzip();

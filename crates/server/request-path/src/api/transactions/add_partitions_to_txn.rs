@@ -87,7 +87,8 @@ async fn transaction(context: &Context, asked: Asked) -> Results {
     for (name, numbers) in asked.topics.iter().filter(|(_, numbers)| !numbers.is_empty()) {
         partitions.entry(name.clone()).or_default().extend(numbers);
     }
-    let (transactional_id, producer) = (id.clone(), asked.producer);
+    let transactional_id = id.clone();
+    let producer = asked.producer;
     let command = match asked.verify_only {
         true => Command::VerifyPartitions(VerifyPartitions { transactional_id, producer, partitions }),
         false => {

@@ -39,7 +39,7 @@ pub(super) fn begin(context: &Context, request: &WriteTxnMarkersRequest) -> Opti
 pub(super) fn settle(pending: &mut PendingChanges, response: &WriteTxnMarkersResponse) {
     for (index, marker) in response.markers.iter().enumerate() {
         for topic in &marker.topics {
-            let mut codes = topic.partitions.iter().map(|it| (it.partition_index, it.error_code));
+            let mut codes = topic.partitions.iter().map(|partition| (partition.partition_index, partition.error_code));
             pending.settle_partitions(&key(index, &topic.name), &mut codes);
         }
     }

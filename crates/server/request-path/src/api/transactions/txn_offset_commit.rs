@@ -78,7 +78,8 @@ fn commits(context: &Context, request: &mut TxnOffsetCommitRequest, rejected: &m
         if context.version() >= TOPIC_IDS_SINCE {
             let Some(topic) = image.topic_by_id(asked.topic_id) else {
                 // All unknown ids keep the empty name.
-                let codes = asked.partitions.iter().map(|it| (it.partition_index, ErrorCode::UnknownTopicId));
+                let codes =
+                    asked.partitions.iter().map(|partition| (partition.partition_index, ErrorCode::UnknownTopicId));
                 rejected.entry(Str::EMPTY).or_default().extend(codes);
                 continue;
             };
@@ -138,7 +139,10 @@ async fn commit(
         Answer::CommitOffsets(topics) => {
             let mut codes = Codes::new();
             for topic in topics {
-                codes.entry(topic.name).or_default().extend(topic.partitions.iter().map(|it| (it.partition, it.error)));
+                codes
+                    .entry(topic.name)
+                    .or_default()
+                    .extend(topic.partitions.iter().map(|partition| (partition.partition, partition.error)));
             }
             Ok(codes)
         }

@@ -30,7 +30,7 @@ pub(crate) async fn handle(context: Context, request: WriteTxnMarkersRequest) ->
     let mut markers = Vec::with_capacity(begun.len());
     for (asked, begun) in begun {
         let codes = match begun {
-            Begun::Refused(code) => vec![code; asked.topics.iter().map(|it| it.partition_indexes.len()).sum()],
+            Begun::Refused(code) => vec![code; asked.topics.iter().map(|topic| topic.partition_indexes.len()).sum()],
             Begun::Written(written) => context.node.broker().markers.finish(written, deadline).await,
         };
         markers.push(respond(asked, codes));
@@ -57,7 +57,7 @@ fn begin(context: &Context, asked: Asked, allowed: bool) -> (Asked, Begun) {
         transaction_version: asked.transaction_version.into(),
     };
     let topics = asked.topics.iter();
-    let places = topics.flat_map(|it| it.partition_indexes.iter().map(|&number| (it.name.clone(), number)));
+    let places = topics.flat_map(|topic| topic.partition_indexes.iter().map(|&number| (topic.name.clone(), number)));
     let places: Vec<_> = places.collect();
     let begun = if !allowed {
         Begun::Refused(ErrorCode::ClusterAuthorizationFailed)

@@ -28,7 +28,8 @@ pub(super) async fn list(context: &Context) -> Option<LogAlerts> {
     found.extend(strays.await.ok().flatten().unwrap_or_default());
     let mut alerts = BTreeMap::new();
     for condition in &found {
-        let (kind, broker_id) = (condition.kind.name, condition.subject.node.unwrap_or(NO_NODE));
+        let kind = condition.kind.name;
+        let broker_id = condition.subject.node.unwrap_or(NO_NODE);
         let empty = || Alert { kind: kind.into(), broker_id, ..Alert::default() };
         add(context, alerts.entry((kind, broker_id)).or_insert_with(empty), condition);
     }

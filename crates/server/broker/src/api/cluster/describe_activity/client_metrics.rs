@@ -13,7 +13,9 @@ const MAX_FILTER_WORDS: usize = 16;
 
 pub(super) fn json(node: &Node, request: &DescribeActivityRequest) -> String {
     let words: Vec<String> = request.filter.split_whitespace().take(MAX_FILTER_WORDS).map(str::to_lowercase).collect();
-    let (mut rows, mut bytes, mut is_complete) = (Vec::<String>::new(), 0, true);
+    let mut rows = Vec::<String>::new();
+    let mut bytes = 0;
+    let mut is_complete = true;
     let reports = node.broker().telemetry.reports(&node.cluster.image(), node.clock.monotonic());
     'reports: for report in &reports {
         let [client_id, instance_id, principal] = &report.identity;

@@ -63,7 +63,7 @@ fn listing(context: &Context, filter: &Subject) -> Listing {
     let mut unlisted: BTreeMap<String, usize> = BTreeMap::new();
     unlisted.extend(all.unlisted.into_iter().filter(|_| counts_hidden).map(|it| (it.name, it.count)));
     let mut visible: BTreeMap<String, Vec<Active>> = BTreeMap::new();
-    for mut active in all.conditions.into_iter().filter(|it| it.subject.matches(filter)) {
+    for mut active in all.conditions.into_iter().filter(|condition| condition.subject.matches(filter)) {
         if !may_see(context, &active) {
             *unlisted.entry(active.name).or_default() += usize::from(counts_hidden);
             continue;

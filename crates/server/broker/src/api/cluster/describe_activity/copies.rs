@@ -56,7 +56,7 @@ async fn respond(context: &Context, request: &DescribeActivityRequest) -> Result
     }
     let mut pending = (operation == Operation::Delete).then(|| context.begin_changes()).flatten();
     if let Some(change) =
-        pending.as_mut().and_then(|it| it.change("", "delete-copy", kind::TOPIC, &copy.partition.topic))
+        pending.as_mut().and_then(|pending| pending.change("", "delete-copy", kind::TOPIC, &copy.partition.topic))
     {
         change.set(&partition_key(copy.partition.partition), Some(copy.path.display().to_string()), None);
     }

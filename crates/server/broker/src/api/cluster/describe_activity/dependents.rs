@@ -85,7 +85,8 @@ impl Search<'_> {
     }
 
     fn add_groups(&mut self) {
-        let (node, image) = (self.node, self.image);
+        let node = self.node;
+        let image = self.image;
         let Some(offsets) = image.topic(CONSUMER_OFFSETS) else { return };
         let coordinators = &node.broker().groups;
 
@@ -116,18 +117,19 @@ impl Search<'_> {
     }
 
     fn add_connectors(&mut self) {
-        let (node, image) = (self.node, self.image);
+        let node = self.node;
+        let image = self.image;
         // A worker does not start with another policy.
         let may_be_of_connect = |name: &Str| {
             let policy = image.config(&ConfigResource::topic(name), "cleanup.policy");
-            policy.is_some_and(|it| it.trim() == "compact") && !types::is_internal(name)
+            policy.is_some_and(|policy| policy.trim() == "compact") && !types::is_internal(name)
         };
 
         let mut led = Vec::new();
         for topic in image.topics().filter(|it| may_be_of_connect(&it.name)) {
             let local = node.broker().partitions.topic_by_id(topic.id);
             for number in self.own_partitions(topic) {
-                let partition = local.as_ref().and_then(|it| it.partition(number)).filter(|it| it.is_leader());
+                let partition = local.as_ref().and_then(|local| local.partition(number)).filter(|it| it.is_leader());
                 self.found.is_complete &= partition.is_some();
                 led.extend(partition);
             }

@@ -19,7 +19,8 @@ pub(super) fn list(
     request: &DescribeActivityRequest,
     selection: &Selection<'_>,
 ) -> (i32, Vec<Group>) {
-    let (node, coordinators) = (&context.node, &context.node.broker().groups);
+    let node = &context.node;
+    let coordinators = &context.node.broker().groups;
     let Some(partitions) = node.cluster.image().topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len()) else {
         return (0, Vec::new());
     };

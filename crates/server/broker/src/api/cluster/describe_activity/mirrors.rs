@@ -99,7 +99,7 @@ fn begin_change(context: &Context, request: &MirrorRequest) -> Option<PendingCha
     let stored = image.configs_of(&settings_resource(&request.name));
     for setting in &request.settings {
         let shown = |value: &str| mirrors::shown_setting(&setting.name, value);
-        let before = stored.and_then(|it| it.get(setting.name.as_str())).map(|value| shown(value));
+        let before = stored.and_then(|stored| stored.get(setting.name.as_str())).map(|value| shown(value));
         change.set_requested(&setting.name, before, (!setting.value.is_empty()).then(|| shown(&setting.value)));
     }
     change.set("only topics", None, (!request.topics.is_empty()).then(|| request.topics.to_string()));

@@ -82,7 +82,8 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
         let error_code = ErrorCode::ClusterAuthorizationFailed.code();
         return DescribeActivityResponse { error_code, ..DescribeActivityResponse::default() };
     }
-    let (node, selection) = (&context.node, Selection::of(&request));
+    let node = &context.node;
+    let selection = Selection::of(&request);
     let mut response = DescribeActivityResponse {
         now_at_ms: node.clock.now_ms(),
         started_at_ms: node.activity.started_ms,
@@ -156,7 +157,8 @@ pub(crate) async fn handle(context: Context, request: DescribeActivityRequest) -
 
 /// About how much memory the response and the work on it can take.
 pub(crate) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> usize {
-    let (image, groups) = (node.cluster.image(), node.broker().groups.usage());
+    let image = node.cluster.image();
+    let groups = node.broker().groups.usage();
     let rows = [
         (request.include_topics, Selection::rows(request).min(image.topic_count())),
         (request.include_replicas || request.include_open_transactions, image.partition_count()),
@@ -201,8 +203,15 @@ fn status(node: &Node) -> Status {
 /// `Names` and `After` do not apply to clients.
 fn clients(node: &Node, selection: &Selection<'_>) -> (i32, Vec<Client>) {
     let mut clients = node.activity.clients.list();
-    clients.retain(|it| {
-        let texts = [&it.principal, &it.client_id, &it.host, &it.listener, &it.software_name, &it.software_version];
+    clients.retain(|client| {
+        let texts = [
+            &client.principal,
+            &client.client_id,
+            &client.host,
+            &client.listener,
+            &client.software_name,
+            &client.software_version,
+        ];
         texts.into_iter().any(|text| selection.matches(text))
     });
     (clients.len() as i32, clients.into_iter().skip(selection.skip).take(selection.limit).collect())
@@ -210,7 +219,8 @@ fn clients(node: &Node, selection: &Selection<'_>) -> (i32, Vec<Client>) {
 
 fn open_transactions(node: &Node) -> Vec<OpenTransaction> {
     let open = node.all_partitions().into_iter().filter_map(|partition| {
-        let (high_watermark, last_stable_offset) = (partition.high_watermark(), partition.log().last_stable_offset());
+        let high_watermark = partition.high_watermark();
+        let last_stable_offset = partition.log().last_stable_offset();
         (last_stable_offset < high_watermark && partition.is_leader()).then(|| OpenTransaction {
             topic: partition.topic_name().into(),
             partition: partition.number(),

@@ -29,7 +29,8 @@ pub(super) fn response_bytes(node: &Node, request: &DescribeActivityRequest) -> 
     let Some(query) = query(request) else { return 0 };
     let clients = query.client_list.map_or(0, |_| node.activity.clients.connection_count());
     let all_topics = node.cluster.image().topic_count();
-    let dependents = if query.usage.as_ref().is_some_and(|it| it.with_dependents) { dependents::MAX_BYTES } else { 0 };
+    let dependents =
+        if query.usage.as_ref().is_some_and(|usage| usage.with_dependents) { dependents::MAX_BYTES } else { 0 };
     let backlogs = if query.backlogs.is_empty() { 0 } else { backlogs::MAX_BYTES };
     let topics = query.usage.map_or(0, |usage| usage.topics.map_or(all_topics, |names| names.len().min(all_topics)));
     let changes = query.changes.map_or(0, |_| 4 * history::PAGE_BYTES);
@@ -50,7 +51,7 @@ pub(super) fn query(request: &DescribeActivityRequest) -> Option<ActivityQuery> 
 }
 
 pub(super) async fn report(context: &Context, query: &ActivityQuery) -> ActivityReport {
-    if query.lags.is_some() || query.graphs.iter().any(|it| matches!(it.subject, Subject::Group(_))) {
+    if query.lags.is_some() || query.graphs.iter().any(|graph| matches!(graph.subject, Subject::Group(_))) {
         context.node.activity.lags.refresh(context.node.clock.now_ms()).await;
     }
     let changes = match &query.changes {
@@ -73,15 +74,15 @@ pub(super) async fn report(context: &Context, query: &ActivityQuery) -> Activity
         points <= MAX_POINTS
     });
     let lines: Vec<_> = graphs.map(|graph| builder.line(graph)).collect();
-    let lags = query.lags.as_ref().map(|it| builder.lags(it)).unwrap_or_default();
+    let lags = query.lags.as_ref().map(|lag| builder.lags(lag)).unwrap_or_default();
     let clients = query.clients.as_ref().filter(|_| context.would_allow(Operation::Describe, Resource::CLUSTER));
-    let clients = clients.map(|it| builder.clients(it)).unwrap_or_default();
+    let clients = clients.map(|client| builder.clients(client)).unwrap_or_default();
     let (client_list, omits_clients) = query.client_list.as_ref().map(|it| client_list::list(context, it)).unzip();
     let usage = query.usage.as_ref().map(|it| usage::report(context, it, dependents));
     let owner = query.tokens_of.as_deref().filter(|_| context.would_allow(Operation::Describe, Resource::CLUSTER));
     let tokens =
         owner.map(|owner| image.delegation_tokens().values().filter(|it| it.0.owner.as_str() == owner).count());
-    let load = query.load.as_ref().and_then(|it| load::report(context, it));
+    let load = query.load.as_ref().and_then(|load| load::report(context, load));
 
     let is_truncated = builder.is_truncated || lines.len() < query.graphs.len() || omits_clients == Some(true);
     ActivityReport { is_truncated, lines, lags, clients, client_list, usage, changes, backlogs, load, balancer, tokens }
@@ -104,7 +105,8 @@ impl<'a> Builder<'a> {
     }
 
     fn line(&mut self, graph: &GraphQuery) -> Vec<Option<Values>> {
-        let (activity, axis) = (&self.context.node.activity, graph.axis);
+        let activity = &self.context.node.activity;
+        let axis = graph.axis;
         let (history, name, topic) = match &graph.subject {
             Subject::Topic(name) => (&activity.topic_history, "", Some(name)),
             Subject::Connector(name) if self.may_describe(Resource::group(&format!("connect-{name}"))) => {
@@ -115,7 +117,8 @@ impl<'a> Builder<'a> {
             }
             Subject::Group(_) | Subject::Connector(_) => return Vec::new(),
         };
-        let (history, name) = (history.lock(), Str::from(name));
+        let history = history.lock();
+        let name = Str::from(name);
         let mut topics = match topic {
             Some(topic) => Vec::from_iter(self.image.topic(topic).map(|it| it.id)),
             None => history.topics_of(&name),
@@ -141,10 +144,12 @@ impl<'a> Builder<'a> {
     }
 
     fn lags(&mut self, selection: &Selection) -> Vec<GroupLag> {
-        let (sample, filter) = (self.context.node.activity.lags.last(), Filter::new(selection));
+        let sample = self.context.node.activity.lags.last();
+        let filter = Filter::new(selection);
         self.is_truncated |= sample.skipped_groups > 0;
         let rows = sample.rows.iter().filter_map(|row| {
-            let (group, topic) = (&row.key.0, self.topic_name(row.key.1)?);
+            let group = &row.key.0;
+            let topic = self.topic_name(row.key.1)?;
             let is_listed = filter.matches(group, topic)
                 && self.may_describe(Resource::group(group))
                 && self.may_describe(Resource::topic(topic));
@@ -164,7 +169,8 @@ impl<'a> Builder<'a> {
     }
 
     fn clients(&mut self, selection: &Selection) -> Vec<ClientRate> {
-        let (mut pairs, filter) = (Vec::new(), Filter::new(selection));
+        let mut pairs = Vec::new();
+        let filter = Filter::new(selection);
         let is_full = self.context.node.activity.client_rates.for_each(|client, topic, pair| {
             if let Some(topic) = self.topic_name(topic).filter(|topic| filter.matches(&client.client_id, topic)) {
                 pairs.push((client.clone(), topic, *pair));
@@ -203,7 +209,7 @@ struct Filter<'a> {
 
 impl<'a> Filter<'a> {
     fn new(selection: &'a Selection) -> Filter<'a> {
-        let set = |names: &'a Option<Vec<String>>| names.as_ref().map(|it| it.iter().map(String::as_str).collect());
+        let set = |names: &'a Option<Vec<String>>| names.as_ref().map(|name| name.iter().map(String::as_str).collect());
         Filter { topics: set(&selection.topics), names: set(&selection.names), search: selection.search.to_lowercase() }
     }
 

@@ -73,7 +73,12 @@ fn add_local_state(context: &Context, tracker: &UsageTracker, topic: &Topic, use
     let mut bytes_of_replicas = 0;
     if let Some(local) = node.broker().partitions.topic_by_id(topic.id) {
         used.rates = node.activity.rates.of_topic(topic.id, local.counts()).map(|rate| rate as f32);
-        used.bytes = local.partitions().iter().filter(|it| it.is_leader()).map(|it| it.size_on_disk()).sum();
+        used.bytes = local
+            .partitions()
+            .iter()
+            .filter(|partition| partition.is_leader())
+            .map(|partition| partition.size_on_disk())
+            .sum();
         bytes_of_replicas = replica_bytes(&local);
     }
 

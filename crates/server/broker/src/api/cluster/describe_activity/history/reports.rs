@@ -37,7 +37,14 @@ pub(crate) fn note_heartbeat(context: &Context, heartbeat: &Heartbeat) {
     if context.keeps_history() && may_report(context) {
         let id = own_id(context, &format!("{:016x}", heartbeat.instance));
         let node = &context.node;
-        let epoch = node.cluster.image().brokers().values().filter(|it| it.is_active()).map(|it| it.epoch).max();
+        let epoch = node
+            .cluster
+            .image()
+            .brokers()
+            .values()
+            .filter(|broker| broker.is_active())
+            .map(|broker| broker.epoch)
+            .max();
         node.activity.changes.note_heartbeat(
             id,
             reporter(context),

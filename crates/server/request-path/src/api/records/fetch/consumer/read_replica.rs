@@ -32,7 +32,7 @@ pub(super) fn preferred(context: &Context, rack: &str, partition: &Partition, of
     let can_serve = |follower: &&Follower| {
         let broker = in_rack(follower.node);
         (follower.log_start..=follower.log_end).contains(&offset)
-            && broker.is_some_and(|it| it.is_active() && it.endpoint(context.session.listener()).is_some())
+            && broker.is_some_and(|broker| broker.is_active() && broker.endpoint(context.session.listener()).is_some())
     };
     partition.as_leader(|leader| {
         let in_sync = leader.followers().iter().filter(|follower| leader.in_sync().contains(&follower.node));
